@@ -8,7 +8,7 @@ from typing import Any
 from cluster.base.structs import replace
 from cluster.rack.declarations import Declaration
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
-from cluster.rack.ledger.commands import BudgetSet, PowerCommand
+from cluster.rack.ledger.commands import BudgetSet, GenesisCommand, PowerCommand
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX, PowerDomainId
@@ -160,16 +160,26 @@ def plan_budget(
 
 
 def predict_slowdown(session: Session, plan: Plan, is_full_load: bool) -> float | None:
-    """Predict a planned budget as the command's preview does."""
-    from esnode.sdk._slowdown import Setting, slowdown_ratio
+    """Return the largest slowdown that the command's preview shows for a load."""
+    from esnode.sdk import _slowdown
 
+    def predict(setting: _slowdown.Setting) -> float | None:
+        readings = _slowdown.read_slots(session.endpoint, plan.context.machines, setting.layout)
+        return _slowdown.slowdown_ratio(setting, _slowdown.known_demands(readings), is_full_load)
+
+    domain: GenesisCommand | DomainConfig
     if isinstance(plan, FirstBudgetPlan):
-        setting = Setting(plan._domain()[1], plan.effect.genesis.budget_watts, plan.peak_watts)
+        domain = plan.effect.genesis
+        layout, watts = plan._domain()[1], domain.budget_watts
     elif isinstance(plan, BudgetChangePlan):
-        setting = Setting(occupied_layout(plan.config), plan.watts, plan.peak_watts)
+        domain, layout, watts = plan.config, occupied_layout(plan.config), plan.watts
     else:
         raise InvalidRequest("predict_slowdown needs a plan from plan_budget")
-    return slowdown_ratio(session.endpoint, plan.context.machines, setting, is_full_load)
+    if (own := predict(_slowdown.Setting(layout, watts, plan.peak_watts))) is None:
+        return None
+    configs = _slowdown.overlapping_domains(plan.context.domain_configs.values(), [domain])
+    others = (_slowdown.setting_of(one) for one in configs if one.domain_id != domain.domain_id)
+    return max([own, *filter(None, map(predict, others))])
 
 
 def next_budget(

@@ -1,9 +1,11 @@
 """Predicts the speed under a planned budget, for previews and for the library."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
+from cluster.rack.ledger.commands import GenesisCommand
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint
 from esnode.power.admin.inventory import InventoryNode
@@ -15,6 +17,7 @@ from esnode.power.capacity.rack import (
     node_slots,
     predict_rack,
 )
+from esnode.power.site.changes import occupied_layout
 from esnode.sdk._demand import NodeReading, read_demand
 
 
@@ -48,11 +51,21 @@ def predict_setting(setting: Setting, demands: Demands, is_full: bool) -> Predic
     return predict_rack(layout, budget_watts, demands, added, peak_watts)
 
 
-def slowdown_ratio(
-    socket: AgentEndpoint, machines: Sequence[InventoryNode], setting: Setting, is_full: bool
-) -> float | None:
+def overlapping_domains(
+    configs: Iterable[DomainConfig], domains: Collection[DomainConfig | GenesisCommand]
+) -> list[DomainConfig]:
+    """Return the domains that have a node of `domains`, including those themselves."""
+    nodes = {slot.node_id for domain in domains for slot in domain.slots}
+    return [one for one in configs if not nodes.isdisjoint(one.holders)]
+
+
+def setting_of(config: DomainConfig) -> Setting:
+    """Return a domain's present layout and budget."""
+    return Setting(occupied_layout(config), config.budget_watts, config.peak_watts)
+
+
+def slowdown_ratio(setting: Setting, demands: Demands, is_full: bool) -> float | None:
     """Return the part of the speed that is lost; None if all GPUs are idle or unreadable."""
-    demands = known_demands(read_slots(socket, machines, setting.layout))
     if not any(node.gpus for node in demands.values()):
         return None
     speed = predict_setting(setting, demands, is_full).speed_ratio

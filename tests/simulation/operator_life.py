@@ -11,6 +11,7 @@ import traceback
 from contextlib import contextmanager
 from pathlib import Path
 
+from esnode.sdk import Agent, Operator
 from simulations.life import operations
 from simulations.life._operator_operations import forked, second_operator
 from simulations.life.cluster import Cluster
@@ -211,10 +212,29 @@ def predictions_name_what_they_leave_out():
     site.apply()
     limit = site.add_limit("r02 --to 950W")
     assert site.keyed("n3", "cluster freeze --rack r02 --reason test").exit_code == 0
-    for text in previews():
+    budget, *others = previews()
+    assert f"the freeze of r02; temporary limit {limit}." in budget
+    assert "ALL GPUS BUSY row-a idle" in budget
+    for text in others:
         assert f"the freeze of r02; temporary limit {limit}; the budget of row-a." in text
     explained = site.run("n3", "power explain n3").output
     assert ("is frozen" in explained, "is available to other nodes" in explained) == (True, False)
+
+
+def raise_under_a_full_row_predicts_no_gain():
+    site = BusySite("r01", "r02")
+    site.declare(rack_watts=1000, a=(1600, "r01", "r02"))
+    site.apply()
+    preview = site.keyed("n1", "power budget set r01 2kW --dry-run").output
+    with Agent.connect(state_dir=site.life.servers["n1"].folder) as agent:
+        operator = Operator(agent, operator_dir=site.life.key_folder("admin"))
+        slowdown = operator.predict_slowdown(operator.plan_budget("r01", 2000), is_full_load=True)
+    assert re.search(r"all GPUs busy .* 0%", preview)
+    assert slowdown > 0.05
+    assert re.search(rf"row-a +[1-9]\d*% +{slowdown:.0%}", preview)
+    preview = site.keyed("n1", "power budget set row-a 3kW --dry-run").output
+    assert re.search(r"r02 +\d+% +[1-9]\d*%", preview)
+    assert "the budget of row-a" in site.sign("n1", "power budget set r01 900W").output
 
 
 def site_applies_in_shadow_mode(*observing):

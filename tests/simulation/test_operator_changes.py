@@ -24,6 +24,10 @@ def test_site_file_applies_in_shadow_mode(observing):
     play("site_applies_in_shadow_mode", *observing.split())
 
 
+def test_raise_under_a_full_row_predicts_no_gain():
+    play("raise_under_a_full_row_predicts_no_gain")
+
+
 def test_predictions_name_what_they_leave_out():
     play("predictions_name_what_they_leave_out")
 

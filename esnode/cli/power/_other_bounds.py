@@ -1,33 +1,70 @@
-"""Names the bounds that a preview's prediction, which is for one budget alone, leaves out."""
+"""Adds the bounds that a preview's prediction, which is for one budget alone, leaves out."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.commands import GenesisCommand
 from cluster.rack.ledger.domain_config import DomainConfig
+from esnode.cli.shared.text import table
+from esnode.client import AgentEndpoint
 from esnode.inputs.errors import shortened_list
+from esnode.power.capacity.rack import node_slots
 from esnode.power.site.names import name_in_file
 from esnode.sdk._bounds import pending_limits
 from esnode.sdk._context import PowerContext
+from esnode.sdk._slowdown import (
+    known_demands,
+    overlapping_domains,
+    read_slots,
+    setting_of,
+    slowdown_ratio,
+)
 
 
 def with_other_bounds(
-    prediction: str, context: PowerContext, domains: Collection[DomainConfig | GenesisCommand]
+    prediction: str,
+    context: PowerContext,
+    domains: Collection[DomainConfig | GenesisCommand],
+    endpoint: AgentEndpoint | None = None,
 ) -> str:
-    """Append a warning if a freeze, a temporary limit or another budget covers the same nodes."""
+    """Name each freeze, temporary limit and other budget that covers the same nodes.
+
+    With `endpoint`, read the nodes of those budgets, and predict the slowdown under each.
+    """
     nodes = {slot.node_id for domain in domains for slot in domain.slots}
-    configs = [one for one in context.domain_configs.values() if not nodes.isdisjoint(one.holders)]
-    others = {one.domain_id for one in configs} - {one.domain_id for one in domains}
+    own = {one.domain_id for one in domains}
+    configs = overlapping_domains(context.domain_configs.values(), domains)
+    others = {name_in_file(one.domain_id): one for one in configs if one.domain_id not in own}
     racks = {node.rack for node in context.machines if node.node_id in nodes}
     freezes = active_freezes(context.log.log)
     bounds: dict[str, Iterable[str]] = {
         "the freeze of": (rack for rack in racks if freeze_of(freezes, rack)),
         "temporary limit": {one.id for key in configs for one, _ in pending_limits(context, key)},
-        "the budget of": map(name_in_file, others),
+        "the budget of": () if endpoint else others,
     }
-    found = [
+    lines = [prediction]
+    if endpoint and others:
+        rows = [[name, *_slowdowns(endpoint, context, others[name])] for name in sorted(others)]
+        lines += [
+            "",
+            table(["SLOWDOWN UNDER", "PRESENT LOAD", "ALL GPUS BUSY"], rows),
+            "These budgets also apply; expect the largest slowdown. Each is its nodes' mean.",
+        ]
+    if found := [
         f"{kind} {shortened_list(names)}" for kind in bounds if (names := sorted(bounds[kind]))
-    ]
-    if not found:
-        return prediction
-    return f"{prediction}\n! Work may be slower than predicted. Not included: {'; '.join(found)}."
+    ]:
+        lines.append(f"! Work may be slower than predicted. Not included: {'; '.join(found)}.")
+    return "\n".join(lines)
+
+
+def _slowdowns(
+    endpoint: AgentEndpoint, context: PowerContext, config: DomainConfig
+) -> Iterator[str]:
+    setting = setting_of(config)
+    demands = known_demands(read_slots(endpoint, context.machines, setting.layout))
+    is_complete = all(slot.node_id in demands for slot in node_slots(setting.layout))
+    for is_full in (False, True):
+        if (ratio := slowdown_ratio(setting, demands, is_full)) is not None:
+            yield f"{max(0.0, ratio):.0%}"
+        else:
+            yield "idle" if is_complete and not is_full else "unknown"

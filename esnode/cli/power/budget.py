@@ -155,10 +155,11 @@ def set_(
             keep_cut=keep_cut, fallback_watts=fallback_watts, feeds=feeds or (),
         )  # fmt: skip
     endpoint, context = operator.agent.endpoint, plan.context
+    reader = endpoint if dry_run or not is_sure else None  # a cut must not wait for other racks
     if isinstance(plan, FirstBudgetPlan):
         name = domain_argument(rack)
         slowdown = genesis_slowdown(endpoint, context.machines, plan.effect, peak_watts)
-        slowdown = with_other_bounds(slowdown, context, [plan.effect.genesis])
+        slowdown = with_other_bounds(slowdown, context, [plan.effect.genesis], reader)
         echo(preview_genesis(plan.effect, slowdown, peak_watts), err=is_stderr)
         command = f"esnode power slot add {name if racks is None else 'RACK'} NAME --static W"
         note(f"note: add switches and other loads with `{command}`")
@@ -182,7 +183,7 @@ def set_(
                 apply_plan(operator, plan, as_json=as_json, wait_seconds=wait_seconds)
             return
         slowdown = budget_slowdown(endpoint, context.machines, config, plan.effect)
-        slowdown = with_other_bounds(slowdown, context, [config])
+        slowdown = with_other_bounds(slowdown, context, [config], reader)
         preview = preview_restored_budget if config.is_removed else preview_budget
         echo(preview(plan.effect, context.names, slowdown), err=is_stderr)
         parks = f", which parks {len(plan.effect.parked)} nodes" if plan.effect.parked else ""

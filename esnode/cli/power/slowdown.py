@@ -24,7 +24,7 @@ from esnode.power.capacity.rack import (
 )
 from esnode.power.site.changes import occupied_layout
 from esnode.sdk._demand import NodeReading
-from esnode.sdk._slowdown import Setting, known_demands, predict_setting, read_slots
+from esnode.sdk._slowdown import Setting, known_demands, predict_setting, read_slots, setting_of
 
 _IDLE = ("idle", UNKNOWN)
 
@@ -48,7 +48,7 @@ def budget_slowdown(
 ) -> str:
     """Describe the effect of a new budget."""
     layout = occupied_layout(config)
-    before = Setting(layout, config.budget_watts, config.peak_watts)
+    before = setting_of(config)
     after = Setting(layout, plan.new_watts, plan.command.peak_watts)
     return _describe(socket, machines, None if config.is_removed else before, after)
 
@@ -81,7 +81,7 @@ def limit_slowdown(
     if is_mean:
         peak_watts = config.peak_watts or config.budget_watts
         limited = Setting(layout, min(watts, config.budget_watts), peak_watts)
-    before = Setting(layout, config.budget_watts, config.peak_watts)
+    before = setting_of(config)
     return _compared(before, limited, present, is_full=False)
 
 
