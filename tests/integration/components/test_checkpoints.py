@@ -1,5 +1,6 @@
 """A checkpoint between two nodes of a cluster, over real mutual TLS on loopback."""
 
+import socket
 from pathlib import Path
 
 import pytest
@@ -8,7 +9,7 @@ import trio.lowlevel
 
 from cluster.base.files import node_folder
 from cluster.gossip.messages import Address
-from cluster.transport.addresses import split_address
+from cluster.transport.addresses import read_socket_address, split_address
 from cluster.transport.connection import PeerConnection, StreamTraffic
 from cluster.transport.stream_frames import Hello, Request
 from cluster.transport.tls import client_context
@@ -30,7 +31,6 @@ from tests.support.builders.checkpoint_trees import (
     make_tree,
     some_tree,
 )
-from tests.support.harness.agents import slowness
 from tests.support.harness.checkpoint_ends import BadWay, Ends, StreamCarrier, both_ends
 from tests.support.harness.hosts import until
 
@@ -74,24 +74,54 @@ async def test_a_member_without_the_right_token_gets_nothing(tmp_path: Path) -> 
     assert str(caught.value).endswith(NO_SUCH_OFFER)
 
 
-async def test_transfer_aborts_on_source_loss_and_resumes_on_retry(tmp_path: Path) -> None:
-    source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
-    stall = round(slowness())
-    impatient = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=stall)
-    nobody = Address("127.0.0.1:1")
+@pytest.fixture
+def closed_address():
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        yield read_socket_address(closed.getsockname())
 
+
+async def test_transfer_aborts_on_source_loss_and_resumes_on_retry(
+    tmp_path, mock_clock, monkeypatch, closed_address
+):
+    source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
+    impatient = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=1.0)
+    pending_count = 0
+
+    def instant(operation):
+        """Stop the clock during this I/O, unless it hangs. Between I/O, skip to the next timer."""
+
+        async def run(*arguments, **options):
+            nonlocal pending_count
+            pending_count += 1
+            mock_clock.autojump_threshold = 10
+            try:
+                return await operation(*arguments, **options)
+            finally:
+                pending_count -= 1
+                if not pending_count:
+                    mock_clock.autojump_threshold = 0
+
+        return run
+
+    mock_clock.rate = 1  # the nodes join in real time
     async with both_ends(tmp_path, source) as ends:
+        mock_clock.rate = 0
+        monkeypatch.setattr(ends.taker, "ask", instant(ends.taker.ask))
+        monkeypatch.setattr(ends.bench.threads, "run", instant(ends.bench.threads.run))
         serving = ends.bench.serving
 
         def address() -> Address:
-            return nobody if serving.sent_bytes_total > 24 * MIB else ends.giver.address
+            return closed_address if serving.sent_bytes_total > 24 * MIB else ends.giver.address
 
-        with pytest.raises(DownloadFailed) as caught:
+        started = trio.current_time()
+        with trio.fail_after(2), pytest.raises(DownloadFailed) as caught:
             await ends.bench.pull(StreamCarrier(ends.taker.ask, address), impatient).run()
+        assert trio.current_time() - started == pytest.approx(1.0)
         before_bytes = serving.sent_bytes_total
         staged = await ends.bench.pull(ends.carrier(), PATIENT).run()
 
-    line = f"no byte was verified for {stall} s: 127.0.0.1:1: connection refused"
+    line = f"no byte was verified for 1 s: {closed_address}: connection refused"
     assert str(caught.value) == line
     assert content_of(staged.folder / "tree") == content_of(source)
     assert serving.sent_bytes_total - before_bytes <= 25 * MIB

@@ -21,7 +21,6 @@ from cluster.transport.stream import StreamLimits
 from cluster.transport.stream_frames import End as EndFrame
 from cluster.transport.stream_frames import Part, Request, encode_frame
 from tests.support.fakes.udp_cores import until
-from tests.support.harness.agents import slowness
 from tests.support.harness.stream_ends import (
     QUICK,
     End,
@@ -250,12 +249,13 @@ async def test_hundreds_of_connections_from_one_place_leave_room_for_others(
 async def test_many_clients_behind_one_address_connect_without_delay(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
-    mock_clock.rate = 1 / slowness()
+    mock_clock.autojump_threshold = 1  # the clock advances only if both ends wait for a timer
     ends = [End.make(tmp_path, f"gpu-{number:03}") for number in range(1, 6)]
     answered: list[bytes] = []
 
     async def ask(end: End) -> None:
         answer = await end.client().ask(served.address, "echo", b"in")
+        assert mock_clock.current_time() == 0
         answered.extend(answer.parts)
 
     async with serving(ends[0]) as served:
