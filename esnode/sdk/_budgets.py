@@ -163,10 +163,6 @@ def predict_slowdown(session: Session, plan: Plan, is_full_load: bool) -> float 
     """Return the largest slowdown that the command's preview shows for a load."""
     from esnode.sdk import _slowdown
 
-    def predict(setting: _slowdown.Setting) -> float | None:
-        readings = _slowdown.read_slots(session.endpoint, plan.context.machines, setting.layout)
-        return _slowdown.slowdown_ratio(setting, _slowdown.known_demands(readings), is_full_load)
-
     domain: GenesisCommand | DomainConfig
     if isinstance(plan, FirstBudgetPlan):
         domain = plan.effect.genesis
@@ -175,6 +171,11 @@ def predict_slowdown(session: Session, plan: Plan, is_full_load: bool) -> float 
         domain, layout, watts = plan.config, occupied_layout(plan.config), plan.watts
     else:
         raise InvalidRequest("predict_slowdown needs a plan from plan_budget")
+
+    def predict(setting: _slowdown.Setting) -> float | None:
+        readings = _slowdown.read_slots(session.endpoint, plan.context.machines, setting.layout)
+        return _slowdown.slowdown_ratio(setting, _slowdown.known_demands(readings), is_full_load)
+
     if (own := predict(_slowdown.Setting(layout, watts, plan.peak_watts))) is None:
         return None
     configs = _slowdown.overlapping_domains(plan.context.domain_configs.values(), [domain])

@@ -52,6 +52,7 @@ def test_report_predicts_from_the_record_of_before_a_crash(phases):
     assert "replays the demand from 2027-01-15T09:00:0" in phases["shadow"]
     assert "Average demand is assumed" not in phases["shadow"]
     assert "Recorded demand of 3/3 nodes" in phases["shadow"]
+    assert "! The record spans only" in phases["shadow"]
 
 
 def test_mixed_rack_names_the_nodes_that_still_observe(phases):

@@ -80,6 +80,8 @@ def _conclusion(document: Document) -> Iterator[str]:
     times = [one["recording"][key] for one in racks if one["recording"] for key in ("from", "to")]
     period = f", from {min(times)} to {max(times)}" if times else ""
     yield f"Read {sum(len(one['demand']) for one in racks):,} nodes by {document['by']}{period}."
+    if times:
+        yield from verdict.short_record_warning(min(times), max(times))
     if best := next((one for one in racks if _chosen(one)["command"] and one["rack"]), None):
         yield f"Begin with {_name(best)}."
         yield from verdict.recommendation(best)

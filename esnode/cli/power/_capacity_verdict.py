@@ -1,6 +1,7 @@
 """The sentences that open the text and the page of `esnode power capacity`."""
 
 from collections.abc import Iterator, Mapping
+from datetime import datetime, timedelta
 from typing import Any
 
 from esnode.cli.shared.text import UNKNOWN
@@ -8,6 +9,8 @@ from esnode.power.capacity._outlook import GAIN_POINTS_MIN
 
 Document = Mapping[str, Any]
 
+_SHORT_RECORD = timedelta(hours=23)
+"""Less than a day, because `--since 1d` covers slightly less."""
 NAMES = {
     "static": "static caps",
     "strict": "esnode",
@@ -161,3 +164,12 @@ def comparisons(document: Document) -> Iterator[str]:
         text = ", ".join(f"{percent(one)} with {name}" for one, name in speeds if one is not None)
         missing = f"the budget is {other['missing_watts']:,} W below what esnode reserves"
         yield f"{_CASES[other['case']]}: {text or missing}."
+
+
+def short_record_warning(start: str, end: str) -> Iterator[str]:
+    """Warn if the recorded period does not cover the daily cycle of the load."""
+    if (span := datetime.fromisoformat(end) - datetime.fromisoformat(start)) < _SHORT_RECORD:
+        yield (
+            f"! The record spans only {duration(span.total_seconds())}, and may miss the busiest "
+            "hours. Decide on a day or more."
+        )

@@ -240,6 +240,7 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
             max(period["to"] for period in recorded),
         )
         lines.append(f"Recorded demand of {len(recorded)}/{len(nodes)} nodes, {start} to {end}.")
+        lines += verdict.short_record_warning(start, end)
     if origin := document.get("origin"):
         lines.append(f"Source: {origin}.")
     lines += (f"! {warning}" for warning in document.get("warnings", ()))

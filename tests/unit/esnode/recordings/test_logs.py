@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from esnode.cli.power._capacity_verdict import short_record_warning
 from esnode.cli.power.capacity_screen import render_capacity
 from esnode.power.capacity._track import STEPS_MAX, Track
 from esnode.recordings import RecordingError
@@ -135,6 +136,12 @@ def test_folders_are_ranked_as_racks(tmp_path):
 
     assert [line[:3] for line in text.splitlines() if line.startswith("r0")] == ["r02", "r01"]
     assert "Begin with r02" in (tmp_path / "all.html").read_text()
+    assert "! The record spans only" in text
+
+
+@pytest.mark.parametrize(("end", "count"), [("01T00:01:00Z", 1), ("01T23:55:00Z", 0)])
+def test_only_a_record_below_a_day_gets_a_warning(end, count):
+    assert len(list(short_record_warning("2026-03-01T00:00:00Z", f"2026-03-{end}"))) == count
 
 
 def test_node_with_an_empty_log_is_named(tmp_path):
