@@ -101,7 +101,7 @@ class PowerRack:
             process.send_signal(signal.SIGCONT)
 
     def form(self) -> None:
-        """Start the agents, form a cluster, and wait until every node lists all members."""
+        """Start the agents, form a cluster, and wait until every node sees all members' GPUs."""
         first, *others = self.names
         self.start(first)
         self.run("cluster", "init", "lab", "--name", first)
@@ -115,6 +115,16 @@ class PowerRack:
             seconds=60,
             why="every node lists all members",
         )
+        wait_until(
+            lambda: all(map(self._sees_all_gpus, self.names)),
+            seconds=60,
+            why="every node sees all members' GPUs",
+        )
+
+    def _sees_all_gpus(self, name: str) -> bool:
+        """An agent can join before it has read all its GPUs, and gossips no count until then."""
+        nodes: Any = self.agents[name].get("/v1/cluster").json()["nodes"]
+        return all(node["gpus"]["total"] is not None for node in nodes)
 
     def _members(self, name: str) -> int:
         answer = self.agents[name].get("/v1/cluster")
