@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 
+from esnode.runtime.clock import unix_seconds
 from tests.support.harness.agents import AgentProcess, ask, running_agent, samples, wait_until
 from tests.support.harness.peer_processes import node_exporter
 
@@ -43,11 +44,17 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Both]:
 
 def _scrape(agent: AgentProcess, port: int) -> tuple[str, str, str]:
     theirs = ask(port, "/metrics", timeout_seconds=20).text
-    # A tick later, so that ours is not older than theirs.
-    ticked = agent.value("esnode_agent_cpu_seconds_total")
-    wait_until(
-        lambda: agent.value("esnode_agent_cpu_seconds_total") != ticked, seconds=30, why="a tick"
-    )
+    scraped_at = unix_seconds()
+
+    def are_ours_newer() -> bool:
+        """The next tick is not enough: it publishes readings that were taken before it."""
+        status = agent.status()
+        ages = {one["collector"]: one["age_seconds"] for one in status["sources"]}
+        elapsed = status["last_scrape_unix_ms"] / 1000 - scraped_at
+        counted = (ages[name] for name in ("cpu", "memory", "network"))
+        return all(age is not None and age < elapsed for age in counted)
+
+    wait_until(are_ours_newer, seconds=30, why="readings that are newer than node_exporter's")
     ours = agent.get("/metrics").text
     return ours, theirs, ask(port, "/metrics", timeout_seconds=20).text
 

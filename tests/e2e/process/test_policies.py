@@ -131,6 +131,7 @@ def test_clock_limits_are_set_and_removed_through_nvml(folder):
     with agent_over(library, folder, *FLAGS) as agent:
         apply(agent, policy(ALWAYS, "lock_clock", frequency_mhz=1200))
         wait_for_status(agent, "not done: cannot change the clock limit")
+        wait_for_status(agent, "clock limit 1200 MHz")  # GPU 0 may be read and limited later
         assert library.read("gpu.0.locked_clock") == "1200"
         esnode(agent, "policy", "delete", "test", "-y")
         wait_for_status(agent, '"errors":[]')

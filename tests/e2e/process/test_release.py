@@ -7,6 +7,7 @@ what it would show on a machine with GPUs.
 import re
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -55,8 +56,10 @@ def agent(library: NvmlLibrary, tmp_path: Path) -> Iterator[AgentProcess]:
 
 def open_files(agent: AgentProcess) -> set[str]:
     """The GPUs' device files that the agent has open."""
-    links = Path(f"/proc/{agent.pid}/fd").iterdir()
-    names = {link.readlink().name for link in links if link.is_symlink()}
+    names = set()
+    for link in Path(f"/proc/{agent.pid}/fd").iterdir():
+        with suppress(FileNotFoundError):  # collectors open and close files all the time
+            names.add(link.readlink().name)
     return {name for name in names if name.startswith("nvidia")}
 
 
@@ -92,6 +95,7 @@ def test_release_closes_all_gpus_until_resume(agent: AgentProcess) -> None:
     )
     assert open_files(agent) == set()
     wait_for_ups(agent, False, False)
+    wait_until(lambda: source(agent)["state"] == "failed", seconds=30, why="the next discovery")
     assert "released by an operator" in str(source(agent)["reason"])
     assert "released by an operator" in str(gpus(agent)["0"]["reason"])
     assert agent.value("esnode_memory_available_bytes")
