@@ -143,6 +143,11 @@ def test_missing_kernel_log_is_logged_once_and_not_a_fault(tmp_path: Path) -> No
     with simulated_agent(tmp_path, tmp_path / "none") as agent:
         wait_until(lambda: is_listening(agent), seconds=30, why="the driver is listened to")
 
+        wait_until(
+            lambda: "kernel_log" in str(agent.status()["absent"]),
+            seconds=30,
+            why="the log is tried",
+        )
         absent = agent.status()["absent"]
         assert isinstance(absent, dict)
         assert "kernel_log_path" in absent["kernel_log"][0]["reason"]

@@ -30,7 +30,9 @@ def agent(library: NvmlLibrary, tmp_path: Path) -> Iterator[AgentProcess]:
 
 def test_links_and_activity_are_served(agent: AgentProcess) -> None:
     wait_until(
-        lambda: agent.samples("esnode_gpu_activity_ratio"), seconds=30, why="two slow readings"
+        lambda: str(agent.samples("esnode_gpu_activity_ratio")).count('unit="sm"') == 2,
+        seconds=30,
+        why="two slow readings of each GPU",
     )
 
     activity = agent.samples("esnode_gpu_activity_ratio")

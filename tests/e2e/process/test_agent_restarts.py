@@ -30,7 +30,9 @@ input()
 def read_joules(agent: AgentProcess) -> float:
     """What its GPUs have used, once they were asked: in the first moments they were not."""
     wait_until(
-        lambda: agent.samples("esnode_gpu_energy_joules_total"), seconds=30, why="GPUs are read"
+        lambda: len(agent.samples("esnode_gpu_energy_joules_total")) == 2,
+        seconds=30,
+        why="GPUs are read",
     )
     return sum(agent.samples("esnode_gpu_energy_joules_total").values())
 

@@ -129,6 +129,11 @@ def test_host_metrics_are_read_from_the_configured_root(
     ) as agent:
         wait_until(lambda: agent.value("esnode_cpu_load1") == 0.21, seconds=30, why="its load")
 
+        wait_until(
+            lambda: state(agent, "memory")[0] == state(agent, "disk")[0] == "ok",
+            seconds=30,
+            why="the collectors that run after the CPU collector",
+        )
         assert agent.value("esnode_memory_total_bytes") == 3742148 * 1024
         assert agent.samples("esnode_disk_reads_completed_total")['{device="sda"}'] == 25354637
         assert agent.get("/healthz").status == 200
@@ -199,7 +204,7 @@ def test_disabled_gpu_collection_loads_no_driver_library(tmp_path: Path, is_on: 
                 why="the library is tried",
             )
             assert len(state(agent, "gpu")[1].splitlines()) == 1
-        assert agent.value("esnode_cpu_load1") is not None
+        wait_until(lambda: agent.value("esnode_cpu_load1") is not None, seconds=30, why="the load")
 
         is_loaded = "libnvidia-ml" in Path(f"/proc/{agent.pid}/maps").read_text()
         opened = open_files(agent.pid)

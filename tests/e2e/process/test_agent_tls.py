@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from tests.support.harness.agents import run_esnode, started_agent
+from tests.support.harness.agents import run_esnode, started_agent, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -32,6 +32,12 @@ def test_the_agent_serves_https_and_the_command_line_finds_it(tmp_path: Path) ->
         port = int(str(agent.events("agent_started")[0]["addresses"][0]).rpartition(":")[2])  # type: ignore[index]
         context = ssl.create_default_context(cafile=str(authority))
         connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=10)
+
+        def has_read_cpu() -> bool:
+            connection.request("GET", "/metrics")
+            return b"esnode_cpu_load1" in connection.getresponse().read()
+
+        wait_until(has_read_cpu, seconds=30, why="a CPU reading")
         connection.request("GET", "/metrics")
         answer = connection.getresponse()
         body = answer.read()

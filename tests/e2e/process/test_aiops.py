@@ -81,7 +81,9 @@ def test_another_node_blames_a_slow_job_on_the_rack_budget(rack):
 
 def test_risk_and_timeline_survive_a_restart_and_a_dead_node_is_named(rack):
     first, second = rack.agents.values()
-    wait_until(lambda: scores(second) == [0, 0], seconds=30, why="the first scores")
+    wait_until(
+        lambda: scores(first) == scores(second) == [0, 0], seconds=30, why="the first scores"
+    )
     esnode(second, "simulated", "fault", 0, "ecc", "uncorrected", 1)
     wait_until(lambda: scores(second)[0] >= 50, seconds=60, why="a higher score")
     worst, *others = json.loads(rack.run("aiops", "risk", "--cluster", "--json"))[

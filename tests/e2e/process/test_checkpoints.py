@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders.checkpoint_trees import MIB, bytes_of, content_of, make_tree
-from tests.support.harness.agents import needs_root, private_mounts
+from tests.support.harness.agents import needs_root, private_mounts, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -33,6 +33,9 @@ def test_repeatedly_killed_download_resumes_to_the_same_tree(tmp_path: Path) -> 
             assert taker.stdout is not None
             assert taker.stdout.readline() == "begun\n"
             time.sleep(0.8)
+            wait_until(
+                lambda: any(state.glob("checkpoints/*/tree/big")), seconds=30, why="the file"
+            )
             taker.kill()
         (part,) = (state / "checkpoints").iterdir()
         written.append((part / "tree/big").stat().st_size)

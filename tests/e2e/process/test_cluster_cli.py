@@ -147,4 +147,8 @@ def test_reimaged_node_reuses_its_name_after_forget(
     rack.run(first, "forget", "gpu-02", "--yes")
 
     assert refused == ""
-    assert "the name gpu-02 was released from node" in rack.run(reimaged, "log")
+    wait_until(
+        lambda: "the name gpu-02 was released from node" in rack.run(reimaged, "log"),
+        seconds=30,
+        why="the record reaches the new node",
+    )

@@ -2,7 +2,6 @@
 
 import json
 import signal
-import time
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -42,7 +41,11 @@ def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -
 
         rack.agents[THREE].process.send_signal(signal.SIGSTOP)
         stack.callback(rack.agents[THREE].process.send_signal, signal.SIGCONT)
-        time.sleep(1.0)  # until nobody is shown what was told before
+        wait_until(
+            lambda: "held" in [job["state"] for job in listed(rack, on=ONE)["jobs"]],
+            seconds=30,
+            why="the cached listing expires",
+        )
         told = rack.run("cluster", "jobs", with_stderr=True)
 
         assert moved[-8:] in told

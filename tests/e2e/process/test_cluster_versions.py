@@ -58,6 +58,10 @@ class Mixed:
         nodes = self.document(asked)["nodes"]
         return next(one for one in nodes if one["name"] == (asked if name == "self" else name))
 
+    def all_agree(self, asked: str) -> bool:
+        """Whether all of them have the same member records."""
+        return self.document(asked, "?view=all")["cluster"]["view"]["agreeing"] == len(self.agents)
+
     def knows_all(self, asked: str) -> bool:
         """Whether it sees all of them, and what each of them draws."""
         nodes = self.document(asked).get("nodes", [])
@@ -85,6 +89,7 @@ def test_agents_of_two_versions_see_each_other_and_what_each_draws(
         wait_until(partial(mixed.knows_all, name), seconds=20, why=f"{name} knows all")
 
     for name, agent in mixed.agents.items():
+        wait_until(partial(mixed.all_agree, name), seconds=20, why="the member records converge")
         document = mixed.document(name, "?view=all")
         view = document["cluster"]["view"]
         rejected = agent.samples("esnode_cluster_rejected_total")

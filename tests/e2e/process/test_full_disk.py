@@ -4,7 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import needs_root, private_mounts, run_esnode, running_agent
+from tests.support.harness.agents import (
+    needs_root,
+    private_mounts,
+    run_esnode,
+    running_agent,
+    wait_until,
+)
 
 pytestmark = [pytest.mark.process, needs_root]
 
@@ -45,7 +51,7 @@ def test_an_agent_whose_state_folder_is_full_still_serves(tmp_path: Path) -> Non
     state.mkdir()
     with running_agent(tmp_path, state_dir=state, within=private_mounts(full_disk(state))) as agent:
         assert agent.get("/metrics").status == 200
-        assert agent.value("esnode_cpus") is not None
+        wait_until(lambda: agent.value("esnode_cpus"), seconds=30, why="a CPU reading")
         (warning,) = agent.events("state_dir_unusable")
         assert "No space left on device" in str(warning["detail"])
 

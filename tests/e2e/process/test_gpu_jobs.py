@@ -25,6 +25,9 @@ def test_pods_and_jobs_are_attributed_to_their_gpus(tmp_path: Path) -> None:
         wait_until(
             lambda: len(agent.samples("esnode_gpu_job_info")) == 3, seconds=20, why="three GPUs"
         )
+        wait_until(
+            lambda: len(agent.samples("esnode_gpu_power_watts")) == 8, seconds=30, why="readings"
+        )
         uuids = {_label(labels, "uuid") for labels in agent.samples("esnode_gpu_info")}
         found = {
             (_label(labels, "uuid") in uuids, _label(labels, "pod"), _label(labels, "job_id"))

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.harness.agents import needs_root, private_mounts, run_esnode, wait_until
 from tests.support.harness.migration_racks import FAULTY, MovingRack
+from tests.support.harness.nvml_agents import wait_for_ups
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
@@ -28,6 +29,12 @@ def rack(tmp_path: Path) -> Iterator[MovingRack]:
         rack = MovingRack(tmp_path, stack)
         rack.form()
         yield rack
+
+
+def restart(rack: MovingRack, name: str, **more: object) -> None:
+    """Wait for both GPUs too: a node that has read only one can win the placement."""
+    rack.agents[name].end(signal.SIGKILL)
+    wait_for_ups(rack.start(name, **more), True, True)
 
 
 def test_job_migrates_with_its_checkpoint_and_back(rack: MovingRack) -> None:
@@ -89,8 +96,7 @@ def test_job_that_does_not_fit_is_placed_on_another_node(rack: MovingRack) -> No
 def test_job_is_not_stopped_if_its_checkpoint_does_not_fit_the_destination(
     rack: MovingRack,
 ) -> None:
-    rack.agents[TWO].end(signal.SIGKILL)
-    rack.start(TWO, ESNODE_CHECKPOINT_FREE_GIB="1000000")
+    restart(rack, TWO, ESNODE_CHECKPOINT_FREE_GIB="1000000")
     job = rack.submit(ONE)
     rack.wait_for(job, ONE)
     wait_until(lambda: rack.output.stat().st_size > 100, seconds=30, why="some work")
@@ -110,8 +116,7 @@ def test_job_is_not_stopped_if_its_checkpoint_does_not_fit_the_destination(
 def test_a_job_is_not_sent_where_its_files_are_not(rack: MovingRack, tmp_path: Path) -> None:
     here = tmp_path / "apart" / "only-here"
     here.mkdir(parents=True)
-    rack.agents[TWO].end(signal.SIGKILL)
-    rack.start(TWO, within=(*private_mounts(f"mount -t tmpfs none {here.parent}"), *FAULTY))
+    restart(rack, TWO, within=(*private_mounts(f"mount -t tmpfs none {here.parent}"), *FAULTY))
     job = rack.submit(
         ONE,
         f"workdir: {here}\n{SHARED}",
@@ -143,6 +148,11 @@ def test_drained_node_loses_its_jobs_and_gets_none_until_undrained(
     why = rack.run("migrate", "counter", "--dry-run", on=other)
     assert "is being drained: new fans" in why
     rack.run("cluster", "undrain", at, on=THREE)
+    wait_until(
+        lambda: "is being drained" not in rack.run("migrate", "counter", "--dry-run", on=other),
+        seconds=30,
+        why="the undrain reaches the node",
+    )
     rack.run("migrate", "counter", "--to", at, on=other)
     assert rack.wait_for(job, at) == at
 

@@ -13,6 +13,7 @@ from tests.support.harness.job_agents import (
     jobs,
     main_pid,
     order,
+    output,
     state,
     submit,
     wait_for,
@@ -44,7 +45,7 @@ trap 'sleep 0.5; echo $n > saved; touch checkpoint_ready' USR1
 trap 'exit 0' TERM
 n=$(cat saved 2>/dev/null || echo 0)
 echo from $n
-while true; do n=$((n+1)); sleep 0.1; done
+while true; do n=$((n+1)); echo step $n; sleep 0.1; done
 """
 
 
@@ -86,7 +87,7 @@ def test_job_is_stopped_after_checkpoint_and_resumes_from_it(place):
         job = submit(agent, SAVER, more)
         wait_for(agent, job, "running")
         first = main_pid(agent, job)
-        time.sleep(1)
+        wait_until(lambda: "step 4" in output(agent, job), seconds=30, why="some progress")
 
         order(agent, "stop", "--requeue", job)
         wait_until(
@@ -96,7 +97,9 @@ def test_job_is_stopped_after_checkpoint_and_resumes_from_it(place):
         )
         saved = int((agent.state_dir / "jobs" / job / "work" / "saved").read_text())
         wait_until(
-            lambda: f"from {saved}" in order(agent, "logs", job), seconds=30, why="its own word"
+            lambda: f"from {saved}" in order(agent, "logs", job, "--tail=all"),
+            seconds=30,
+            why="its own word",
         )
 
     assert saved > 3

@@ -103,9 +103,10 @@ def test_a_job_whose_supervisor_was_killed_is_seen_and_killed(tmp_path, kind):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_continuously_forking_job_is_killed(tmp_path, kind):
-    script = "fork() { while :; do sleep 0.01 & done; }; trap '' TERM; fork & fork"
+    script = "fork() { while :; do sleep 0.01 & done; }; trap '' TERM; echo ready; fork & fork"
     with bench(tmp_path / "jobs", kind) as place:
         job = place.bash(f"ulimit -u 4000; {script}", stop={"grace": "100ms"})
+        place.wait_for_text(place.path(job, "output.log"))
         time.sleep(0.3)
 
         place.adapter.stop(job)
@@ -233,13 +234,14 @@ def test_job_in_restart_backoff_is_alive_and_stops_immediately(place):
     [
         pytest.param("running", "sleep 600", id="running"),
         pytest.param("waiting", "exit 1", id="waiting for a restart"),
-        pytest.param("stopping", "trap '' TERM; sleep 600; sleep 600", id="stopping"),
+        pytest.param("stopping", "trap '' TERM; echo ready; sleep 600; sleep 600", id="stopping"),
     ],
 )
 def test_job_can_be_ended_after_supervisor_kill_in_any_phase(place, phase, script):
     policy = "always" if phase == "waiting" else "never"
     job = place.bash(script, restart={"policy": policy, "maximum": 3, "backoff": "60s"})
     if phase == "stopping":
+        place.wait_for_text(place.path(job, "output.log"))
         place.adapter.stop(job)
     place.wait_for_phase(job, phase)
     place.signal_supervisor(job, signal.SIGKILL)

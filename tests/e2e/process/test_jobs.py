@@ -3,7 +3,6 @@
 import json
 import os
 import signal
-import time
 
 import pytest
 
@@ -88,10 +87,13 @@ def test_jobs_outlive_a_killed_agent_and_are_adopted_and_none_runs_twice(place):
 
 def test_job_exit_while_agent_is_down_is_recorded(place):
     with running_agent(place, HARDWARE) as agent:
-        job = submit(agent, "sleep 1; echo done; exit 0", "devices: {gpu: 1}")
+        script = f"until [ -e {place}/finish ]; do sleep 0.1; done; echo done; exit 0"
+        job = submit(agent, script, "devices: {gpu: 1}")
         wait_for(agent, job, "running")
+        supervisor = supervisor_pid(agent, job)
         agent.end(signal.SIGKILL)
-    time.sleep(1.5)
+    (place / "finish").touch()
+    wait_until(lambda: not is_alive(supervisor), seconds=30, why="the job's exit")
 
     with running_agent(place, HARDWARE) as agent:
         wait_for(agent, job, "succeeded", seconds=30)
@@ -241,4 +243,4 @@ def test_unowned_job_processes_are_killed_before_new_jobs_start(place):
         wait_until(lambda: not is_alive(pid), seconds=30, why="the end of a job without a right")
         wait_until(lambda: agent.events("jobs_note"), seconds=30, why="a line about it")
         assert jobs(agent) == {}
-        assert state(agent, submit(agent, "sleep 1")) in ("queued", "starting", "running")
+        assert state(agent, submit(agent, "sleep 600")) in ("queued", "starting", "running")
