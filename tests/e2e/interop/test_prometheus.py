@@ -74,7 +74,14 @@ def test_prometheus_scrapes_and_its_sums_are_right(agent: AgentProcess, tmp_path
         assert server.target()["lastError"] == ""
         draw_watts = server.one("sum(esnode_gpu_power_watts)") or 0
         assert 8 * 400 < draw_watts < 8 * 700
-        rate = server.one("sum(rate(esnode_gpu_energy_joules_total[8s]))")
+        # A median, because one late tick at the edge of a window moves its rate by a seventh.
+        rates = "sum(rate(esnode_gpu_energy_joules_total[8s]))[9s:1s]"
+        wait_until(
+            lambda: (server.one("sum(count_over_time(up[1m]))") or 0) >= 18,
+            seconds=60,
+            why="nine full windows",
+        )
+        rate = server.one(f"quantile_over_time(0.5, {rates})")
         assert rate == pytest.approx(draw_watts, rel=0.03)
         assert server.one("count(esnode_gpu_up == 1)") == 8
         assert server.one("esnode_gpus_found") == 8
