@@ -153,11 +153,15 @@ class CollectorScheduler:
     def reading(self) -> Reading:
         """Return the latest sample and status of every scheduled source."""
         now = self._clock()
+        for source in self._sources.values():
+            source.worker.harvest(now)
+        # A finished discovery without its targets would look like a node that has none.
+        for planned in self._plan.collectors:
+            self._follow(planned)
         parts: dict[str, Any] = {field: {} for field in _TARGET_FIELDS.values()}
         statuses = []
         for (collector, target), source in self._sources.items():
             worker = source.worker
-            worker.harvest(now)
             statuses.append(worker.status)
             if worker.sample is None:
                 continue

@@ -270,6 +270,21 @@ async def test_a_hung_source_is_counted_once_across_a_change_of_plan() -> None:
         assert (statuses(collection)["cpu"].stalls_total, hang.calls) == (1, 1)
 
 
+async def test_finished_discovery_is_never_shown_without_its_targets(monkeypatch):
+    monkeypatch.setattr("esnode.telemetry.scheduler.DISCOVERY_POLL_SECONDS", 600)
+    collection, fan = real(), Fan("gpu", {"one": lambda: "fine"})
+    async with trio.open_nursery() as nursery:
+        with Hang() as fan.look:
+            nursery.start_soon(collection.run, plan_of(fan, interval=600, deadline=600))
+            await until(lambda: fan.look.calls == 1)
+            await trio.sleep(0.2)  # the round stops waiting for the discovery
+        await until(lambda: is_in(collection, "gpu", "ok"))
+        sources = set(statuses(collection))
+        nursery.cancel_scope.cancel()
+
+    assert sources == {"gpu", "gpu:one"}
+
+
 async def test_late_discovery_result_is_still_applied() -> None:
     collection = real()
     with Hang() as hang:
