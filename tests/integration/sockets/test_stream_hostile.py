@@ -249,7 +249,7 @@ async def test_hundreds_of_connections_from_one_place_leave_room_for_others(
 async def test_many_clients_behind_one_address_connect_without_delay(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
-    mock_clock.autojump_threshold = 1  # the clock advances only if both ends wait for a timer
+    mock_clock.autojump_threshold = 10  # the clock advances only if both ends wait for a timer
     ends = [End.make(tmp_path, f"gpu-{number:03}") for number in range(1, 6)]
     answered: list[bytes] = []
 
