@@ -9,6 +9,7 @@ from cluster.rack.domain_ids import domain_id_of
 from cluster.rack.ledger.commands import MILLION, Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint, request_document
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin.inventory import InventoryNode, number_of, read_machines
 from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.capacity.rack import node_slots
@@ -78,7 +79,7 @@ def read_capacity(
             if not reading.demand
         )
         raise Rejected(f"no node of rack {rack} reports GPUs with a power limit", *reasons)
-    return describe_capacity(
+    document = describe_capacity(
         rack,
         layout,
         watts,
@@ -90,7 +91,21 @@ def read_capacity(
         draw=draw,
         fallback_watts=fallback_watts,
         feeds=feeds,
-    ) | {"warnings": [f"{note}."] if note else []}
+    )
+    chosen, others = document["outlook"]["recommendation"], _other_budgets(rack, domains)
+    if note:  # as a budget, the assumed part would be a cut, and gain nothing
+        chosen |= {"method": None, "gain": None, "command": None, "steps": []}
+    elif others and chosen["steps"]:
+        check = f"Check that the budgets of {shortened_list(others)} leave room for this set-up"
+        chosen["steps"].insert(0, f"{check}, with any peak: the gain assumes that they do.")
+    return document | {"is_part_assumed": bool(note), "warnings": [f"{note}."] if note else []}
+
+
+def _other_budgets(name: str, domains: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Return the racks and domains that share nodes with a rack or a domain."""
+    racks = next((set(one["racks"]) for one in domains if one["id"] == name), {name})
+    above = {one["id"] for one in domains if racks.intersection(one["racks"])}
+    return sorted((racks | above) - {name})
 
 
 def _proposed_layout(rack: str, machines: Sequence[InventoryNode]) -> Layout:

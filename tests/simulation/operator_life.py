@@ -234,6 +234,15 @@ def raise_under_a_full_row_predicts_no_gain():
     assert re.search(rf"row-a +[1-9]\d*% +{slowdown:.0%}", preview)
     preview = site.keyed("n1", "power budget set row-a 3kW --dry-run").output
     assert re.search(r"r02 +\d+% +[1-9]\d*%", preview)
+    site.wait(60)
+    for subject in ("r01", "--by rack"):
+        text = site.run("n1", f"power capacity {subject}").output
+        assert "No set-up is recommended" in text
+        assert "budget set" not in text
+    site.load(0.0, "n2")
+    site.wait(120)
+    text = site.run("n1", "power capacity row-a --since 1m").output
+    assert "Check that the budgets of r01, r02 leave room" in text
     assert "the budget of row-a" in site.sign("n1", "power budget set r01 900W").output
 
 

@@ -87,6 +87,8 @@ def _conclusion(document: Document) -> Iterator[str]:
         yield from verdict.recommendation(best)
     elif any(_chosen(one)["method"] and one["rack"] for one in racks):
         yield "No set-up is recommended: the fallback is too low for each rack that would gain."
+    elif any(one.get("is_part_assumed") for one in racks):
+        yield "No set-up is recommended for a single rack; predict the domains named below."
     else:
         yield "esnode would not make any named rack faster than tuned static caps."
 
@@ -102,7 +104,9 @@ def _notes(document: Document) -> Iterator[str]:
 def _row(rack: Document) -> list[str]:
     read, outlook, chosen = rack["recording"], rack["outlook"], _chosen(rack)
     setup = "budget too low" if outlook["rows"][0]["missing_watts"] else "no gain"
-    if chosen["method"] and not chosen["command"]:
+    if rack.get("is_part_assumed"):
+        setup = "row or feed binds"
+    elif chosen["method"] and not chosen["command"]:
         setup = "fallback too low"
     elif chosen["method"]:
         is_peak = chosen["method"] == "peak"

@@ -77,7 +77,8 @@ def recorded_draw(document: Document) -> Iterator[str]:
         basis = "metered" if read["metered_ratio"] > 0.95 else "estimated from the GPUs"
         basis = "partly metered" if 0.05 < read["metered_ratio"] <= 0.95 else basis
         above = read["above_budget_seconds"]
-        verdict = f"above the budget for {duration(above)}" if above else "never above the budget"
+        bound = "its assumed part" if document.get("is_part_assumed") else "the budget"
+        verdict = f"above {bound} for {duration(above)}" if above else f"never above {bound}"
         gaps = " The draw during gaps is unknown." * (read["coverage_ratio"] < 0.99)
         yield (
             f"The highest draw was {kilowatts(read['highest_watts'])} ({basis}), at "
@@ -98,6 +99,8 @@ def recommendation(document: Document) -> Iterator[str]:
             yield f"The budget is in watts; did you mean {watts}kW?"
         elif "origin" in document and not outlook.get("is_after_calibration"):
             yield "Check that reserve under the assumptions; --rest changes it."
+    elif document.get("is_part_assumed"):
+        yield "No set-up is recommended for this rack alone: a budget above it binds first."
     elif chosen and chosen["method"] and not chosen["command"]:
         yield (
             "No set-up is recommended: the fallback must be at least "

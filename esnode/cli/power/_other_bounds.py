@@ -48,7 +48,8 @@ def with_other_bounds(
         lines += [
             "",
             table(["SLOWDOWN UNDER", "PRESENT LOAD", "ALL GPUS BUSY"], rows),
-            "These budgets also apply; expect the largest slowdown. Each is its nodes' mean.",
+            "These budgets also apply, so expect the largest slowdown.",
+            "Each figure is the mean over that budget's nodes.",
         ]
     if found := [
         f"{kind} {shortened_list(names)}" for kind in bounds if (names := sorted(bounds[kind]))

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from esnode.display.html_page import Page
 
 _BASIS = (
-    "Speeds are relative to no caps, and are means over the demand named below.",
+    "Speeds are relative to no caps, and are means over the demand that was read.",
     "Added nodes are assumed to have the same hardware and load as the existing ones.",
 )
 _POINT = "A point is 1% of the speed without any caps."
@@ -47,9 +47,9 @@ def render_capacity(document: Mapping[str, Any]) -> str:
             *_fallback_lines(document),
         ),
         _lines(*verdict.recommendation(document)),
+        _lines(*_demand_lines(document)),
         labelled(_legend(document)),
         _lines(*_BASIS, _POINT, *_range_lines(document)),
-        _lines(*_demand_lines(document)),
     ]
     if assumptions := document.get("assumptions"):
         rows = [[one["subject"], one["option"], one["text"]] for one in assumptions]
@@ -241,6 +241,8 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
         )
         lines.append(f"Recorded demand of {len(recorded)}/{len(nodes)} nodes, {start} to {end}.")
         lines += verdict.short_record_warning(start, end)
+    else:
+        lines.append("! No demand is recorded, so this rests on a single reading.")
     if origin := document.get("origin"):
         lines.append(f"Source: {origin}.")
     lines += (f"! {warning}" for warning in document.get("warnings", ()))

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from esnode.power.admin.memberships import RetirePlan
 
 _CAPS_LEGEND = (
-    "NEW CAP assumes the current shares; nodes keep trading them as load changes.\n"
+    "Caps are for this budget and the current shares, which nodes trade unless frozen.\n"
     "MINIMUM is the least that a node's jobs need. Peers top up a lower NEW CAP if they can."
 )
 _PEAK_LEGEND = "Caps under a peak are upper bounds; each node's meter holds its cap lower."
