@@ -1,0 +1,21 @@
+"""The training hook, and the files through which the agent talks to it.
+
+`esnode_hook` is copied out of this package and runs inside the user's Python. The other modules
+run in esnode.
+"""
+
+from esnode._instrument.esnode_hook.environment import hook_environment
+from esnode._instrument.esnode_hook.formats import EXIT_CODE, STATE_FOLDER
+from esnode._instrument.esnode_hook.request_file import write_request
+from esnode._instrument.installation import install
+from esnode._instrument.status import HookStatus, read_status
+
+__all__ = [
+    "EXIT_CODE",
+    "STATE_FOLDER",
+    "HookStatus",
+    "hook_environment",
+    "install",
+    "read_status",
+    "write_request",
+]

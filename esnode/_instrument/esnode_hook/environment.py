@@ -1,0 +1,45 @@
+"""The environment variables that load and configure the hook."""
+
+from __future__ import annotations
+
+import os
+
+CHECKPOINT_FOLDER = "ESNODE_JOB_HOOK_CHECKPOINT"
+JOB_ID = "ESNODE_JOB_HOOK_ID"
+ATTEMPT = "ESNODE_JOB_HOOK_ATTEMPT"
+REQUEST_FILE = "ESNODE_JOB_HOOK_REQUEST"
+
+# Set by `esnode instrument` only.
+RUN = "ESNODE_JOB_HOOK_RUN"
+"""Identifies the attempt where attempt numbers can repeat."""
+LAUNCHER_FOLDER = "ESNODE_JOB_HOOK_LAUNCHER"
+SHIELD = "ESNODE_JOB_HOOK_SHIELD"
+"""Set if the scheduler signals every process of the job."""
+
+
+def hook_environment(
+    *,
+    hook_folder: os.PathLike[str] | str,
+    checkpoint_folder: str | None,
+    job_id: str,
+    attempt: int | None,
+    request_file: str | None,
+    python_path: str | None,
+) -> dict[str, str]:
+    """Return the variables to add to a job's environment.
+
+    Paths must be absolute, because the job may change its directory. `python_path` is the job's
+    own `PYTHONPATH`. `attempt` must differ between the attempts of a job, on all nodes. Without
+    a checkpoint folder the hook does nothing.
+    """
+    search_path = [os.fspath(hook_folder)]
+    if python_path:
+        search_path.append(python_path)
+    # An empty value replaces an inherited one.
+    return {
+        "PYTHONPATH": os.pathsep.join(search_path),
+        CHECKPOINT_FOLDER: checkpoint_folder or "",
+        JOB_ID: job_id,
+        ATTEMPT: "" if attempt is None else str(attempt),
+        REQUEST_FILE: request_file or "",
+    }

@@ -1,0 +1,26 @@
+"""The names and format versions that the hook shares with its callers."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+
+STATUS_SCHEMA = "esnode.hook_status/1"
+REQUEST_SCHEMA = "esnode.hook_request/1"
+RESUME_SCHEMA = "esnode.hook_resume/1"
+
+STATE_FOLDER = ".esnode"
+"""In the checkpoint folder. Holds one folder per job."""
+STATUS_FILE = "status.json"
+
+EXIT_CODE = 143
+"""The exit code after a requested save: that of a process that SIGTERM ended."""
+
+_PLAIN_JOB_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
+
+
+def job_folder_name(job_id: str) -> str:
+    """Return a file name that no other job id has."""
+    if _PLAIN_JOB_ID.fullmatch(job_id):
+        return job_id
+    return "_" + hashlib.sha256(job_id.encode(errors="backslashreplace")).hexdigest()[:32]

@@ -1,0 +1,132 @@
+"""The record of the checkpoints from which one `train()` or `fit()` call can resume."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any
+
+from . import checkpoint_files
+from .files import read_document, replace_file
+from .formats import RESUME_SCHEMA
+
+RECORD_FILE = "resume.json"
+
+
+@dataclass
+class Checkpoint:
+    """A complete checkpoint."""
+
+    path: str
+    """Relative to the checkpoint folder if it lies inside, otherwise absolute."""
+    step: int
+    saved_at_unix_seconds: float
+    files: list[str]
+    fingerprint: str | None
+    is_own: bool
+    """Written by the hook, which may therefore remove it."""
+
+
+@dataclass
+class Call:
+    """The content of `RECORD_FILE`."""
+
+    signature: str
+    """A hash of the script's name, the model's structure and the length of training."""
+    arguments: str
+    """A hash of the values that may also change between attempts, such as the command line."""
+    position: int
+    """The number of earlier calls with that signature."""
+    started_in: str
+    """The run that last made this call."""
+    returned_in: str | None = None
+    """The run in which this call last returned."""
+    is_finished: bool = False
+    """The newest checkpoint is the end of training."""
+    result: Any = None
+    checkpoints: list[Checkpoint] = field(default_factory=list)
+    """Newest first: at most one of the hook and one of the script."""
+
+
+class ResumeRecord:
+    """A call's folder, with its record and the checkpoints that the hook wrote there."""
+
+    def __init__(self, checkpoint_folder: Path, folder: Path, call: Call) -> None:
+        self._checkpoint_folder = checkpoint_folder
+        self.folder = folder
+        self.call = call
+
+    @classmethod
+    def load(cls, checkpoint_folder: Path, folder: Path) -> ResumeRecord | None:
+        """Return the record in a folder; None if there is no valid record."""
+        fields = read_document(folder / RECORD_FILE, RESUME_SCHEMA)
+        if fields is None:
+            return None
+        try:
+            checkpoints = [_build(Checkpoint, entry) for entry in fields["checkpoints"]]
+            call = _build(Call, {**fields, "checkpoints": checkpoints})
+        except (KeyError, TypeError):
+            return None
+        return cls(checkpoint_folder, folder, call)
+
+    def store(self) -> None:
+        """Persist the record."""
+        self.folder.mkdir(parents=True, exist_ok=True)
+        content = json.dumps({"schema": RESUME_SCHEMA, **asdict(self.call)}, default=str)
+        replace_file(self.folder / RECORD_FILE, content.encode(), is_durable=True)
+
+    def newest_intact(self) -> Checkpoint | None:
+        """Return the newest checkpoint that is still as this job wrote it."""
+        return next(filter(self._is_intact, self.call.checkpoints), None)
+
+    def add(self, path: Path, step: int, *, is_own: bool) -> None:
+        """Record a complete checkpoint, then remove the hook's checkpoint that it supersedes."""
+        inside = checkpoint_files.relative_to(path, self._checkpoint_folder)
+        names = checkpoint_files.file_names(path)
+        if not names:
+            raise FileNotFoundError(f"{path} was not written")
+        new = Checkpoint(
+            path=str(inside or os.path.abspath(path)),
+            step=step,
+            saved_at_unix_seconds=time.time(),
+            files=names,
+            fingerprint=checkpoint_files.fingerprint(path, names),
+            is_own=is_own,
+        )
+        own = [old for old in self.call.checkpoints if old.is_own and old.path != new.path]
+        # A checkpoint outside the folder does not travel with the job, so it supersedes nothing.
+        self.call.checkpoints = [new] if inside else [new, *own]
+        self.call.is_finished = False
+        self.store()
+        if inside:
+            self._remove_intact(own)
+        self.remove_leftovers()
+
+    def remove_leftovers(self) -> None:
+        """Remove interrupted saves and superseded checkpoints from the call's folder."""
+        kept = {part for entry in self.call.checkpoints for part in Path(entry.path).parts}
+        for path in self.folder.iterdir():
+            if path.name != RECORD_FILE and path.name not in kept:
+                checkpoint_files.remove(path)
+
+    def delete(self) -> None:
+        """Remove the record and the hook's checkpoints."""
+        self._remove_intact([entry for entry in self.call.checkpoints if entry.is_own])
+        checkpoint_files.remove(self.folder)
+
+    def _is_intact(self, checkpoint: Checkpoint) -> bool:
+        path = self._checkpoint_folder / checkpoint.path
+        found = checkpoint_files.fingerprint(path, checkpoint.files)
+        return found is not None and found == checkpoint.fingerprint
+
+    def _remove_intact(self, checkpoints: list[Checkpoint]) -> None:
+        """Spare a checkpoint that has changed: it belongs to whoever overwrote it."""
+        for checkpoint in filter(self._is_intact, checkpoints):
+            checkpoint_files.remove(self._checkpoint_folder / checkpoint.path)
+
+
+def _build(kind: Any, fields: dict[str, Any]) -> Any:
+    return kind(**{name: fields[name] for name in kind.__dataclass_fields__})

@@ -1,0 +1,122 @@
+"""Keeps the scheduler's signal from ending a Python process while the job saves.
+
+Slurm signals every process of a step: launchers such as torchrun, the ranks and their DataLoader
+workers. A handler cannot see who sent a signal. It therefore waits a moment for `esnode
+instrument`, which gets the scheduler's signal too, to say whether the job is saving. Any other
+signal then has its usual effect.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+import time
+
+from .import_watcher import after_import
+
+TYPE_CHECKING = False  # importing `typing` would slow the start of every Python of the job
+if TYPE_CHECKING:
+    from types import FrameType
+    from typing import Any
+
+SAVING_FILE = "saving"
+"""Exists in the launcher's folder while signals are to be ignored."""
+PASSING_FILE = "passing"
+"""Exists once the launcher has got a signal that is to have its usual effect."""
+
+_DECISION_SECONDS = 1.0
+_POLL_SECONDS = 0.01
+_PIPE_READER_EXIT_SECONDS = 0.2
+
+
+class _Shield:
+    def __init__(self, launcher_folder: str) -> None:
+        self._folder = launcher_folder
+        self._set_handler = signal.signal
+        self._get_handler = signal.getsignal
+        self._handlers: dict[int, Any] = {}
+        """The handlers that the program believes to be in place."""
+        self._masks = threading.local()
+
+    def install(self) -> None:
+        for number in (signal.SIGTERM, signal.SIGUSR1):
+            self._handlers[number] = self._get_handler(number)
+            if self._handlers[number] is not None:  # None is a handler outside Python
+                self.signal(number, self._handlers[number])
+        vars(signal).update(signal=self.signal, getsignal=self.getsignal)
+        os.register_at_fork(
+            before=self._block, after_in_parent=self._unblock, after_in_child=self._unblock
+        )
+        after_import("torch.utils.data._utils.signal_handling", self._shield_workers)
+
+    def signal(self, signalnum: int, handler: Any) -> Any:
+        """Replace `signal.signal`."""
+        if signalnum not in self._handlers:
+            return self._set_handler(signalnum, handler)
+        is_shielded = callable(handler) or handler == signal.SIG_DFL
+        self._set_handler(signalnum, self._on_signal if is_shielded else handler)
+        previous = self._handlers[signalnum]
+        self._handlers[signalnum] = handler
+        return previous
+
+    def getsignal(self, signalnum: int) -> Any:
+        """Replace `signal.getsignal`."""
+        return self._handlers.get(signalnum, self._get_handler(signalnum))
+
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        if self._is_job_saving():
+            _discard_output_without_reader()
+            return
+        handler = self._handlers[number]
+        if callable(handler):
+            handler(number, frame)
+        else:
+            self._set_handler(number, signal.SIG_DFL)
+            os.kill(os.getpid(), number)
+
+    def _is_job_saving(self) -> bool:
+        deadline = time.monotonic() + _DECISION_SECONDS
+        while not os.path.exists(os.path.join(self._folder, SAVING_FILE)):
+            is_passing = os.path.exists(os.path.join(self._folder, PASSING_FILE))
+            if is_passing or time.monotonic() > deadline:
+                return False
+            time.sleep(_POLL_SECONDS)
+        return True
+
+    def _block(self) -> None:
+        """Hold signals across a fork: Python drops those that reach a child before it runs."""
+        self._masks.before_fork = signal.pthread_sigmask(signal.SIG_BLOCK, self._handlers)
+
+    def _unblock(self) -> None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, self._masks.before_fork)
+
+    def _shield_workers(self, module: Any) -> None:
+        """Replace the SIGTERM handler that each DataLoader worker installs from C++."""
+        original = module._set_worker_signal_handlers
+
+        def set_worker_signal_handlers() -> None:
+            original()
+            self.signal(signal.SIGTERM, lambda *_: os._exit(0))  # as PyTorch's, for the parent
+
+        module._set_worker_signal_handlers = set_worker_signal_handlers
+
+
+def _discard_output_without_reader() -> None:
+    """Keep `print` from failing if the signal has ended the reader of a pipe, such as `tee`."""
+    import select
+
+    time.sleep(_PIPE_READER_EXIT_SECONDS)
+    poller = select.poll()
+    for descriptor in (1, 2):
+        poller.register(descriptor, select.POLLERR)
+    for descriptor, events in poller.poll(0):
+        if events & select.POLLERR:
+            null = os.open(os.devnull, os.O_WRONLY)
+            os.dup2(null, descriptor)
+            os.close(null)
+
+
+def install(launcher_folder: str) -> None:
+    """Put the shield in front of this process's handlers for SIGTERM and SIGUSR1."""
+    _Shield(launcher_folder).install()

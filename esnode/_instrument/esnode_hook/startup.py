@@ -1,0 +1,32 @@
+"""Arms the hook when Python starts. Nothing else loads until the script imports a framework."""
+
+from __future__ import annotations
+
+import importlib
+import os
+
+from . import environment
+from .import_watcher import after_import
+
+_ADAPTERS = {
+    "transformers.trainer": ".huggingface",
+    "lightning.pytorch.trainer.trainer": ".lightning_fit",
+    "pytorch_lightning.trainer.trainer": ".lightning_fit",
+}
+
+
+def start() -> None:
+    """Watch for the frameworks' imports, if the job has a checkpoint folder."""
+    if not os.environ.get(environment.CHECKPOINT_FOLDER):
+        return
+    for name in _ADAPTERS:
+        after_import(name, _patch)
+    if os.environ.get(environment.SHIELD):
+        from . import signal_shield
+
+        signal_shield.install(os.environ[environment.LAUNCHER_FOLDER])
+
+
+def _patch(module: object) -> None:
+    adapter = _ADAPTERS[vars(module)["__name__"]]
+    importlib.import_module(adapter, __package__).patch(module)

@@ -1,0 +1,146 @@
+"""Waits for the command of `esnode instrument`, and turns SIGTERM and SIGUSR1 into a request."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import signal
+import time
+from typing import TYPE_CHECKING
+
+from . import launcher_link, process_tree
+from .formats import EXIT_CODE
+from .messages import describe, log
+from .request_file import write_request
+from .signal_shield import PASSING_FILE, SAVING_FILE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+_POLL_SECONDS = 0.05
+_LATE_SIGNAL_SECONDS = 1.0
+"""A scheduler's signal may end the command just before it reaches this process."""
+_LEFTOVERS_SECONDS = 10.0
+
+
+class Supervisor:
+    """Create this before the command starts, so that no signal is lost."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._stop_signals = (signal.SIGTERM, signal.SIGUSR1)
+        self._child = 0
+        self._exit_code: int | None = None
+        self._code_of_passed_signal: int | None = None
+        self._has_children = True
+        self._signals, wakeup = os.pipe()
+        os.set_blocking(wakeup, False)
+        signal.set_wakeup_fd(wakeup)
+        passed = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR2)
+        for number in (*self._stop_signals, signal.SIGCHLD):
+            signal.signal(number, lambda *_: None)
+        for number in passed:
+            if signal.getsignal(number) != signal.SIG_IGN:  # as under `nohup`
+                signal.signal(number, lambda *_: None)
+        process_tree.adopt_orphans()
+
+    def wait(self, child: int) -> int:
+        """Return the exit code for the command: its own, or 143 if a stop signal ended it."""
+        self._child = child
+        while self._exit_code is None:
+            self._handle(self._next_signals(None))
+        self._handle_until(lambda: not self._is_training(), _LATE_SIGNAL_SECONDS)
+        # torchrun turns the ranks' code into 1, and a shell script may turn it into 0.
+        if self._has_saved() or self._exit_code == self._code_of_passed_signal:
+            return EXIT_CODE
+        return self._exit_code
+
+    def _handle(self, numbers: list[int]) -> None:
+        for number in numbers:
+            if number in self._stop_signals:
+                self._stop(number)
+            elif number != signal.SIGCHLD and not _came_from_terminal(number):
+                self._signal_command(number)
+
+    def _handle_until(self, condition: Callable[[], bool], seconds: float) -> None:
+        deadline = time.monotonic() + seconds
+        while not condition() and time.monotonic() < deadline:
+            self._handle(self._next_signals(_POLL_SECONDS))
+
+    def _stop(self, number: int) -> None:
+        self._code_of_passed_signal = 128 + number
+        if not self._request_save():
+            self._pass_signals()
+            self._signal_command(number)
+            return
+        log(f"{signal.Signals(number).name} received; saving at the next step")
+        while self._is_training():
+            others = set(self._next_signals(_POLL_SECONDS)) - set(self._stop_signals)
+            self._handle(sorted(others))
+        self._pass_signals()
+        if not self._has_saved():
+            self._signal_command(number)
+            return
+        self._end_leftovers()
+
+    def _request_save(self) -> bool:
+        """Return whether a process will answer. One that starts training later exits at once."""
+        request = self._folder / launcher_link.REQUEST_FILE
+        try:
+            write_request(request, request_id=os.urandom(8).hex(), then_exit=True)
+            if not self._is_training():
+                return False
+            (self._folder / SAVING_FILE).touch()
+        except OSError as error:
+            log(f"cannot request a checkpoint: {describe(error)}")
+            return False
+        return True
+
+    def _pass_signals(self) -> None:
+        with contextlib.suppress(OSError):
+            (self._folder / SAVING_FILE).unlink(missing_ok=True)
+            (self._folder / PASSING_FILE).touch()
+
+    def _end_leftovers(self) -> None:
+        """End launchers and shells, which have nothing left to save."""
+        for number in (signal.SIGTERM, signal.SIGKILL):
+            self._signal_command(number)
+            process_tree.send_signal(process_tree.descendants(), number)
+            deadline = time.monotonic() + _LEFTOVERS_SECONDS
+            while self._has_children and time.monotonic() < deadline:
+                self._next_signals(_POLL_SECONDS)
+
+    def _signal_command(self, number: int) -> None:
+        if self._exit_code is None:
+            process_tree.send_signal([self._child], number)
+
+    def _next_signals(self, timeout_seconds: float | None) -> list[int]:
+        """Wait for signals, and collect the children that have exited."""
+        is_ready = select.select([self._signals], [], [], timeout_seconds)[0]
+        numbers = list(os.read(self._signals, 256)) if is_ready else []
+        try:
+            while (exited := os.waitpid(-1, os.WNOHANG))[0]:
+                if exited[0] == self._child:
+                    code = os.waitstatus_to_exitcode(exited[1])
+                    self._exit_code = code if code >= 0 else 128 - code
+        except ChildProcessError:
+            self._has_children = False
+        return numbers
+
+    def _is_training(self) -> bool:
+        return launcher_link.is_training(self._folder)
+
+    def _has_saved(self) -> bool:
+        return (self._folder / launcher_link.EXITED_FILE).exists()
+
+
+def _came_from_terminal(number: int) -> bool:
+    """Return whether the terminal has sent the signal to the command as well."""
+    if number not in (signal.SIGINT, signal.SIGQUIT):
+        return False
+    try:
+        return os.tcgetpgrp(0) == os.getpgrp()
+    except OSError:
+        return False

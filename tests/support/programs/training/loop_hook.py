@@ -1,0 +1,14 @@
+"""A plain loop that asks the hook for requests, and resumes by itself. It handles no signal."""
+
+import sys
+
+import common
+import loop_parts
+
+training = loop_parts.Training(common.argument_parser().parse_args())
+for batch in training.batches():
+    if hook := sys.modules.get("esnode_hook"):
+        hook.checkpoint_if_requested(training.step, training.save)
+    training.train_on(batch)
+common.report_weights(training.network)
+training.close()
