@@ -20,6 +20,7 @@ nav:
   - Overview: index.md
   - Getting started:
       - Quick start: quickstart.md
+      - One machine: one-machine.md
       - Tutorial: tutorial.md
       - Simulated hardware: operating/simulated.md
       - Platforms and support: platform-matrix.md

@@ -17,6 +17,11 @@ if command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]; then
     [ -x /usr/sbin/sshd ] || missing+=(openssh-server openssh-client)
     [ -x /lib/nut/dummy-ups ] || missing+=(nut-server nut-client)
     command -v nft >/dev/null || missing+=(nftables)
+    command -v podman >/dev/null || missing+=(podman)
+    command -v crun >/dev/null || missing+=(crun)
+    dpkg -s busybox-static >/dev/null 2>&1 || missing+=(busybox-static)
+    command -v ipmi_sim >/dev/null || missing+=(openipmi)
+    command -v ipmitool >/dev/null || missing+=(ipmitool)
     # For the NVML library of tests/support/fakes/nvml_library.
     command -v cc >/dev/null || missing+=(gcc)
     [ -e /usr/include/stdio.h ] || missing+=(libc6-dev)
@@ -40,14 +45,33 @@ fi
 venv=$(mktemp -d)/venv
 trap 'rm -rf "$(dirname "$venv")"' EXIT
 
+# For the container tests. Debian 12 packages the Docker client only together with its daemon.
+if command -v micromamba >/dev/null && ! command -v docker >/dev/null; then
+    micromamba create -q -y -p "$(dirname "$venv")/docker" --override-channels -c conda-forge docker-cli ||
+        echo "The Docker client is unavailable; its tests will skip" >&2
+    PATH=$PATH:$(dirname "$venv")/docker/bin
+fi
+
 # nvitop needs an older NVIDIA binding than ours, so it gets its own environment.
 peers="$(dirname "$venv")/peers"
 { python3 -m venv "$peers" && "$peers/bin/pip" install -q nvitop nvitop-exporter; } &
 apart=$!
 
+# Real training programs run in an environment without esnode.
+training=
+if [ -z "${TRAINING_ENV:-}" ]; then
+    export TRAINING_ENV=${venv%/*}/training
+    .ci/training-env "$TRAINING_ENV" &
+    training=$!
+fi
+export TORCH_PYTHON=$TRAINING_ENV/bin/python
+
 python3 -m venv "$venv"
 # The default editable mode would add 25 ms to each of thousands of test processes.
 "$venv/bin/pip" install -q -e '.[dev,docs]' --config-settings editable_mode=compat
-"$venv/bin/pip" install -q torch==2.13.0 || echo "PyTorch is unavailable; its tests will skip" >&2
+if [ -n "$training" ] && ! wait "$training"; then
+    echo "PyTorch or a training framework is unavailable; their tests will skip" >&2
+    unset TRAINING_ENV TORCH_PYTHON
+fi
 wait "$apart" || true
 PATH=$PATH:$peers/bin

@@ -2,9 +2,9 @@
 
 MODULES = {
     "esnode.abilities": "esnode.control.capabilities",
-    "esnode.accounting.speed": "esnode.migration.job_speed",
+    "esnode.accounting.speed": "esnode.migration._queries.job_speed",
     "esnode.acting": "esnode.control.guardrails",
-    "esnode.acting.forbidden": "esnode.workloads.protected_processes",
+    "esnode.acting.forbidden": "esnode.workloads._process.protected_processes",
     "esnode.acting.keeping": "esnode.control.guardrails.state_store",
     "esnode.acting.leases": "esnode.control.guardrails.leases",
     "esnode.acting.rules": "esnode.control.guardrails.rules",
@@ -219,37 +219,74 @@ MODULES = {
     "esnode.log": "esnode.runtime.log",
     "esnode.metrics.watched": "esnode.metrics.dependencies",
     "esnode.metrics.written": "esnode.metrics.textfile",
+    "esnode.migration.admission": "esnode.migration._transfer.admission",
+    "esnode.migration.backoff": "esnode.migration._transfer.backoff",
+    "esnode.migration.backup_sender": "esnode.migration._recovery.backup_sender",
+    "esnode.migration.backup_store": "esnode.migration._recovery.backup_store",
+    "esnode.migration.backups": "esnode.migration._recovery.backups",
+    "esnode.migration.blocked": "esnode.migration._placement.blocked",
+    "esnode.migration.checkpoint_receiver": "esnode.migration._transfer.checkpoint_receiver",
+    "esnode.migration.checkpoint_sender": "esnode.migration._transfer.checkpoint_sender",
     "esnode.migration.cluster_peers": "esnode.federation.cluster_peers",
+    "esnode.migration.cluster_scheduler": "esnode.migration._placement.cluster_scheduler",
+    "esnode.migration.counters": "esnode.migration._transfer.counters",
+    "esnode.migration.document": "esnode.migration._queries.document",
+    "esnode.migration.drain_plan": "esnode.migration._placement.drain_plan",
+    "esnode.migration.evacuation": "esnode.migration._placement.evacuation",
+    "esnode.migration.evictions": "esnode.migration._placement.evictions",
     "esnode.migration.fanout": "esnode.federation.fanout",
+    "esnode.migration.feasibility": "esnode.migration._placement.feasibility",
+    "esnode.migration.forwarding": "esnode.migration._queries.forwarding",
+    "esnode.migration.forwarding_wire": "esnode.migration._queries.forwarding_wire",
+    "esnode.migration.gpu_listing": "esnode.migration._queries.gpu_listing",
+    "esnode.migration.inbound": "esnode.migration._transfer.inbound",
+    "esnode.migration.job_speed": "esnode.migration._queries.job_speed",
+    "esnode.migration.job_wire": "esnode.migration._transfer.job_wire",
+    "esnode.migration.listing": "esnode.migration._queries.listing",
+    "esnode.migration.listing_wire": "esnode.migration._queries.listing_wire",
+    "esnode.migration.locating": "esnode.migration._queries.locating",
+    "esnode.migration.machine_wire": "esnode.migration._transfer.machine_wire",
+    "esnode.migration.node_selection": "esnode.migration._placement.node_selection",
+    "esnode.migration.outbound": "esnode.migration._transfer.outbound",
+    "esnode.migration.outbound_manager": "esnode.migration._transfer.outbound_manager",
+    "esnode.migration.ownership": "esnode.migration._transfer.ownership",
     "esnode.migration.peers": "esnode.federation.peers",
+    "esnode.migration.reclaim": "esnode.migration._recovery.reclaim",
+    "esnode.migration.recovery": "esnode.migration._recovery.recovery",
+    "esnode.migration.replacement": "esnode.migration._transfer.replacement",
+    "esnode.migration.replicas": "esnode.migration._transfer.replicas",
+    "esnode.migration.speeds": "esnode.migration._placement.speeds",
+    "esnode.migration.step_names": "esnode.migration._transfer.step_names",
+    "esnode.migration.tracing": "esnode.migration._queries.tracing",
+    "esnode.migration.verified_checkpoints": "esnode.migration._transfer.verified_checkpoints",
     "esnode.moving": "esnode.migration",
-    "esnode.moving.answering": "esnode.migration.inbound",
-    "esnode.moving.choosing": "esnode.migration.node_selection",
-    "esnode.moving.copies": "esnode.migration.replicas",
-    "esnode.moving.counting": "esnode.migration.counters",
-    "esnode.moving.document": "esnode.migration.document",
-    "esnode.moving.evacuating": "esnode.migration.evacuation",
-    "esnode.moving.hearing": "esnode.migration.node_selection",
-    "esnode.moving.judging": "esnode.migration.admission",
-    "esnode.moving.listed": "esnode.migration.listing_wire",
-    "esnode.moving.listing": "esnode.migration.listing",
-    "esnode.moving.luggage": "esnode.migration.checkpoint_receiver",
-    "esnode.moving.machine_wire": "esnode.migration.machine_wire",
-    "esnode.moving.mover": "esnode.migration.outbound_manager",
+    "esnode.moving.answering": "esnode.migration._transfer.inbound",
+    "esnode.moving.choosing": "esnode.migration._placement.node_selection",
+    "esnode.moving.copies": "esnode.migration._transfer.replicas",
+    "esnode.moving.counting": "esnode.migration._transfer.counters",
+    "esnode.moving.document": "esnode.migration._queries.document",
+    "esnode.moving.evacuating": "esnode.migration._placement.evacuation",
+    "esnode.moving.hearing": "esnode.migration._placement.node_selection",
+    "esnode.moving.judging": "esnode.migration._transfer.admission",
+    "esnode.moving.listed": "esnode.migration._queries.listing_wire",
+    "esnode.moving.listing": "esnode.migration._queries.listing",
+    "esnode.moving.luggage": "esnode.migration._transfer.checkpoint_receiver",
+    "esnode.moving.machine_wire": "esnode.migration._transfer.machine_wire",
+    "esnode.moving.mover": "esnode.migration._transfer.outbound_manager",
     "esnode.moving.moves": "esnode.migration.service",
     "esnode.moving.neighbours": "esnode.federation.peers",
-    "esnode.moving.offers": "esnode.migration.checkpoint_sender",
-    "esnode.moving.pausing": "esnode.migration.backoff",
-    "esnode.moving.proved": "esnode.migration.verified_checkpoints",
-    "esnode.moving.replacing": "esnode.migration.replacement",
-    "esnode.moving.rights": "esnode.migration.ownership",
-    "esnode.moving.seeking": "esnode.migration.cluster_scheduler",
-    "esnode.moving.speeds": "esnode.migration.speeds",
-    "esnode.moving.standing": "esnode.migration.reclaim",
-    "esnode.moving.staying": "esnode.migration.blocked",
-    "esnode.moving.tracing": "esnode.migration.tracing",
-    "esnode.moving.trip": "esnode.migration.outbound",
-    "esnode.moving.work": "esnode.migration.job_wire",
+    "esnode.moving.offers": "esnode.migration._transfer.checkpoint_sender",
+    "esnode.moving.pausing": "esnode.migration._transfer.backoff",
+    "esnode.moving.proved": "esnode.migration._transfer.verified_checkpoints",
+    "esnode.moving.replacing": "esnode.migration._transfer.replacement",
+    "esnode.moving.rights": "esnode.migration._transfer.ownership",
+    "esnode.moving.seeking": "esnode.migration._placement.cluster_scheduler",
+    "esnode.moving.speeds": "esnode.migration._placement.speeds",
+    "esnode.moving.standing": "esnode.migration._recovery.reclaim",
+    "esnode.moving.staying": "esnode.migration._placement.blocked",
+    "esnode.moving.tracing": "esnode.migration._queries.tracing",
+    "esnode.moving.trip": "esnode.migration._transfer.outbound",
+    "esnode.moving.work": "esnode.migration._transfer.job_wire",
     "esnode.moving_parts": "esnode.daemon.migration_factory",
     "esnode.neighbours": "esnode.federation.cluster_peers",
     "esnode.node": "esnode.daemon.node",
@@ -273,6 +310,7 @@ MODULES = {
     "esnode.placing.scoring": "esnode.workloads.scheduler.scoring",
     "esnode.plan": "esnode.telemetry.registry",
     "esnode.plight": "esnode.control.conditions",
+    "esnode.policy.workloads": "esnode.workloads._inventory.workloads",
     "esnode.power.audit": "esnode.power.report.audit",
     "esnode.power.boot_records": "esnode.power.enforce.boot_records",
     "esnode.power.cap_link": "esnode.power.enforce.cap_link",
@@ -400,26 +438,68 @@ MODULES = {
     "esnode.user_directory": "esnode.runtime.user_directory",
     "esnode.work_parts": "esnode.daemon.workload_factory",
     "esnode.worker": "esnode.telemetry.worker",
+    "esnode.workloads.adapters": "esnode.workloads._process.adapters",
     "esnode.workloads.answering": "esnode.workloads.engine_health",
-    "esnode.workloads.book": "esnode.workloads.state",
-    "esnode.workloads.choosing": "esnode.workloads.decisions",
-    "esnode.workloads.contexts": "esnode.workloads.gpu_contexts",
+    "esnode.workloads.book": "esnode.workloads._model.state",
+    "esnode.workloads.cgroups": "esnode.workloads._process.cgroups",
+    "esnode.workloads.checkpointing": "esnode.workloads._process.checkpointing",
+    "esnode.workloads.choosing": "esnode.workloads._placement.decisions",
+    "esnode.workloads.contexts": "esnode.workloads._inventory.gpu_contexts",
+    "esnode.workloads.decisions": "esnode.workloads._placement.decisions",
+    "esnode.workloads.draining": "esnode.workloads._process.draining",
     "esnode.workloads.driver": "esnode.workloads.manager",
-    "esnode.workloads.explaining": "esnode.workloads.local_scheduler",
-    "esnode.workloads.folding": "esnode.workloads.outcome",
-    "esnode.workloads.forgetting": "esnode.workloads.retention",
+    "esnode.workloads.explaining": "esnode.workloads._placement.local_scheduler",
+    "esnode.workloads.external": "esnode.workloads._inventory.external",
+    "esnode.workloads.fencing": "esnode.workloads._process.fencing",
+    "esnode.workloads.folding": "esnode.workloads._model.outcome",
+    "esnode.workloads.forgetting": "esnode.workloads._model.retention",
+    "esnode.workloads.gpu_contexts": "esnode.workloads._inventory.gpu_contexts",
+    "esnode.workloads.gpu_environment": "esnode.workloads._process.gpu_environment",
+    "esnode.workloads.ids": "esnode.workloads._model.ids",
+    "esnode.workloads.job": "esnode.workloads._model.job",
+    "esnode.workloads.journal": "esnode.workloads._model.journal",
+    "esnode.workloads.launch": "esnode.workloads._process.launch",
+    "esnode.workloads.learned_curves": "esnode.workloads._placement.learned_curves",
+    "esnode.workloads.leftovers": "esnode.workloads._process.leftovers",
+    "esnode.workloads.local": "esnode.workloads._process.local",
+    "esnode.workloads.local_scheduler": "esnode.workloads._placement.local_scheduler",
+    "esnode.workloads.machine": "esnode.workloads._placement.machine",
     "esnode.workloads.means": "esnode.workloads.dependencies",
-    "esnode.workloads.others": "esnode.workloads.external",
-    "esnode.workloads.places": "esnode.workloads.local_scheduler",
-    "esnode.workloads.remains": "esnode.workloads.leftovers",
-    "esnode.workloads.room_making": "esnode.workloads.preemption",
-    "esnode.workloads.spec_reading": "esnode.workloads.spec_parser",
+    "esnode.workloads.metering": "esnode.workloads._inventory.metering",
+    "esnode.workloads.others": "esnode.workloads._inventory.external",
+    "esnode.workloads.outcome": "esnode.workloads._model.outcome",
+    "esnode.workloads.output": "esnode.workloads._process.output",
+    "esnode.workloads.places": "esnode.workloads._placement.local_scheduler",
+    "esnode.workloads.plain_yaml": "esnode.workloads._model.plain_yaml",
+    "esnode.workloads.preemption": "esnode.workloads._placement.preemption",
+    "esnode.workloads.process_checks": "esnode.workloads._process.process_checks",
+    "esnode.workloads.processes": "esnode.workloads._process.processes",
+    "esnode.workloads.protected_processes": "esnode.workloads._process.protected_processes",
+    "esnode.workloads.records": "esnode.workloads._model.records",
+    "esnode.workloads.references": "esnode.workloads._model.references",
+    "esnode.workloads.remains": "esnode.workloads._process.leftovers",
+    "esnode.workloads.requirements": "esnode.workloads._placement.requirements",
+    "esnode.workloads.retention": "esnode.workloads._model.retention",
+    "esnode.workloads.room_making": "esnode.workloads._placement.preemption",
+    "esnode.workloads.runnable": "esnode.workloads._process.runnable",
+    "esnode.workloads.runner": "esnode.workloads._process.runner",
+    "esnode.workloads.signal_handlers": "esnode.workloads._process.signal_handlers",
+    "esnode.workloads.simulated": "esnode.workloads._process.simulated",
+    "esnode.workloads.spec": "esnode.workloads._model.spec",
+    "esnode.workloads.spec_parser": "esnode.workloads._model.spec_parser",
+    "esnode.workloads.spec_reading": "esnode.workloads._model.spec_parser",
+    "esnode.workloads.spec_values": "esnode.workloads._model.spec_values",
+    "esnode.workloads.state": "esnode.workloads._model.state",
     "esnode.workloads.supervisor.becoming": "esnode.workloads.supervisor.spawn",
     "esnode.workloads.supervisor.keeper": "esnode.workloads.supervisor.loop",
     "esnode.workloads.tasks": "esnode.workloads.legacy_tasks",
-    "esnode.workloads.tending": "esnode.workloads.runner",
-    "esnode.workloads.untouchable": "esnode.workloads.process_checks",
-    "esnode.workloads.use_files": "esnode.workloads.usage_store",
+    "esnode.workloads.tending": "esnode.workloads._process.runner",
+    "esnode.workloads.time_limits": "esnode.workloads._model.time_limits",
+    "esnode.workloads.topology": "esnode.workloads._placement.topology",
+    "esnode.workloads.untouchable": "esnode.workloads._process.process_checks",
+    "esnode.workloads.usage_store": "esnode.workloads._inventory.usage_store",
+    "esnode.workloads.use_files": "esnode.workloads._inventory.usage_store",
+    "esnode.workloads.weights": "esnode.workloads._process.weights",
     "esnode.yielding": "esnode.control.preemption",
 }
 
@@ -986,32 +1066,32 @@ NAMES: dict[str, dict[str, str]] = {
         "WRITTEN": "TEXTFILE",
         "written_blocks": "textfile_blocks",
     },
-    "esnode.migration.admission": {
+    "esnode.migration._transfer.admission": {
         "Account": "LocalAccounts",
         "LOOKED_MAX": "CACHE_ENTRIES_MAX",
         "MachineJudge": "JobAdmission",
         "at_its_best": "with_healthy_gpus",
     },
-    "esnode.migration.backoff": {
+    "esnode.migration._transfer.backoff": {
         "PAUSE_FACTOR": "BACKOFF_FACTOR",
         "PAUSE_SECONDS": "BACKOFF_SECONDS",
         "PAUSE_SECONDS_MAX": "BACKOFF_SECONDS_MAX",
         "pause_left_seconds": "backoff_remaining_seconds",
     },
-    "esnode.migration.blocked": {
+    "esnode.migration._placement.blocked": {
         "STAYING": "BLOCKED_JOBS_RPC",
         "Stay": "BlockedJob",
         "Staying": "BlockedJobs",
         "TOLD_JOBS_MAX": "RESPONSE_JOBS_MAX",
     },
-    "esnode.migration.checkpoint_receiver": {
+    "esnode.migration._transfer.checkpoint_receiver": {
         "KEPT_SECONDS": "RETENTION_SECONDS",
         "Luggage": "CheckpointReceiver",
         "place_of": "checkpoint_location",
         "takes_along": "needs_checkpoint_transfer",
         "why_not_carried": "why_not_transferable",
     },
-    "esnode.migration.checkpoint_sender": {
+    "esnode.migration._transfer.checkpoint_sender": {
         "LOOK_SECONDS": "ESTIMATE_SECONDS",
         "Offers": "CheckpointSender",
     },
@@ -1096,7 +1176,7 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.migration.checkpoints.writer": {
         "Filling": "CheckpointWriter",
     },
-    "esnode.migration.cluster_scheduler": {
+    "esnode.migration._placement.cluster_scheduler": {
         "AGAIN_SECONDS": "RETRY_SECONDS",
         "ASKED": "SEARCHING",
         "LOOKED_MAX": "SEARCH_RESULTS_MAX",
@@ -1105,45 +1185,45 @@ NAMES: dict[str, dict[str, str]] = {
         "MACHINE": "CAPACITY_RPC",
         "Seeker": "ClusterScheduler",
     },
-    "esnode.migration.counters": {
+    "esnode.migration._transfer.counters": {
         "MoveCounts": "MigrationCounters",
     },
-    "esnode.migration.document": {
+    "esnode.migration._queries.document": {
         "describe_held": "describe_blocked",
         "describe_place": "describe_reservation",
         "describe_trip": "describe_migration",
     },
-    "esnode.migration.evacuation": {
+    "esnode.migration._placement.evacuation": {
         "AGAIN_SECONDS": "RETRY_SECONDS",
         "LOOK_SECONDS": "POLL_SECONDS",
         "LeavingRules": "EvacuationGuardrails",
         "OWN_CAUSES": "AUTOMATIC_CAUSES",
     },
-    "esnode.migration.inbound": {
+    "esnode.migration._transfer.inbound": {
         "Answering": "InboundMigrations",
     },
-    "esnode.migration.job_wire": {
+    "esnode.migration._transfer.job_wire": {
         "TooLarge": "JobTooLarge",
         "Work": "MigratingJob",
         "decode_work": "decode_job",
         "encode_work": "encode_job",
     },
-    "esnode.migration.listing": {
+    "esnode.migration._queries.listing": {
         "KEPT_SECONDS": "CACHE_SECONDS",
         "Listing": "JobLister",
         "Told": "NodeJobs",
     },
-    "esnode.migration.listing_wire": {
+    "esnode.migration._queries.listing_wire": {
         "TOLD_BYTES_MAX": "RESPONSE_BYTES_MAX",
         "TOLD_JOBS_MAX": "RESPONSE_JOBS_MAX",
         "decode_told": "decode_job_list",
         "each_once": "merge_job_lists",
         "encode_told": "encode_job_list",
     },
-    "esnode.migration.machine_wire": {
+    "esnode.migration._transfer.machine_wire": {
         "T": "esnode.runtime.decoding:T",
     },
-    "esnode.migration.node_selection": {
+    "esnode.migration._placement.node_selection": {
         "ASKED_MAX": "QUERIED_NODES_MAX",
         "HEAR_SECONDS": "TRIGGER_INTERVAL_SECONDS",
         "Option": "NodeOption",
@@ -1151,35 +1231,35 @@ NAMES: dict[str, dict[str, str]] = {
         "room_makers": "preemption_nodes",
         "would_make_room": "can_preempt_on",
     },
-    "esnode.migration.outbound": {
+    "esnode.migration._transfer.outbound": {
         "CheckpointOf": "CheckpointProvider",
         "LOOK_SECONDS": "POLL_SECONDS",
         "Trip": "OutboundMigration",
         "TripMeans": "MigrationDependencies",
     },
-    "esnode.migration.outbound_manager": {
+    "esnode.migration._transfer.outbound_manager": {
         "KEPT_TRIPS": "HISTORY_MAX",
         "Mover": "OutboundManager",
     },
-    "esnode.migration.ownership": {
+    "esnode.migration._transfer.ownership": {
         "BookRights": "JournalOwnership",
         "known_of": "ownership_of",
         "right_of": "ownership_token_for",
     },
-    "esnode.migration.reclaim": {
+    "esnode.migration._recovery.reclaim": {
         "LOOK_SECONDS": "POLL_SECONDS",
         "STANDING": "OWNERSHIP_RPC",
         "Sighting": "PeerJobRecord",
         "Standing": "OwnershipMonitor",
     },
-    "esnode.migration.replacement": {
+    "esnode.migration._transfer.replacement": {
         "LOOK_SECONDS": "POLL_SECONDS",
         "LOST_LOOKS": "UNPLACED_POLLS_MAX",
         "SERVING": "READINESS_RPC",
         "Serving": "ServerStatus",
         "Stage": "ReplacementStage",
     },
-    "esnode.migration.replicas": {
+    "esnode.migration._transfer.replicas": {
         "Copies": "ReplacementJobs",
         "Vain": "FailedReplacement",
         "heir_of": "replacement_of",
@@ -1188,7 +1268,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Moves": "MigrationService",
         "NotMoved": "MigrationRefused",
     },
-    "esnode.migration.verified_checkpoints": {
+    "esnode.migration._transfer.verified_checkpoints": {
         "Proved": "VerifiedCheckpoints",
     },
     "esnode.policy.job_actions": {
@@ -1543,11 +1623,11 @@ NAMES: dict[str, dict[str, str]] = {
         "PATIENCE_SECONDS": "HANDOFF_SECONDS",
         "Terms": "PollTiming",
     },
-    "esnode.workloads.adapters": {
+    "esnode.workloads._process.adapters": {
         "Given": "JobAllocation",
         "Seen": "AttemptStatus",
     },
-    "esnode.workloads.decisions": {
+    "esnode.workloads._placement.decisions": {
         "Chosen": "ScheduledStart",
         "Decided": "SchedulingResult",
         "Leave": "JobActionPermit",
@@ -1560,77 +1640,81 @@ NAMES: dict[str, dict[str, str]] = {
         "WorkMeans": "WorkloadDependencies",
         "nothing_to_lay_out": "skip_restore",
     },
-    "esnode.workloads.external": {
+    "esnode.workloads._inventory.external": {
         "OLD_LOOKS": "STALE_POLLS",
+        "OURS": "esnode.workloads._inventory.workloads:OWN",
         "OtherWork": "ExternalWorkload",
         "Others": "ExternalWorkloads",
     },
-    "esnode.workloads.job": {
+    "esnode.workloads._inventory.workloads": {
+        "scheduled_workloads": "esnode.schedulers.status:scheduled_workloads",
+    },
+    "esnode.workloads._model.job": {
         "Contradicted": "InvalidJobTransition",
     },
-    "esnode.workloads.launch": {
+    "esnode.workloads._process.launch": {
         "DAMAGE": "PARSE_ERRORS",
         "Process": "ProcessIdentity",
         "State": "SupervisorState",
         "was_told": "was_launched",
     },
-    "esnode.workloads.learned_curves": {
+    "esnode.workloads._placement.learned_curves": {
         "BUSY_RATIO": "esnode.power.capacity.uncapped_draw:BUSY_RATIO",
         "SMOOTHING_RATIO": "esnode.power.capacity.uncapped_draw:SMOOTHING_RATIO",
         "uncapped_draw_ratio": "esnode.power.capacity.uncapped_draw:uncapped_draw_ratio",
     },
-    "esnode.workloads.leftovers": {
+    "esnode.workloads._process.leftovers": {
         "LOOK_SECONDS": "POLL_SECONDS",
         "Remains": "LeftoverProcesses",
         "Runs": "JobEpochs",
     },
-    "esnode.workloads.local": {
+    "esnode.workloads._process.local": {
         "LOOK_SECONDS": "POLL_SECONDS",
     },
-    "esnode.workloads.local_scheduler": {
+    "esnode.workloads._placement.local_scheduler": {
         "LocalPlacer": "LocalScheduler",
     },
-    "esnode.workloads.machine": {
+    "esnode.workloads._placement.machine": {
         "PowerRoom": "PowerHeadroom",
         "need_of": "resource_request_of",
     },
     "esnode.workloads.manager": {
         "Workloads": "WorkloadManager",
     },
-    "esnode.workloads.metering": {
+    "esnode.workloads._inventory.metering": {
         "Counted": "UsageAccumulator",
         "Served": "ServedModels",
         "Use": "JobUsage",
     },
-    "esnode.workloads.outcome": {
+    "esnode.workloads._model.outcome": {
         "AGAIN_SECONDS": "START_RETRY_SECONDS",
         "End": "AttemptEnd",
         "again_in_seconds": "retry_in_seconds",
         "fold_end": "attempt_end_record",
         "may_go_on": "may_restart_after_interruption",
     },
-    "esnode.workloads.output": {
+    "esnode.workloads._process.output": {
         "Output": "LogChunk",
         "TURNS_MAX": "ROTATIONS_MAX",
     },
-    "esnode.workloads.preemption": {
+    "esnode.workloads._placement.preemption": {
         "room_of": "preemption_request_of",
         "with_yields": "with_preemptible_gpus",
     },
-    "esnode.workloads.process_checks": {
+    "esnode.workloads._process.process_checks": {
         "why_untouchable": "why_protected",
     },
-    "esnode.workloads.processes": {
+    "esnode.workloads._process.processes": {
         "Looked": "ProcessScan",
         "Named": "TaggedProcess",
         "find_named": "find_tagged",
         "look_for_named": "scan_tagged",
     },
-    "esnode.workloads.protected_processes": {
+    "esnode.workloads._process.protected_processes": {
         "Described": "ProcessAttributes",
         "forbidden_line": "protection_reason",
     },
-    "esnode.workloads.records": {
+    "esnode.workloads._model.records": {
         "Forgotten": "JobExpired",
         "Handed": "HandedOver",
         "Kept": "JobSnapshot",
@@ -1638,13 +1722,13 @@ NAMES: dict[str, dict[str, str]] = {
         "Purpose": "StopPurpose",
         "StopAsked": "StopRequested",
     },
-    "esnode.workloads.retention": {
+    "esnode.workloads._model.retention": {
         "LOOK_SECONDS": "POLL_SECONDS",
         "Seen": "RetentionClock",
         "forget_for_ever": "run_retention",
         "old_ends": "expiry_records",
     },
-    "esnode.workloads.runner": {
+    "esnode.workloads._process.runner": {
         "FOR_GOOD": "TERMINAL_PURPOSES",
         "LOOK_AGE_RATIO": "POLL_AGE_RATIO",
         "LOOK_OFTEN_SECONDS": "FAST_POLL_SECONDS",
@@ -1689,10 +1773,10 @@ NAMES: dict[str, dict[str, str]] = {
         "Room": "NodeReservations",
         "Rooms": "ReservationTable",
     },
-    "esnode.workloads.simulated": {
+    "esnode.workloads._process.simulated": {
         "LoadDoor": "SimulatedLoadTarget",
     },
-    "esnode.workloads.state": {
+    "esnode.workloads._model.state": {
         "Book": "JobTable",
         "kept_spec": "encode_stored_spec",
         "read_kept_spec": "decode_stored_spec",
@@ -1717,10 +1801,10 @@ NAMES: dict[str, dict[str, str]] = {
         "TOLD_BYTES_MAX": "ERROR_BYTES_MAX",
         "become_job": "exec_job",
     },
-    "esnode.workloads.topology": {
+    "esnode.workloads._placement.topology": {
         "Groups": "TopologyGroups",
     },
-    "esnode.workloads.usage_store": {
+    "esnode.workloads._inventory.usage_store": {
         "keep_use": "persist_usage",
         "read_use": "load_usage",
     },
@@ -1797,23 +1881,23 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "trouble": "error",
         },
     },
-    "esnode.migration.admission": {
+    "esnode.migration._transfer.admission": {
         "JobAdmission": {
             "look_for_files": "check_files",
             "look_for_room": "check_disk_space",
             "look_up": "resolve_user",
         },
     },
-    "esnode.migration.cluster_scheduler": {
+    "esnode.migration._placement.cluster_scheduler": {
         "ClusterScheduler": {"look": "rank_nodes"},
     },
-    "esnode.migration.listing": {
+    "esnode.migration._queries.listing": {
         "JobLister": {"look": "list_jobs"},
     },
-    "esnode.migration.outbound_manager": {
+    "esnode.migration._transfer.outbound_manager": {
         "OutboundManager": {"why_not": "refusal_reason"},
     },
-    "esnode.migration.replicas": {
+    "esnode.migration._transfer.replicas": {
         "ReplacementJobs": {"why_not": "refusal_reason"},
     },
     "esnode.migration.service": {
@@ -1911,10 +1995,10 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.telemetry.worker": {
         "Call": {"begun_at_seconds": "started_at_seconds"},
     },
-    "esnode.workloads.decisions": {
+    "esnode.workloads._placement.decisions": {
         "PreemptionRequest": {"told": "pending_reason"},
     },
-    "esnode.workloads.journal": {
+    "esnode.workloads._model.journal": {
         "JobJournal": {"book": "table"},
     },
     "esnode.workloads.manager": {
@@ -1922,10 +2006,11 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "begun": "started",
             "book": "job_table",
             "means": "deps",
+            "tenders": "runners",
             "trouble": "error",
         },
     },
-    "esnode.workloads.runner": {
+    "esnode.workloads._process.runner": {
         "JobRunner": {"trouble": "error"},
     },
     "esnode.workloads.scheduler.reservations": {

@@ -10,6 +10,8 @@ from cluster.rack.meter import MeterReport
 
 FALLBACK_ID = "fallback"
 """The ID under which a fallback in force appears as a limit."""
+BREAKER_RATIO = 1.25
+"""A breaker's full rating, over its continuous one."""
 INTERVAL_SECONDS_MAX = 2.0
 HOLD_SECONDS = 30.0
 """After a failure, every feed must work for this long."""
@@ -25,6 +27,9 @@ _SKEW_SECONDS = 5.0
 _STUCK_SECONDS = 10.0
 _MOVED_RATIO, _MOVED_WATTS = 0.15, 200.0
 _SHARE_SAMPLES = 11
+_REFRESH_SECONDS_MAX = 35.0
+"""A value that lasts longer shows a steady load, not a slow meter."""
+_REFRESH_SLACK_RATIO = 1.25
 
 
 class FeedReading(NamedTuple):
@@ -71,6 +76,26 @@ def feed_problem(watts: Mapping[str, float | None], ratio: float = _WEAK_RATIO) 
     return ""
 
 
+class RefreshPeriod:
+    """Learns how often a meter renews its value. Polling more often only repeats that value."""
+
+    def __init__(self) -> None:
+        self._changed_seconds = -inf
+        self._shortest_seconds = inf
+
+    def note_change(self, now: float) -> None:
+        """Record that the value differs from the previous one."""
+        self._shortest_seconds = min(self._shortest_seconds, now - self._changed_seconds)
+        self._changed_seconds = now
+
+    @property
+    def seconds(self) -> float:
+        """How long a working meter may repeat an outdated value; 0 until that is known."""
+        if self._shortest_seconds > _REFRESH_SECONDS_MAX:
+            return 0.0
+        return _REFRESH_SLACK_RATIO * self._shortest_seconds
+
+
 class _StuckCheck:
     """Finds a meter whose value stays exactly the same while the other feeds' load moves."""
 
@@ -81,9 +106,12 @@ class _StuckCheck:
         """Of the other feeds: when this value last changed, and by their usual ratio to it."""
         self._agreed_seconds = 0.0
         self._is_stuck = False
+        self._refresh = RefreshPeriod()
 
     def update(self, watts: float, others_watts: float, now: float, *, is_settling: bool) -> bool:
         self._ratios.append(others_watts / watts)
+        if self._watts not in (None, watts):
+            self._refresh.note_change(now)
         if watts != self._watts or is_settling:
             self._is_stuck &= watts == self._watts
             self._watts = watts
@@ -93,7 +121,7 @@ class _StuckCheck:
             for one in self._expected_watts
         ):
             self._agreed_seconds = now
-        self._is_stuck |= now - self._agreed_seconds >= _STUCK_SECONDS
+        self._is_stuck |= now - self._agreed_seconds >= max(_STUCK_SECONDS, self._refresh.seconds)
         return self._is_stuck
 
 

@@ -18,6 +18,8 @@ RETRY_SECONDS = 0.3
 RETRY_SECONDS_MAX = 5.0
 POLL_AGE_SECONDS_MAX = 1.5
 """How long a poll is valid, from its start. Slow polls extend this up to twofold."""
+_SLOW_DELAY_SECONDS_MAX = 5.5
+"""The extension for a very slow driver, on which two polls and a write can each take 2 s."""
 NONCOMPLIANCE_SECONDS = 5.0
 """A draw above the cap for longer than this is non-compliance, not meter lag."""
 RAISE_WATTS_MIN = 5
@@ -123,9 +125,10 @@ class Actuator:
         self._failures_count, self._takes_no_cap = 0, False
         self._retry_seconds = RETRY_SECONDS
 
-    def expect_poll_delay(self, seconds: float) -> None:
+    def expect_poll_delay(self, seconds: float, *, is_slow: bool = False) -> None:
         """Keep the last poll valid for longer, because the next is planned later or is slow."""
-        self._poll_age_seconds_max = POLL_AGE_SECONDS_MAX + min(seconds, POLL_AGE_SECONDS_MAX)
+        longest = _SLOW_DELAY_SECONDS_MAX if is_slow else POLL_AGE_SECONDS_MAX
+        self._poll_age_seconds_max = POLL_AGE_SECONDS_MAX + min(seconds, longest)
 
     def set_exact(self, *, is_exact: bool) -> None:
         """Write even the smallest increase, or skip those below `RAISE_WATTS_MIN`."""

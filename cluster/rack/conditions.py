@@ -1,14 +1,13 @@
 """Node conditions: what is wrong with a node, or worth knowing about it.
 
-To add a condition, add its kind and traits here, and report it from `esnode.control.conditions`.
-Status, gossip, cluster warnings, metrics and the console need no change. If a person should act,
-add a next step to `esnode.sdk._alerts` and a rule to `docs/dashboards/alerts.yaml`.
+`KIND_TRAITS` states the effects of each kind. `docs/architecture.md` has the steps for adding one.
 """
 
 from enum import StrEnum
 from typing import NamedTuple, TypedDict
 
 from cluster.base.structs import dataclass
+from cluster.rack.migration.causes import Cause
 
 
 class Severity(StrEnum):
@@ -24,8 +23,10 @@ class ConditionKind(StrEnum):
 
     GPU_FAULT = "gpu_fault"
     DRIVER_MISMATCH = "driver_mismatch"
+    FABRIC_NOT_READY = "fabric_not_ready"
     SUPPLY_FAULT = "supply_fault"
     HARDWARE_FAULT = "hardware_fault"
+    HARDWARE_WEAR = "hardware_wear"
     OVERHEATING = "overheating"
     THERMAL_SLOWDOWN = "thermal_slowdown"
     POWER_GATE_CLOSED = "power_gate_closed"
@@ -44,6 +45,7 @@ class ConditionKind(StrEnum):
     POWER_LIMIT = "power_limit"
     POWER_LIMIT_UNMET = "power_limit_unmet"
     POWER_FALLBACK = "power_fallback"
+    POWER_WITHHELD = "power_withheld"
     POWER_METER_UNUSABLE = "power_meter_unusable"
     CONTROLLER_FAILING = "controller_failing"
     SCHEDULER_UNAVAILABLE = "scheduler_unavailable"
@@ -82,12 +84,43 @@ class KindTraits(NamedTuple):
     is_cluster_warning: bool = False
     """Whether `esnode cluster status` lists it among the warnings."""
     has_flag: bool = True
+    excludes_gpus: bool = False
+    """Whether the affected GPUs get no new esnode job, in any control mode."""
+    drain_cause: Cause | None = None
+    """Set if the node is drained in Slurm or Kubernetes."""
+    migration_cause: Cause | None = None
+    """Set if running jobs move away."""
+    event_kind: str = ""
+    """Set if the timeline shows the start and the end as a fault."""
 
 
 _K, (_CRITICAL, _WARNING, _INFO) = ConditionKind, Severity
 KIND_TRAITS: dict[str, KindTraits] = {
-    _K.GPU_FAULT: KindTraits(_CRITICAL, "A GPU needs a reset, reboot or repair", True),
-    _K.DRIVER_MISMATCH: KindTraits(_CRITICAL, "New processes cannot use the GPU driver", True),
+    _K.GPU_FAULT: KindTraits(
+        _CRITICAL,
+        "A GPU needs a reset, reboot or repair",
+        True,
+        excludes_gpus=True,
+        drain_cause=Cause.FAULT,
+        migration_cause=Cause.FAULT,
+        event_kind="gpu",
+    ),
+    _K.DRIVER_MISMATCH: KindTraits(
+        _CRITICAL,
+        "New processes cannot use the GPU driver",
+        True,
+        excludes_gpus=True,
+        drain_cause=Cause.DRIVER,
+        event_kind="gpu",
+    ),
+    _K.FABRIC_NOT_READY: KindTraits(
+        _CRITICAL,
+        "The NVLink fabric is not ready; check Fabric Manager",
+        True,
+        excludes_gpus=True,
+        drain_cause=Cause.FABRIC,
+        event_kind="gpu",
+    ),
     _K.POWER_CAP_IGNORED: KindTraits(_CRITICAL, "Ignores its cap in an overloaded rack", True),
     _K.RACK_OVER_BUDGET: KindTraits(_CRITICAL, "The rack is over its budget", has_flag=False),
     _K.CLUSTER_FAULT: KindTraits(_CRITICAL, "The node's cluster membership is impaired", True),
@@ -99,12 +132,25 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.POWER_FALLBACK: KindTraits(_WARNING, "A feed is not known to work: fallback in force", True),
     _K.OVERHEATING: KindTraits(_WARNING, "A GPU is overheating", True),
     _K.THERMAL_SLOWDOWN: KindTraits(_WARNING, "A GPU is in thermal slowdown", True),
-    _K.POWER_GATE_CLOSED: KindTraits(_WARNING, "The node's power cap is not in force", True),
+    _K.POWER_GATE_CLOSED: KindTraits(
+        _WARNING, "The node's power cap is not in force", True, drain_cause=Cause.GATE
+    ),
     _K.CONTROLLER_FAILING: KindTraits(_WARNING, "A controller is failing", True),
     _K.SCHEDULER_UNAVAILABLE: KindTraits(_WARNING, "Slurm or Kubernetes is unavailable", True),
-    _K.POWER_BRAKE: KindTraits(_WARNING, "The power brake slows a GPU", True),
-    _K.SUPPLY_FAULT: KindTraits(_WARNING, "A power supply has failed or is missing", True),
-    _K.HARDWARE_FAULT: KindTraits(_WARNING, "A drive, RAID array or DIMM is failing", True),
+    _K.POWER_BRAKE: KindTraits(
+        _WARNING,
+        "The power brake slows a GPU",
+        True,
+        excludes_gpus=True,
+        drain_cause=Cause.BRAKE,
+        event_kind="power",
+    ),
+    _K.SUPPLY_FAULT: KindTraits(
+        _WARNING, "A power supply has failed or is missing", True, event_kind="power"
+    ),
+    _K.HARDWARE_FAULT: KindTraits(
+        _WARNING, "A drive, RAID array or DIMM is failing", True, event_kind="alarm"
+    ),
     _K.INVITE_EXPIRING: KindTraits(_WARNING, "An invite for new nodes expires soon", True),
     _K.POLICY_FIRING: KindTraits(_INFO, "A policy is firing"),
     _K.GPU_THROTTLE: KindTraits(_WARNING, "A GPU has reduced its clocks"),
@@ -117,19 +163,29 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.FAILED_SOURCE: KindTraits(_WARNING, "A collector is failing", True),
     _K.STALLED_SOURCE: KindTraits(_WARNING, "A collector is not responding", True),
     _K.GPU_EXCLUDED: KindTraits(_INFO, "A hot or failing GPU gets no new jobs", True),
+    _K.HARDWARE_WEAR: KindTraits(_INFO, "A drive or GPU shows wear, but works", has_flag=False),
     _K.POWER_METER_UNUSABLE: KindTraits(_INFO, "Without a meter, the peak is not used", True),
     _K.OBSERVE: KindTraits(_INFO, "A controller would act, but is in observe mode", True),
     _K.RATE_LIMITED: KindTraits(_INFO, "A controller exceeded its hourly limit", True),
-    _K.GPU_TOO_HOT: KindTraits(_INFO, "A GPU is hot enough to evacuate", has_flag=False),
+    _K.GPU_TOO_HOT: KindTraits(
+        _INFO,
+        "A GPU is hot enough to evacuate",
+        has_flag=False,
+        drain_cause=Cause.HEAT,
+        migration_cause=Cause.HEAT,
+    ),
     _K.EMERGENCY_THROTTLE: KindTraits(
         _INFO, "An emergency throttle lowers the caps after an overload", has_flag=False
     ),
     _K.FROZEN: KindTraits(_INFO, "The node is frozen: no trading, migration or policies"),
     _K.FREEZE_PENDING: KindTraits(_INFO, "The frozen node has not reached its fixed limits"),
     _K.POWER_CAPPED: KindTraits(_INFO, "A GPU runs at its power cap, as intended"),
+    _K.POWER_WITHHELD: KindTraits(_INFO, "An absent node holds power that others need"),
     _K.POWER_LIMIT: KindTraits(_INFO, "The rack is under a temporary power limit"),
     _K.JOB_LIMIT_NOT_APPLIED: KindTraits(_INFO, "A job's own limit is not applied", has_flag=False),
-    _K.POWER_SHORTAGE: KindTraits(_INFO, "Power demand exceeds the node's cap", has_flag=False),
+    _K.POWER_SHORTAGE: KindTraits(
+        _INFO, "Power demand exceeds the node's cap", has_flag=False, migration_cause=Cause.SHORTAGE
+    ),
     _K.CONTROL_PAUSED: KindTraits(_INFO, "Automatic actions are paused", True),
     _K.SITE_LIMITED: KindTraits(_INFO, "Only the site's own GPU limits hold work back", True),
     _K.OVER_ENVELOPE: KindTraits(_INFO, "The node draws more than its power envelope"),

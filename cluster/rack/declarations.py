@@ -35,6 +35,8 @@ class Declaration:
     parts: tuple[PowerDomainId, ...] = ()
     meters: tuple[str, ...] | None = None
     """None leaves the meters as they are."""
+    ends_cut: bool = False
+    """The present budget, if it is this one, no longer counts as a cut. Since 0.6.0."""
 
     @property
     def limit_watts(self) -> int:
@@ -46,7 +48,9 @@ def encode_declaration(declaration: Declaration) -> OpaqueCommand:
     """Return the statement that an operator signs."""
     one = declaration
     fields = (one.domain_id, one.budget_watts, one.peak_watts, one.parts)
-    later = () if one.meters is None else (one.meters,)
+    later: tuple[Value, ...] = () if one.meters is None else (one.meters,)
+    if one.ends_cut:
+        later = (one.meters, True)
     return OpaqueCommand(kind=DECLARATION_KIND, body=encode_document((*fields, *later)))
 
 
@@ -64,6 +68,7 @@ def decode_declaration(body: bytes) -> Declaration:
                 peak_watts=None if peak is None else read_number(peak, WATTS_MAX),
                 parts=tuple(ids),
                 meters=_read_meters(later[0]) if later else None,
+                ends_cut=later[1:2] == [True],
             )
         case _:
             raise Malformed("invalid declaration record")

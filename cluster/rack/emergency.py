@@ -10,7 +10,8 @@ steps. One witness can cut at most half, and only for a few minutes unless it is
 reader.
 
 With independent rack meters, every node evaluates the gossiped total. A cut is then released only
-while the meters show room for the next step.
+while the meters show room for the next step. If a meter is lost, the nodes' draw and the other load
+that it last measured must leave that room.
 
 Source: S. Li et al., Thunderbolt, OSDI 2020 (multiplicative decrease, random release).
 """
@@ -173,15 +174,19 @@ class EmergencyThrottle:
             return []
         excess, reason = -inf, f"a {self._noun} meter failed"
         if draw.watts is not None:
-            self._metered_until = now - draw.age_seconds - lag_seconds
+            self._metered_until = now - draw.age_seconds - draw.repeated_seconds - lag_seconds
             excess = draw.watts - MEASURED_RATIO_MAX * budget_total_watts
             reason = f"the {self._noun}'s meters show {draw.watts:.0f} W of {budget_total_watts} W"
         cut_parts = self._cut_parts
         step_watts = (cut_parts - self._released_cut()) / MILLION * budget_watts
+        highest_excess = excess
+        if draw.is_lost:
+            assumed_watts = inf if draw.assumed_watts is None else draw.assumed_watts
+            highest_excess = max(excess, assumed_watts - MEASURED_RATIO_MAX * budget_total_watts)
         if excess > 0 and (self._raised_at is None or self._raised_at <= self._metered_until):
             deepest = MILLION if draw.is_corroborated else max(cut_parts, CUT_ALONE_PARTS_MAX)
             cut_parts = min(deepest, self._deeper_cut(excess, budget_watts))
-        elif not cut_parts or not (draw.is_lost or excess + step_watts > 0):
+        elif not cut_parts or highest_excess + step_watts <= 0:
             return []
         return self._request(cut_parts, reason, now, is_only_reader=True)
 

@@ -132,14 +132,14 @@ class LimitEnforcer:
                 continue
             row, age = self._rebalancer.row(node_id), self._rebalancer.age_seconds(node_id, now)
             if row is None or age is None or row.epoch != own.epoch or not row.version.sequence:
-                worst = max(worst, *(version.watts for version in config.budgets))
+                worst = max(worst, self._rebalancer.highest_budget_watts(node_id, config.budgets))
             elif age < _REPORT_SECONDS:
                 rows[node_id], live[node_id] = row, row.version
             elif row.version.watts <= watts and now - age >= self._required_seconds:
                 rows[node_id] = row  # silent, but it confirmed these limits
             else:
-                since = (one for one in config.budgets if one.sequence >= row.version.sequence)
-                worst = max(worst, row.version.watts, *(version.watts for version in since))
+                highest = self._rebalancer.highest_budget_watts(node_id, config.budgets)
+                worst = max(worst, row.version.watts, highest)
         shares = holdings(rows, own.node_id, state.last_in)
         values = {node_id: live[node_id].watts if node_id in live else watts for node_id in rows}
         confirmed = {node_id for node_id in rows if values[node_id] <= watts}

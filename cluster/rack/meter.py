@@ -75,6 +75,10 @@ class MeteredDraw:
     """A meter failed, so the draw may be higher."""
     is_corroborated: bool = False
     """Two nodes read each working meter."""
+    repeated_seconds: float = 0.0
+    """How much older than its poll a value may be, because a meter refreshes slowly."""
+    assumed_watts: float | None = None
+    """While a meter is lost: the nodes' draw plus the highest other load that was measured."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,6 +12,7 @@ from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import replace
 from cluster.rack import actuator as hardware
+from cluster.rack._confirmed import Confirmations
 from cluster.rack._gangs import balanced_demand
 from cluster.rack.actuator import Actuator
 from cluster.rack.continuous_budget import scaled_demand
@@ -35,7 +36,7 @@ from cluster.rack.loans import Loans
 from cluster.rack.meter import MeteredDraw
 from cluster.rack.power_domain import PowerDomain, row_of
 from cluster.rack.power_effects import Constraint, Effect, EntryPersisted, PowerView, SetCap
-from cluster.rack.rebalancing import deadband_watts
+from cluster.rack.rebalancing import TRANSFER_WATTS_MIN, deadband_watts
 from cluster.rack.regulator import BudgetControl, MeanRegulator
 from cluster.rack.rows import NO_DEMAND, AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId
@@ -68,13 +69,14 @@ class RackPower:
         rng: random.Random,
         decide_seconds: float = DECIDE_SECONDS,
         awaits_configs: bool = False,
+        confirmations: Confirmations | None = None,
     ) -> None:
         """Start from the persisted ledgers.
 
         `decide_seconds` batches demand changes. `rack_currency` applies to every machine in the
         rack, member or not. `may_found` is False if an expected ledger is missing. With
         `awaits_configs`, no cap is chosen until `apply_configs`: the ledgers alone do not show a
-        domain that has yet to admit this node.
+        domain that has yet to admit this node. `confirmations` were persisted before this start.
         """
         self._own = own
         self._rack_domain_id = rack_currency
@@ -115,6 +117,8 @@ class RackPower:
         """Members whose agents ignore a peak. The driver keeps this current."""
         self._racks: Mapping[NodeId, str] = {}
         self._awaits_configs = awaits_configs
+        self._confirmations = confirmations or {}
+        self._is_leaving = False
 
     def set_racks(self, racks: Mapping[NodeId, str]) -> None:
         """Set each node's rack. Call before `apply_configs` if a domain may span racks."""
@@ -268,6 +272,32 @@ class RackPower:
     def set_lending(self, *, may_lend: bool) -> None:
         """Allow or forbid loans of unused allowance."""
         self.may_lend = may_lend
+
+    def set_leaving(self, *, is_leaving: bool) -> None:
+        """Keep at most an equal share, from the next demand on, because the node will stop."""
+        self._is_leaving = is_leaving
+
+    def trade_now(self, now: float) -> list[Effect]:
+        """Start the due transfers without the delay that batches demand changes."""
+        self._trade(now)
+        return self._settle(now)
+
+    def has_surplus(self, now: float) -> bool:
+        """Whether a leaving node still has shares to give, or awaits a receipt."""
+        return any(domain.has_surplus(now) for domain in self._domains.values())
+
+    @property
+    def equal_watts(self) -> int:
+        """The cap above the floor that equal shares would give this node."""
+        return min((domain.equal_watts for domain in self._domains.values()), default=0)
+
+    @property
+    def is_above_equal_share(self) -> bool:
+        """Whether the peers would have less than under static caps if this node stopped now."""
+        return any(
+            domain.ledger.view().own_watts > domain.equal_watts + TRANSFER_WATTS_MIN
+            for domain in self._domains.values()
+        )
 
     def shows_lower_limit(self, domain_id: PowerDomainId, row: AccountReport) -> bool:
         """Whether a peer with this node's budget has confirmed a lower temporary limit."""
@@ -456,7 +486,9 @@ class RackPower:
                     busy_slack_watts=self._regulator.busy_slack_watts(allowance, now),
                     ratio=domain.allowance_ratio,
                 )
-            if reported.gpu_model:
+            if self._is_leaving:
+                reported = _at_most(reported, domain.equal_watts)
+            elif reported.gpu_model:
                 peers = {} if self.older_peers else domain.rebalancer.live_demands(now)
                 reported = balanced_demand(reported, domain.ledger.state.node_id, peers)
             step = abs(reported.demand_watts - self._reported_demand_watts.get(domain_id, 0))
@@ -476,14 +508,7 @@ class RackPower:
             for other in self._domains.values()
             if other is not domain and (watts := other.usable_watts(wants)) is not None
         ]
-        if not caps:
-            return wants
-        most = max(wants.minimum_watts, min(caps))
-        return replace(
-            wants,
-            demand_watts=min(wants.demand_watts, most),
-            maximum_watts=min(wants.maximum_watts, most),
-        )
+        return _at_most(wants, min(caps)) if caps else wants
 
     def _busy_cap_watts(self, domain: PowerDomain, share_watts: int, now: float) -> int:
         """Return the cap that shares of this value give a busy node."""
@@ -732,6 +757,7 @@ class RackPower:
             settle_seconds=self._actuator.settle_seconds,
         )
         domain.exchange.racks = self._racks
+        domain.rebalancer.confirmed_sequences = self._confirmations.get(domain_id, {})
         self._domains[domain_id] = domain
         domain.take(ledger.start(now))
 
@@ -751,9 +777,21 @@ class RackPower:
 
     def _trade(self, now: float) -> None:
         for domain in self._domains.values():
-            domain.trade(now, settle_seconds=self._actuator.settle_seconds)
+            domain.trade(
+                now, settle_seconds=self._actuator.settle_seconds, is_leaving=self._is_leaving
+            )
         if len(self._domains) > 1:
             self._report_demand(now)  # what each domain lets this node use may have changed
+
+
+def _at_most(wants: PowerDemand, watts: int) -> PowerDemand:
+    """Limit a demand, but not below its minimum."""
+    most = max(wants.minimum_watts, watts)
+    return replace(
+        wants,
+        demand_watts=min(wants.demand_watts, most),
+        maximum_watts=min(wants.maximum_watts, most),
+    )
 
 
 def _includes_node(config: DomainConfig, local_id: NodeId) -> bool:

@@ -35,7 +35,13 @@ from cluster.rack.power_effects import (
     SendMessage,
 )
 from cluster.rack.rack_exchange import RELAY_SECONDS, RackExchange
-from cluster.rack.rebalancing import GRACE_SECONDS, Rebalancer, deadband_watts, holdings
+from cluster.rack.rebalancing import (
+    GRACE_SECONDS,
+    ProposedTransfer,
+    Rebalancer,
+    deadband_watts,
+    holdings,
+)
 from cluster.rack.rows import PRIORITY_WEIGHTS, AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId, watts_of
 
@@ -344,12 +350,16 @@ class PowerDomain:
         """Handle the result of the rack's independent meters. Only witnesses broadcast a cut."""
         if self.config is None:
             return
-        if draw and self._is_planned_excess(self.config, draw.watts, now - draw.age_seconds):
+        age_seconds = draw.age_seconds + draw.repeated_seconds if draw else 0.0
+        if draw and self._is_planned_excess(self.config, draw.watts, now - age_seconds):
             draw = MeteredDraw(watts=None, is_lost=True)  # neither deepen nor release a cut
         limit_watts = self.config.limit_watts
         if draw and draw.watts is not None:
             watts, limit_watts = self._metered.compare(self.config, draw.watts, now)
             draw = replace(draw, watts=watts)
+        if draw and draw.assumed_watts is not None:  # it must fit the budget, not only a peak
+            above_budget_watts = limit_watts - self.config.budget_watts
+            draw = replace(draw, assumed_watts=draw.assumed_watts + above_budget_watts)
         effects = self.emergency.metered(
             draw,
             limit_watts,
@@ -436,7 +446,7 @@ class PowerDomain:
                 held[row.demand.priority] += watts_of(row.shares, self._shared_watts)
         return tuple(held[priority] for priority in range(len(PRIORITY_WEIGHTS)))
 
-    def trade(self, now: float, *, settle_seconds: float) -> None:
+    def trade(self, now: float, *, settle_seconds: float, is_leaving: bool = False) -> None:
         """Start the transfers that rebalancing proposes, given the hardware's settle time."""
         ledger, state = self.ledger, self.ledger.state
         if now < self._trade_due_seconds:
@@ -448,9 +458,7 @@ class PowerDomain:
         if row is None or not ledger.may_trade:
             return
         budget = self._shared_watts
-        # A node that has not confirmed a limit would value more shares above it.
-        behind = () if self.limits.compliance is None else self.limits.compliance.unconfirmed
-        members = [node for node in state.members if node == state.node_id or node not in behind]
+        members = self._trading_members
         if ledger.view().reserved_shares and self.rebalancer.is_below_target(
             row, members, budget, now, last_in=state.last_in
         ):
@@ -476,6 +484,8 @@ class PowerDomain:
         transfers = self.rebalancer.gives(
             row, members, budget, now, last_in=state.last_in, growing=growing, config=self.config
         )
+        if is_leaving:
+            transfers = self._parting_gifts(row, now) or transfers
         if row.is_refusing and not transfers:
             ledger.nothing_asked()
         settling = 0 if growing else ledger.view().reserved_shares
@@ -488,6 +498,34 @@ class PowerDomain:
                 if transfer.to not in growing:
                     self._transfer_started_seconds[transfer.to] = now
                 self.announce_soon(now)
+
+    @property
+    def _trading_members(self) -> list[NodeId]:
+        """Omits the peers that have not confirmed a limit: they would value shares above it."""
+        state = self.ledger.state
+        behind = () if self.limits.compliance is None else self.limits.compliance.unconfirmed
+        return [node for node in state.members if node == state.node_id or node not in behind]
+
+    @property
+    def equal_watts(self) -> int:
+        """The value of an equal share."""
+        return self._shared_watts // max(1, len(self.ledger.state.members))
+
+    def _parting_gifts(self, row: AccountReport, now: float) -> tuple[ProposedTransfer, ...]:
+        members = self._trading_members
+        if not self.ledger.may_trade or row.node_id not in members or not self._shared_watts:
+            return ()
+        return self.rebalancer.parting_gifts(
+            row, members, self._shared_watts, now, last_in=self.ledger.state.last_in
+        )
+
+    def has_surplus(self, now: float) -> bool:
+        """Whether a transfer to a live peer is due or unfinished."""
+        row = self.ledger.row(now)
+        if row is None or row.is_refusing:
+            return False
+        is_giving = any(self.rebalancer.is_alive(promise.to, now) for promise in row.promises)
+        return is_giving or bool(self._parting_gifts(row, now))
 
     def usable_watts(self, wants: PowerDemand) -> int | None:
         """Return the most that this domain would give the node; None if it meets all demand.
@@ -563,9 +601,9 @@ class PowerDomain:
             return
         rows = self.rebalancer.partners(own, state.members, now)
         regulating = holdings(rows, own.node_id, state.last_in)
-        minima = sum(row.wants.minimum_watts for row in rows.values())
+        minima = sum(row.demand.minimum_watts for row in rows.values())
         is_overcommitted = minima > watts_of(sum(regulating.values()), config.version.watts)
-        self._lowest_watts = own.wants.minimum_watts if is_overcommitted else None
+        self._lowest_watts = own.demand.minimum_watts if is_overcommitted else None
         grace_seconds = GRACE_SECONDS + self._relay_seconds
         if now - self._started_seconds < grace_seconds:  # peers have had no time to report
             regulating = dict.fromkeys(config.holders, 0)

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.rack._confirmed import highest_budget_watts
 from cluster.rack.equal_shares import imbalance
 from cluster.rack.fair_share import target
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -90,6 +91,8 @@ class Rebalancer:
         self._rows: dict[NodeId, AccountReport] = {}
         self._received_at: dict[NodeId, float] = {}
         self._observers: dict[NodeId, int] = {}
+        self.confirmed_sequences: Mapping[NodeId, int] = {}
+        """The budget that each member had confirmed before this node restarted."""
         self._aimed: (
             tuple[tuple[int, Mapping[NodeId, PowerDemand], int], Mapping[NodeId, int]] | None
         )
@@ -134,6 +137,11 @@ class Rebalancer:
     def row(self, node_id: NodeId) -> AccountReport | None:
         """Return a node's latest report, regardless of age."""
         return self._rows.get(node_id)
+
+    def highest_budget_watts(self, node_id: NodeId, versions: Sequence[BudgetVersion]) -> int:
+        """Return the highest of these budgets that a member may be using."""
+        sequence = self.confirmed_sequences.get(node_id, 0)
+        return highest_budget_watts(versions, self._rows.get(node_id), sequence)
 
     def age_seconds(self, node_id: NodeId, now: float) -> float | None:
         """Return the age of a node's latest report, or None without one."""
@@ -189,6 +197,26 @@ class Rebalancer:
             return ()
         least = shares_of(TRANSFER_WATTS_MIN, budget_watts)
         return _gifts(own_row, donors, recipients, least, growing)
+
+    def parting_gifts(
+        self,
+        own_row: AccountReport,
+        members: Sequence[NodeId],
+        budget_watts: int,
+        now: float,
+        *,
+        last_in: Mapping[NodeId, int],
+    ) -> tuple[ProposedTransfer, ...]:
+        """Return the transfers of a node that is about to stop, whatever its peers' deadbands."""
+        _, balances, aims, _ = self._survey(own_row, members, budget_watts, now, last_in)
+        own_id = own_row.node_id
+        surplus = balances[own_id] - aims[own_id]
+        is_above_equal = balances[own_id] > SHARES_TOTAL // len(members)
+        least_watts = 1 if is_above_equal else burst_deadband_watts(own_row.demand)
+        if watts_of(surplus, budget_watts) < least_watts:
+            return ()
+        lacking = {node: aim - balances[node] for node, aim in aims.items() if aim > balances[node]}
+        return _gifts(own_row, {own_id: surplus}, lacking, 1, ())
 
     def is_below_target(
         self,
@@ -335,7 +363,7 @@ class Rebalancer:
             ):
                 confirmed[node_id] = row
             else:
-                at_worst = max(at_worst, _largest_since(row, versions))
+                at_worst = max(at_worst, self.highest_budget_watts(node_id, versions))
         balances = holdings(confirmed, own_row.node_id, last_in)
         all_held = sum(balances.values()) + sum(self._observers.get(one, 0) for one in members)
         if at_worst <= newest.watts or all_held <= 0:
@@ -495,17 +523,3 @@ def _newest(versions: Sequence[BudgetVersion]) -> BudgetVersion | None:
         if newest is None or version.replaces(newest):
             newest = version
     return newest
-
-
-def _largest_since(row: AccountReport | None, versions: Sequence[BudgetVersion]) -> int:
-    """Return the largest budget that a node may have used since its report.
-
-    If the report is missing or names an unknown version, assume any configured budget. A version
-    with fewer watts than its budget is that budget under a temporary limit.
-    """
-    if row is None or not any(version.sequence == row.version.sequence for version in versions):
-        return max(version.watts for version in versions)
-    if row.version not in versions:
-        since = (version.watts for version in versions if version.sequence >= row.version.sequence)
-        return max(row.version.watts, *since)
-    return max(version.watts for version in versions if not row.version.replaces(version))

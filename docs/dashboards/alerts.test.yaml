@@ -129,6 +129,20 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerStranded",severity="warning",cluster_id="a",currency="rack:r01"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeNodeFailed",severity="critical",cluster_id="a",cluster="lab"}'}
 
+  - name: a clean stop is no failed node
+    interval: 1m
+    input_series:
+      - {series: 'esnode_cluster_info{job="esnode",instance="n1",cluster_id="a",cluster="lab",rack="r01"}', values: 1x10}
+      - {series: 'esnode_cluster_members{job="esnode",instance="n1",state="failed"}', values: 1x5 2x4}
+      - {series: 'esnode_cluster_stopped_rack_peers{job="esnode",instance="n1"}', values: 1x10}
+    promql_expr_test:
+      - expr: ALERTS{alertname="EsnodeNodeFailed"}
+        eval_time: 5m
+        exp_samples: []
+      - expr: count(ALERTS{alertname="EsnodeNodeFailed",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{value: 1, labels: '{}'}]
+
   - name: node alerts ignore a restart and a drain that makes progress
     interval: 1m
     input_series:
@@ -201,6 +215,7 @@ tests:
       - {series: 'esnode_node_condition{kind="power_quarantined",severity="critical"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="power_gate_closed",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="driver_mismatch",severity="critical"}', values: 1x20}
+      - {series: 'esnode_node_condition{kind="fabric_not_ready",severity="critical"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="supply_fault",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="hardware_fault",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{instance="n9",kind="power_fallback",subject="rack:r01"}', values: 1x20}
@@ -221,6 +236,7 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerQuarantined",severity="critical",kind="power_quarantined"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerGateClosed",severity="warning",kind="power_gate_closed"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeDriverMismatch",severity="critical",kind="driver_mismatch"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeFabricNotReady",severity="critical",kind="fabric_not_ready"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeSupplyFault",severity="warning",kind="supply_fault"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeHardwareFault",severity="warning",kind="hardware_fault"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerFallback",severity="warning",cluster_id="c",subject="rack:r01"}'}

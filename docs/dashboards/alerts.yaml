@@ -116,10 +116,17 @@ groups:
   - name: esnode-cluster
     rules:
       - alert: EsnodeNodeFailed
+        # Only a node's own rack knows that its agent was stopped cleanly.
         expr: |
           min by (cluster_id, cluster) (
             esnode_cluster_members{state="failed"}
             * on (job, instance) group_left (cluster_id, cluster) esnode_cluster_info
+          ) - (
+            sum by (cluster_id, cluster) (max by (cluster_id, cluster, rack) (
+              esnode_cluster_stopped_rack_peers
+              * on (job, instance) group_left (cluster_id, cluster, rack) esnode_cluster_info
+            ))
+            or 0 * max by (cluster_id, cluster) (esnode_cluster_info)
           ) > 0
         for: 2m
         labels: {severity: critical}
@@ -245,6 +252,14 @@ groups:
         annotations:
           summary: "New processes cannot use the GPUs of {{ $labels.instance }}."
           runbook: The NVIDIA library was upgraded under the loaded kernel module. Drain the node and reboot it.
+
+      - alert: EsnodeFabricNotReady
+        expr: esnode_node_condition{kind="fabric_not_ready"} == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "CUDA cannot start on {{ $labels.instance }}: its NVLink fabric is not ready."
+          runbook: Check that Fabric Manager runs, on the node or its NVLink switch trays, and that its version matches the driver's.
 
       - alert: EsnodeSupplyFault
         expr: esnode_node_condition{kind="supply_fault"} == 1

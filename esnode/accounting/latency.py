@@ -4,9 +4,9 @@ from collections.abc import Iterator, Sequence
 
 from esnode.accounting.usage import Usage
 from esnode.policy.serving_plan import server_gpus
-from esnode.policy.workloads import Workload
 from esnode.readings.app import AppReading, LatencyTotal
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._inventory.workloads import Workload
 
 _SILENT_MAX = 64
 

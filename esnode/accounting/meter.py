@@ -18,16 +18,16 @@ from esnode.accounting.usage import (
     Rates,
     Usage,
 )
-from esnode.migration.job_speed import Speed, estimate_speed
-from esnode.policy.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
+from esnode.migration._queries.job_speed import Speed, estimate_speed
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings._speed_curves import Points
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.workloads._running_curve import running_curve
+from esnode.workloads._inventory.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
+from esnode.workloads._placement.running_curve import running_curve
 
 if TYPE_CHECKING:
-    from esnode.workloads.job import Job
+    from esnode.workloads._model.job import Job
     from esnode.workloads.scheduler.curves import PowerCurve
 
 _STALE_SECONDS = 3.0
@@ -115,7 +115,7 @@ class UsageMeter:
             now, mark = snapshot.taken_at_seconds - (gpu.age_seconds or 0), self.marks.get(gpu.uuid)
             if mark is not None and abs(now - mark.at_seconds) < 1e-3:
                 continue
-            shares = _shares(snapshot, gpu, consumers) if consumers else _IDLE
+            shares = _shares(gpu, consumers) if consumers else _IDLE
             if not any(consumer.kind == UNMANAGED for consumer in shares):
                 self._held_at[gpu.uuid] = now
             elif mark and now - self._held_at.get(gpu.uuid, -_STALE_SECONDS) < _STALE_SECONDS:
@@ -295,7 +295,8 @@ def _hours(end: float, seconds: float) -> Iterator[tuple[int, float]]:
 
 def _consumer(workload: Workload) -> Consumer:
     """Name a workload. A pod's user is its namespace, and job mapping files count as Slurm."""
-    kind, job = "slurm" if workload.kind == "hpc" else workload.kind, workload.tracked
+    kind = workload.manager
+    job = workload.tracked
     name, user = workload.name, workload.labels.get("user", "")
     if kind == "kubernetes":
         user = workload.id.rpartition("/")[0]
@@ -305,9 +306,7 @@ def _consumer(workload: Workload) -> Consumer:
     return Consumer(kind, *(text.encode(errors="replace").decode() for text in texts))
 
 
-def _shares(
-    snapshot: Snapshot, gpu: GpuState, consumers: Sequence[tuple[Workload, Consumer]]
-) -> _Shares:
+def _shares(gpu: GpuState, consumers: Sequence[tuple[Workload, Consumer]]) -> _Shares:
     """Divide a GPU equally, or by MIG instance. Services beside a job are its overhead."""
     users = [pair for pair in consumers if gpu.uuid in pair[0].gpus]
     users = [pair for pair in users if pair[0].job or pair[0].kind in SCHEDULED_KINDS] or users
@@ -319,11 +318,9 @@ def _shares(
         for compute in instance.compute_instances
     }
     holders: dict[str, set[Consumer]] = {}
-    for use in snapshot.gpu_jobs.jobs if sizes else ():
-        name = f"{use.namespace}/{use.pod}" if use.pod else use.job_id
-        for workload, consumer in users:
-            aliases = workload.id, workload.tracked and workload.tracked.job.cgroup_id
-            if use.mig_uuid in sizes and name in aliases:
+    for workload, consumer in users:
+        for use in workload.uses:
+            if use.mig_uuid in sizes:
                 holders.setdefault(use.mig_uuid, set()).add(consumer)
     everyone = dict.fromkeys(consumer for _, consumer in users)
     if set().union(*holders.values()) != everyone.keys():

@@ -13,13 +13,12 @@ from esnode.accounting.meter import MeterContext
 from esnode.accounting.usage import Rates
 from esnode.config import Config
 from esnode.policy.service import PolicyService
-from esnode.policy.workloads import Workload, list_workloads, scheduled_workloads
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
-from esnode.workloads.job import LIVE
-from esnode.workloads.learned_curves import LearnedCurves
+from esnode.workloads._inventory.workloads import Workload
+from esnode.workloads._placement.learned_curves import LearnedCurves
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:
@@ -67,8 +66,7 @@ class UsageSources:
 
     def workloads(self, snapshot: Snapshot) -> list[Workload]:
         """Return the users of the node's GPUs."""
-        scheduled = scheduled_workloads(snapshot, self._scheduler) if self._scheduler else []
-        return list_workloads(snapshot, self._jobs.job_table.held(*LIVE), scheduled)
+        return list(self._jobs.inventory.workloads(snapshot))
 
     def context(self, *, is_busy: bool) -> MeterContext:
         """Return the meter's other inputs."""
@@ -107,7 +105,7 @@ class UsageSources:
             return None
         caps = [
             cap
-            for domain_id, config in rack.charters.items()
+            for domain_id, config in rack.domain_configs.items()
             if (cap := _static_cap(config, rack.own_id, rack.domain_limits.get(domain_id, ())))
         ]
         lowest, highest = hardware.devices.lowest_watts, hardware.devices.highest_watts

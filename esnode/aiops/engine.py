@@ -16,7 +16,8 @@ from esnode.readings.pods import PodEvent
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.expiry_clock import ExpiryClock
 from esnode.telemetry.events.state import HardwareEvent
-from esnode.workloads.job import Job
+from esnode.workloads._inventory.workloads import Workload
+from esnode.workloads._model.job import Job
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,6 +27,8 @@ class Context:
     unix_seconds: float
     jobs: Sequence[Job] = ()
     """Those with processes on this node."""
+    workloads: Sequence[Workload] | None = None
+    """The node's list; None to derive it from `jobs` and the snapshot."""
     stopped_jobs: Sequence[Job] = ()
     """Asked to stop since the previous update."""
     hardware_events: Sequence[HardwareEvent] = ()
@@ -56,7 +59,9 @@ class Engine:
     def update(self, snapshot: Snapshot, context: Context) -> list[Incident]:
         """Analyse a snapshot and return the new incidents."""
         self._rates.next_round()
-        gpus = sample_gpus(snapshot, context.jobs, context.limit_source, self._rates)
+        gpus = sample_gpus(
+            snapshot, context.jobs, context.limit_source, self._rates, context.workloads
+        )
         incidents = self.analyzer.observe(
             Observation(
                 at_seconds=snapshot.taken_at_seconds,

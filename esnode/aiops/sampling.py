@@ -4,17 +4,25 @@ from collections.abc import Callable, Iterable, Sequence
 
 from esnode.aiops.model import GpuSample
 from esnode.aiops.rates import CounterRates
+from esnode.readings._clock_causes import core_clock_hertz
 from esnode.readings.app import AppReading, display_url
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.totals import sum_if_complete
-from esnode.workloads.job import Job
-from esnode.workloads.metering import metrics_urls_of
+from esnode.workloads._inventory.metering import metrics_urls_of
+from esnode.workloads._inventory.workloads import UNMANAGED, Workload, list_workloads
+from esnode.workloads._model.job import Job
 
 
 def sample_gpus(
-    snapshot: Snapshot, jobs: Sequence[Job], limit_source: Callable[[str], str], rates: CounterRates
+    snapshot: Snapshot,
+    jobs: Sequence[Job],
+    limit_source: Callable[[str], str],
+    rates: CounterRates,
+    workloads: Sequence[Workload] | None = None,
 ) -> dict[str, GpuSample]:
     """Return a sample for each GPU that has been read or is lost. `jobs` are the running ones."""
+    if workloads is None:
+        workloads = list_workloads(snapshot, jobs)
     endpoints = snapshot.app.endpoints
     speeds = {server.endpoint: _token_rate(server, snapshot, rates) for server in endpoints}
     claimed = _endpoints(jobs)
@@ -25,23 +33,18 @@ def sample_gpus(
             if gpu.is_up is False and not gpu.is_driver_busy:
                 samples[gpu.uuid] = GpuSample(index=gpu.index, is_lost=True)
             continue
-        own = [job for job in jobs if gpu.uuid in job.gpus]
-        external = [] if own else [job for job in snapshot.gpu_jobs.jobs if job.uuid == gpu.uuid]
+        holders = [workload for workload in workloads if gpu.uuid in workload.gpus]
+        own = [workload.job for workload in holders if workload.job]
         names = [name for job in own for name in (job.name, job.id)]
-        names += [
-            name
-            for job in external
-            for name in (job.pod and f"{job.namespace}/{job.pod}", job.job_id)
-            if name
-        ]
+        names = names or [name for workload in holders for name in _external_names(workload)]
         urls = _endpoints(own)
         servers = [server for server in endpoints if server.endpoint in urls or server.of in names]
         servers = servers if servers or own else unowned
-        is_scheduled = bool(own) or any(job.kind in ("slurm", "hpc") for job in external)
+        is_scheduled = bool(own) or any(workload.manager == "slurm" for workload in holders)
         samples[gpu.uuid] = GpuSample(
             index=gpu.index,
             utilization_ratio=reading.utilization_ratio,
-            clock_hertz=reading.clock_sm_hertz or reading.clock_graphics_hertz,
+            clock_hertz=core_clock_hertz(reading),
             tokens_per_second=sum_if_complete(speeds[server.endpoint] for server in servers),
             requests=sum_if_complete(map(_requests, servers)),
             temperature_celsius=reading.temperature_celsius,
@@ -51,10 +54,16 @@ def sample_gpus(
             limit_source=limit_source(gpu.uuid),
             # Names from cgroups and mapping files need not be valid UTF-8.
             jobs=tuple(name.encode(errors="replace").decode() for name in dict.fromkeys(names)),
-            pids=frozenset(process.pid for process in reading.processes or ()),
+            pids=frozenset(process.pid for process in reading.work_processes),
             is_batch=is_scheduled and all(_requests(server) is None for server in servers),
         )
     return samples
+
+
+def _external_names(workload: Workload) -> list[str]:
+    if workload.kind == UNMANAGED:
+        return []
+    return [workload.id, *(use.job_id for use in workload.uses if use.job_id)]
 
 
 def _endpoints(jobs: Iterable[Job]) -> set[str]:

@@ -27,7 +27,7 @@ from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 from esnode.telemetry.event_watch import EventWatch
-from esnode.workloads.job import LIVE, Job
+from esnode.workloads._model.job import LIVE, Job
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ class AiopsService:
         interval = max(INTERVAL_SECONDS_MIN, self._deps.interval_seconds)
         self._due_seconds = snapshot.taken_at_seconds + interval - 0.5
         assessments, ongoing = engine.assessments, self._ongoing_count()
-        incidents = engine.update(snapshot, self._context())
+        incidents = engine.update(snapshot, self._context(snapshot))
         self._announce(incidents, assessments)
         if incidents or assessments != engine.assessments or ongoing != self._ongoing_count():
             self._changed.set()
@@ -150,13 +150,14 @@ class AiopsService:
     def _ongoing_count(self) -> int:
         return len(self._engine.analyzer.open_dips)
 
-    def _context(self) -> Context:
+    def _context(self, snapshot: Snapshot) -> Context:
         deps = self._deps
         jobs = deps.work.job_table.held(*LIVE)
         stopped, self._stopped_jobs = self._stopped_jobs, {}
         return Context(
             unix_seconds=unix_seconds(),
             jobs=jobs,
+            workloads=deps.work.inventory.workloads(snapshot),
             stopped_jobs=(*stopped.values(), *(job for job in jobs if job.stop is not None)),
             hardware_events=deps.hardware_events.after(0),
             pod_events=deps.pods.drain_events() if deps.pods else (),

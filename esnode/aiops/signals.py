@@ -9,8 +9,8 @@ from esnode.readings.pods import PodEvent
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry.events.remedies import Severity
 from esnode.telemetry.events.state import HardwareEvent, title_of
-from esnode.workloads.job import Job
-from esnode.workloads.records import StopPurpose
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.records import StopPurpose
 
 
 class _Rule(NamedTuple):

@@ -66,6 +66,7 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
                 "highest_watts": devices.highest_watts,
                 "settle_seconds": devices.settle_seconds,
                 "reserve_watts": devices.chassis.rest_watts,
+                "has_node_meter": calibrator.has_node_meter,
                 "are_cpus_uncounted": not devices.is_rest_configured
                 and devices.names == devices.gpu_names,
             }

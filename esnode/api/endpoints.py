@@ -44,7 +44,7 @@ from esnode.control.executor import ActionExecutor
 from esnode.drivers.release import GpuReleaseManager
 from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
-from esnode.migration.forwarding import ForwardedRequests
+from esnode.migration._queries.forwarding import ForwardedRequests
 from esnode.migration.service import MigrationService
 from esnode.policy.service import PolicyService
 from esnode.power.controller import PowerController
@@ -139,7 +139,7 @@ class Endpoints:
         if self.settings is not None:
             add_settings_view(app, self.settings, shows_file=False)
         self._add_scheduler_routes(app, with_controls=False)
-        self.cluster_service.more_answers[READ] = partial(answer_read, app)
+        self.cluster_service.rpc_handlers[READ] = partial(answer_read, app)
         return Server(with_metrics(self.snapshots, app), certificate=_certificate(config))
 
     def _add_scheduler_routes(self, app: App, *, with_controls: bool) -> None:

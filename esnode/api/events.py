@@ -9,7 +9,7 @@ from esnode.api.status.events import SCHEMA, describe_event
 from esnode.api.web import App, Request, Response, event_stream
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.documents import Document
-from esnode.telemetry._pending_recovery import unusable_gpus
+from esnode.telemetry._gpu_problems import gpu_problems
 from esnode.telemetry.event_watch import AmbiguousGpu, EventWatch
 
 KEEP_ALIVE_SECONDS = 15.0
@@ -48,7 +48,12 @@ def _why_unusable(snapshot: Snapshot | None, prefix: str) -> str:
     if snapshot is None:
         return ""
     matches = [gpu.uuid for gpu in snapshot.gpus if gpu.uuid.lower().startswith(prefix.lower())]
-    return unusable_gpus(snapshot).get(matches[0], "") if len(matches) == 1 else ""
+    if len(matches) != 1:
+        return ""
+    for problem in gpu_problems(snapshot):
+        if matches[0] in problem.gpus and problem.is_confirmed and not problem.is_from_event:
+            return problem.reason
+    return ""
 
 
 def add_event_controls(

@@ -17,9 +17,15 @@ from esnode.api.web import App, Receive, Request, Response, Scope, Send
 from esnode.control.audit.reader import entries_about
 from esnode.federation.peers import PeerRequestFailed
 from esnode.federation.service import ClusterService
-from esnode.migration.forwarding import FORWARD, ForwardedRequests, forward
-from esnode.migration.forwarding_wire import Envelope, JobRequest, Reply, unseal, verify_operator
-from esnode.migration.locating import LOCATE, locate, matching
+from esnode.migration._queries.forwarding import FORWARD, ForwardedRequests, forward
+from esnode.migration._queries.forwarding_wire import (
+    Envelope,
+    JobRequest,
+    Reply,
+    unseal,
+    verify_operator,
+)
+from esnode.migration._queries.locating import LOCATE, locate, matching
 from esnode.migration.service import MigrationService
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.user_directory import name_of
@@ -67,6 +73,7 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
                 "schema": "esnode.job_audit/1",
                 "entries": [dict(entry.fields) for entry in entries],
                 "power_cap": describe_power_cap(workloads, job),
+                "move_refusal": moves.evacuator.why_held(job.id),
             }
         )
 
@@ -88,11 +95,11 @@ def serve_peers(app: App, moves: MigrationService, peering: ClusterService) -> F
     requests = ForwardedRequests(
         work=workloads,
         neighbours=moves.peers,
-        judge=moves.inbound.judge,
+        judge=moves.inbound.admission,
         verify_operator=operator_of,
         execute=partial(_execute, app),
     )
-    peering.more_answers |= {FORWARD: requests.answer, LOCATE: search}
+    peering.rpc_handlers |= {FORWARD: requests.answer, LOCATE: search}
     return requests
 
 

@@ -49,7 +49,7 @@ def _document(executor: ActionExecutor) -> dict[str, object]:
     document = describe_control(
         executor.rules, executor.leases.all, trouble=executor.error, now=executor.now
     )
-    return {**document, **{name: describe() for name, describe in executor.more.items()}}
+    return {**document, **{name: describe() for name, describe in executor.status_sections.items()}}
 
 
 def _answer(executor: ActionExecutor, error: str) -> Response:

@@ -15,15 +15,15 @@ from esnode.api.request_body import BadRequest, json_body, required_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
 from esnode.runtime.user_directory import UserLookupTimeout, name_of, run_user_lookup
+from esnode.workloads._model.ids import BadJobId, JobId, is_job_id, make_job_id, parse_job_id
+from esnode.workloads._model.job import Job, Owner
+from esnode.workloads._model.records import StopPurpose
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.spec_parser import SpecRefused, read_spec, submitted_spec
+from esnode.workloads._process.output import PIECE_BYTES_MAX, last_epoch, read_output
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.document import describe_job, describe_jobs
-from esnode.workloads.ids import BadJobId, JobId, is_job_id, make_job_id, parse_job_id
-from esnode.workloads.job import Job, Owner
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.output import PIECE_BYTES_MAX, last_epoch, read_output
-from esnode.workloads.records import StopPurpose
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.spec_parser import SpecRefused, read_spec, submitted_spec
 
 READY_SCHEMA = "esnode.job_ready/1"
 LOGS_SCHEMA = "esnode.job_logs/1"

@@ -9,7 +9,8 @@ from esnode.api.request_body import BadRequest, json_body, optional_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
 from esnode.federation.peers import PeerRequestFailed
-from esnode.migration.document import (
+from esnode.migration._placement.drain_plan import plan_drain
+from esnode.migration._queries.document import (
     MOVES_SCHEMA,
     describe_blocked,
     describe_cluster_jobs,
@@ -21,13 +22,12 @@ from esnode.migration.document import (
     describe_trace,
     describe_whereabouts,
 )
-from esnode.migration.drain_plan import plan_drain
-from esnode.migration.outbound import OutboundMigration
+from esnode.migration._queries.tracing import trace
+from esnode.migration._transfer.outbound import OutboundMigration
 from esnode.migration.service import MigrationRefused, MigrationService
-from esnode.migration.tracing import trace
+from esnode.workloads._model.spec_parser import submitted_spec
+from esnode.workloads._placement.requirements import NO_PROGRAM
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.requirements import NO_PROGRAM
-from esnode.workloads.spec_parser import submitted_spec
 
 BLOCKED_JOBS_SCHEMA = "esnode.jobs_that_stay/1"
 DRAIN_PLAN_SCHEMA = "esnode.drain_plan/1"
@@ -82,7 +82,7 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         assert moves.scheduler.checker is not None
         result = await moves.scheduler.checker.check(spec, owner, is_fresh=True)
         verdict = {"is_impossible": result.is_impossible, "reason": result.reason}
-        verdict["asked"] = asked = moves.scheduler.placer.node().name
+        verdict["asked"] = asked = moves.scheduler.local_scheduler.node().name
         verdict["is_program_missing"] = result.unable.get(asked) == NO_PROGRAM
         return json_response({"schema": "esnode.job_check/1", **verdict, **asdict(result)})
 

@@ -16,7 +16,7 @@ from esnode.api.responses import error_response
 from esnode.api.web import App, Request, Response
 from esnode.federation.fanout import json_parts
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
-from esnode.migration.forwarding_wire import Reply
+from esnode.migration._queries.forwarding_wire import Reply
 
 READ = "node-read/1"
 """The RPC kind. The request is a path, and the response is a `Reply`."""

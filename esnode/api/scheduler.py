@@ -10,7 +10,7 @@ from esnode.api.web import App, Request, Response
 from esnode.schedulers import status
 from esnode.schedulers.model import Reason, SchedulerError
 from esnode.schedulers.service import SchedulerService
-from esnode.workloads.job import Owner
+from esnode.workloads._model.job import Owner
 
 CHECK_SECONDS = 40.0
 """Shorter than the caller's timeout, so that no migration starts after the caller has given up."""

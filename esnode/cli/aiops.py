@@ -14,7 +14,7 @@ from esnode.cli.shared.since import with_since
 from esnode.cli.shared.text import UNKNOWN, duration, echo, fitted, number, sanitize_document, table
 from esnode.display.events import cause_text
 from esnode.runtime.times import utc_text
-from esnode.workloads.references import refers_to
+from esnode.workloads._model.references import refers_to
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

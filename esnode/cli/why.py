@@ -29,7 +29,7 @@ from esnode.display.gpu_names import named_gpus
 from esnode.display.text import duration, one_line
 from esnode.readings.codes import ReasonCode
 from esnode.readings.older_agents import cause_code, has_own_limit
-from esnode.workloads.references import refers_to
+from esnode.workloads._model.references import refers_to
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -73,7 +73,11 @@ class _CurrentDecisions:
     """The job's rows of `esnode jobs`, if it is queued or has its own power limit."""
     slowest_gpu: dict[str, Any] | None = None
     """The job's throttled GPU with the lowest SM clock, on any node."""
+    move_refusals: tuple[str, ...] = ()
+    """What prevents a move that heat, a fault, a power shortage or a drain calls for."""
     is_node: bool = False
+    unusable_gpus: Mapping[str, str] = field(default_factory=dict)
+    """Why the GPU in question gets no new jobs, by UUID."""
     freeze: dict[str, Any] | None = None
     """The freeze of the subject's node, as its control status has it."""
     remote_entries: "tuple[AuditEntry, ...]" = ()
@@ -127,6 +131,10 @@ def why(
         is_self_limited = any(map(has_own_limit, now.listed_jobs)) or any(
             entry.fields.get("own_limit_watts") for entry in before
         )
+        for uuid, reason in now.unusable_gpus.items():
+            index = now.gpu_indices.get(uuid)
+            name = uuid if index is None else f"GPU {index}"
+            echo(fitted(one_line(f"{name} gets no new jobs: {reason}")))
         for job in now.listed_jobs:
             echo(fitted(_job_line(job)))
         for row in now.usage:
@@ -146,6 +154,8 @@ def why(
             present = (row["present_slowdown_ratio"] for row in now.usage)
             if any(ratio is not None and ratio < 0.01 for ratio in present):
                 echo(fitted(_NODE_SHORTFALL))
+        for refusal in now.move_refusals:
+            echo(fitted(named_gpus(one_line(f"{what} is not moved: {refusal}"), now.gpu_indices)))
         if now.freeze:
             echo(fitted(_freeze_line(now.freeze)))
         for incident in reversed(now.slowdowns):
@@ -154,6 +164,7 @@ def why(
             echo(fitted(named_gpus(line, now.gpu_indices)))
     is_slowed = (
         now.power_cap
+        or now.move_refusals
         or now.slowest_gpu
         or now.slowdowns
         or any(row["slowdown_ratio"] for row in now.usage)
@@ -161,7 +172,13 @@ def why(
     if now.is_node:
         note(f"{what} is a node: `esnode power explain {what}` explains its power cap")
     if not (
-        now.decisions or before or is_slowed or now.scheduler_runs or now.listed_jobs or now.usage
+        now.decisions
+        or before
+        or is_slowed
+        or now.scheduler_runs
+        or now.listed_jobs
+        or now.usage
+        or now.unusable_gpus
     ):
         hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
         note(f"no decisions about {what} are active or recorded in {folder}{hint}")
@@ -178,7 +195,9 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         "now": None if now.error else list(now.decisions),
         "power_cap": now.power_cap,
         **({"freeze": now.freeze} if now.freeze else {}),
+        **({"unusable_gpus": dict(now.unusable_gpus)} if now.unusable_gpus else {}),
         "slowest_gpu": now.slowest_gpu,
+        **({"move_refusals": list(now.move_refusals)} if now.move_refusals else {}),
         "usage": None if now.error else list(now.usage),
         "rca_events": None if now.error else list(now.slowdowns),
         **({"scheduler_runs": list(now.scheduler_runs)} if now.scheduler_runs else {}),
@@ -420,6 +439,8 @@ def _with_job(
                     note(f"note: decisions of {node.name} are missing: {error}")
                 continue
             now = replace(now, power_cap=audit["power_cap"] or now.power_cap)
+            if refusal := audit.get("move_refusal"):
+                now = replace(now, move_refusals=(*now.move_refusals, refusal))
             if node.is_remote:
                 rules = request_document(node.endpoint, PATH, schema=SCHEMA)
                 current = [
@@ -475,6 +496,11 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
         meanings=meanings,
         is_job=is_job,
         gpu_indices=indices,
+        unusable_gpus={
+            uuid: reason
+            for uuid, reason in document.get("unusable_gpus", {}).items()
+            if uuid in meanings or (what.startswith("GPU-") and uuid.startswith(what))
+        },
         scheduler_runs=tuple(runs),
         freeze=document.get("freeze") if called or is_job or what.startswith("GPU-") else None,
     )

@@ -85,7 +85,9 @@ def parse_register(text: str, is_meter: bool) -> PointSpec:
 
 def parse_mapping(text: str, is_meter: bool) -> PointSpec:
     """Parse ``TOPIC:TYPE:UNIT[:JSON_PATH[:SCALE]]``."""
-    topic, kind, unit, path, scale = _fields(text, "TOPIC:TYPE:UNIT:JSON_PATH:SCALE", required=3)
+    topic, kind, unit, path, scale = _fields(
+        _with_every_field(text), "TOPIC:TYPE:UNIT:JSON_PATH:SCALE", required=3
+    )
     kind, factor = _sensor_type(kind), _scale(scale)
     if not scale and re.fullmatch(r"[0-9]*\.[0-9]+|10+", path):
         raise BadValue(
@@ -106,6 +108,15 @@ def parse_mapping(text: str, is_meter: bool) -> PointSpec:
     )
 
 
+def _with_every_field(mapping: str) -> str:
+    """Add the optional fields as empty ones, so that the topic may contain colons."""
+    fields = [field.strip().lower() for field in mapping.split(":")]
+    for omitted, at in enumerate(range(len(fields) - 4, len(fields) - 1)):
+        if at > 0 and fields[at] in UNITS:
+            return mapping + ":" * omitted
+    return mapping
+
+
 def parse_resource(text: str, is_meter: bool) -> PointSpec:
     """Parse the path of a Redfish resource."""
     if not text.startswith("/redfish/"):
@@ -121,7 +132,7 @@ def check_topic(topic: str) -> str:
 
 
 def _fields(text: str, form: str, *, required: int) -> list[str]:
-    """Split from the right, so that a topic may contain colons if all fields are given."""
+    """Split from the right, so that the first field may contain colons if all are given."""
     count = form.count(":") + 1
     fields = [field.strip() for field in text.rsplit(":", count - 1)]
     fields += [""] * (count - len(fields))

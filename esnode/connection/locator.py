@@ -164,7 +164,7 @@ class AgentLocator:
 
             if url := announced_address(self._folder(loaded)) or known:
                 return url
-            if loaded.origins["state_dir"].source == "flag":
+            if _may_be_another_agent(loaded):
                 raise _not_announced(state_directory(config, self._environment))
         host, port = config.listen_address
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
@@ -196,6 +196,12 @@ class AgentLocator:
             self._closers.append(relay.close)
             self._remote[target] = relay.endpoint(target)
         return self._remote[target]
+
+
+def _may_be_another_agent(loaded: LoadedConfig) -> bool:
+    """Whether the caller chose a state directory, and the configured port does not go with it."""
+    state, address = (loaded.origins[key].source for key in ("state_dir", "listen_address"))
+    return state == "flag" or (state == "environment" and address != "environment")
 
 
 def _not_announced(folder: Path) -> AgentNotFound:

@@ -3,14 +3,17 @@
 from collections.abc import Iterator
 
 from cluster.rack.conditions import Condition, ConditionKind
+from esnode.readings.hardware import NvmeReading
 from esnode.readings.snapshot import Snapshot
-from esnode.telemetry._pending_recovery import driver_mismatch
+from esnode.telemetry._gpu_problems import gpu_problems
+from esnode.telemetry._memory_repairs import is_repair_precautionary
 
 
 def hardware_conditions(snapshot: Snapshot) -> Iterator[Condition]:
-    """Yield the faults of the GPU driver, the power supplies, the drives and the memory."""
-    if mismatch := driver_mismatch(snapshot):
-        yield Condition.of(ConditionKind.DRIVER_MISMATCH, mismatch)
+    """Yield the faults of the GPUs, the power supplies, the drives and the memory."""
+    for problem in gpu_problems(snapshot):
+        if problem.is_confirmed:
+            yield problem.condition
     if ipmi := snapshot.ipmi:
         states = dict.fromkeys(ipmi.missing_supplies, "no supply")
         states |= {one.sensor: one.state for one in ipmi.supplies if not one.is_ok}
@@ -19,6 +22,8 @@ def hardware_conditions(snapshot: Snapshot) -> Iterator[Condition]:
             yield Condition.of(ConditionKind.SUPPLY_FAULT, text, sensor)
     for subject, text in _host_faults(snapshot):
         yield Condition.of(ConditionKind.HARDWARE_FAULT, text, subject)
+    for subject, text in _wear(snapshot):
+        yield Condition.of(ConditionKind.HARDWARE_WEAR, text, subject)
 
 
 def braked_gpus(snapshot: Snapshot) -> list[str]:
@@ -34,7 +39,7 @@ def _host_faults(snapshot: Snapshot) -> Iterator[tuple[str, str]]:
     hardware = snapshot.hardware
     for drive in hardware.drives if hardware else ():
         faults = [*(drive.health.warnings if drive.health else ()), *{drive.state} & {"dead"}]
-        if faults:
+        if faults and not _is_only_worn(drive):
             yield drive.device, f"Drive {drive.device} reports: {', '.join(faults)}"
     for memory in hardware.memory_errors if hardware else ():
         if memory.uncorrected_errors_total and not memory.place:
@@ -44,3 +49,33 @@ def _host_faults(snapshot: Snapshot) -> Iterator[tuple[str, str]]:
         if array.state != "inactive" and array.disks_active < array.disks_required:
             count = f"{array.disks_active} of {array.disks_required}"
             yield array.array, f"RAID array {array.array} is degraded: {count} disks are active"
+
+
+def _wear(snapshot: Snapshot) -> Iterator[tuple[str, str]]:
+    """Yield the hardware's warnings that its other readings show to be harmless."""
+    for drive in snapshot.hardware.drives if snapshot.hardware else ():
+        if drive.health and _is_only_worn(drive):
+            text = (
+                f"Drive {drive.device} has used {drive.health.wear_ratio:.0%} of its rated "
+                f"endurance, with {drive.health.spare_ratio:.0%} spare capacity and no media errors"
+            )
+            yield drive.device, text
+    for gpu in snapshot.gpus:
+        if is_repair_precautionary(gpu):
+            yield (
+                gpu.uuid,
+                f"GPU {gpu.index} replaces memory with corrected errors at its next reset",
+            )
+
+
+def _is_only_worn(drive: NvmeReading) -> bool:
+    """Some drives report degraded reliability as soon as they pass their rated endurance."""
+    health = drive.health
+    return (
+        health is not None
+        and drive.state != "dead"
+        and health.warnings == ("reliability_degraded",)
+        and health.wear_ratio >= 1.0
+        and health.media_errors_total == 0
+        and health.spare_ratio > health.spare_threshold_ratio
+    )

@@ -12,6 +12,7 @@ from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from cluster.rack.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, ConditionKind
 from cluster.rack.domain_ids import domain_argument, rack_domain_id
+from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import NodeConditions
 from cluster.rack.regulator import BudgetControl
 from esnode.control._hardware_conditions import braked_gpus
@@ -25,7 +26,7 @@ from esnode.power.view import power_status_of
 from esnode.readings._clock_causes import is_brake_only
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds
-from esnode.telemetry._pending_recovery import unusable_gpus
+from esnode.telemetry._gpu_problems import GpuProblem, gpu_problems
 from esnode.workloads.manager import WorkloadManager
 
 SHORTFALL_RATIO = 0.03
@@ -57,13 +58,6 @@ _ANNOUNCED: dict[str, tuple[EventCode, EventCode, str]] = {
     ),
 }
 """Conditions on the timeline: the codes of the start and the end, and the end's text."""
-_HARDWARE_EVENT_KINDS: dict[str, str] = {
-    ConditionKind.SUPPLY_FAULT: "power",
-    ConditionKind.POWER_BRAKE: "power",
-    ConditionKind.DRIVER_MISMATCH: "gpu",
-    ConditionKind.GPU_FAULT: "gpu",
-    ConditionKind.HARDWARE_FAULT: "alarm",
-}
 _SLOT_FAULTS = {
     "refusing": "ignores its cap",
     "missing": "enforces no cap",
@@ -121,20 +115,26 @@ class ConditionMonitor:
     def _announce_faults(self) -> None:
         """Put the start and the end of hardware conditions on the timeline."""
         before = self._announced_faults
-        self._announced_faults = active = {
-            (one.kind, one.subject): one.text
-            for one in self.conditions
-            if one.kind in _HARDWARE_EVENT_KINDS
-            # The event watch announces the other GPU faults.
-            and (one.kind != ConditionKind.GPU_FAULT or one.subject in self.unusable_gpus())
+        # The event watch announces the other GPU faults.
+        from_readings = {
+            problem.condition.subject
+            for problem in self.gpu_problems()
+            if not problem.is_from_event
         }
+        active = {
+            (condition.kind, condition.subject): condition.text
+            for condition in self.conditions
+            if KIND_TRAITS[condition.kind].event_kind
+            and (condition.kind != ConditionKind.GPU_FAULT or condition.subject in from_readings)
+        }
+        self._announced_faults = active
         for key in sorted(before.keys() ^ active.keys()):
             if key in active:
                 message = EventMessage(active[key], EventCode.FAULT_BEGAN)
             else:
                 fault = before[key].partition(";")[0]  # without the remedy
                 message = EventMessage(f"No longer reported: {fault}", EventCode.FAULT_ENDED)
-            self.emit_hardware(_HARDWARE_EVENT_KINDS[key[0]], message)
+            self.emit_hardware(KIND_TRAITS[key[0]].event_kind, message)
 
     def _announce_changes(self) -> None:
         """Put the start and the end of power conditions on the timeline."""
@@ -154,20 +154,22 @@ class ConditionMonitor:
 
     def poll(self) -> NodeConditions:
         """Return the inputs of migrations and drains. Reads afresh, so it is never outdated."""
-        messages: dict[str, dict[str, str]] = defaultdict(dict)
+        messages: dict[Cause, dict[str, str]] = defaultdict(dict)
         for condition in self._triggers():
-            messages[condition.kind][condition.subject] = condition.message
+            traits = KIND_TRAITS[condition.kind]
+            if cause := traits.migration_cause or traits.drain_cause:
+                messages[cause][condition.subject] = condition.message
         local_node = self.peers.own()
         rack_peers = [
             peer for peer in self.peers.others() if local_node and peer.rack == local_node.rack
         ]
         return NodeConditions(
             drain_reason=why_closed(self.peers),
-            failing=messages[ConditionKind.GPU_FAULT],
-            hot=messages[ConditionKind.GPU_TOO_HOT],
+            failing=messages[Cause.FAULT],
+            hot=messages[Cause.HEAT],
             short_since_seconds=self._short_since,
-            short_line=messages[ConditionKind.POWER_SHORTAGE].get("", ""),
-            closed_gate=messages[ConditionKind.POWER_GATE_CLOSED].get("", ""),
+            short_line=messages[Cause.SHORTAGE].get("", ""),
+            closed_gate=messages[Cause.GATE].get("", ""),
             steady_seconds=self.peers.steady_seconds(),
             why_alone=self.peers.why_not_now(),
             mates_moving_count=sum(
@@ -175,26 +177,51 @@ class ConditionMonitor:
             ),
         )
 
+    def gpu_problems(self) -> list[GpuProblem]:
+        """Return the problems that telemetry shows, and a power brake."""
+        snapshot = self.work.snapshot
+        if snapshot is None:
+            return []
+        problems = gpu_problems(snapshot)
+        if braked := braked_gpus(snapshot):
+            kind = ConditionKind.POWER_BRAKE
+            lasting = [condition for condition in self.conditions if condition.kind == kind]
+            problems.append(
+                GpuProblem(
+                    condition=lasting[0] if lasting else Condition.of(kind),
+                    gpus=tuple(braked) if lasting else (),  # a brief brake keeps no job away
+                    reason="power brake",
+                    is_confirmed=bool(lasting),
+                )
+            )
+        return problems
+
     def unusable_gpus(self) -> dict[str, str]:
-        """Return the GPUs that their driver reports as unusable now, with the reason."""
-        return {} if self.work.snapshot is None else unusable_gpus(self.work.snapshot)
+        """Return the GPUs that a problem closes to new jobs, with the first reason."""
+        return {
+            gpu: problem.reason
+            for problem in reversed(self.gpu_problems())
+            if problem.traits.excludes_gpus
+            for gpu in problem.gpus
+        }
 
     def slowed_gpus(self) -> dict[str, str]:
         """Return the GPUs under a lasting power brake, with the reason. Running jobs stay."""
-        snapshot = self.work.snapshot
-        is_lasting = any(one.kind == ConditionKind.POWER_BRAKE for one in self.conditions)
-        return dict.fromkeys(
-            braked_gpus(snapshot) if snapshot and is_lasting else (), "power brake"
-        )
+        return {
+            gpu: problem.reason
+            for problem in self.gpu_problems()
+            if problem.condition.kind == ConditionKind.POWER_BRAKE
+            for gpu in problem.gpus
+        }
 
     def _triggers(self) -> Iterator[Condition]:
         """Yield the conditions that move jobs or drain the node."""
         snapshot, gate, now = self.work.snapshot, self.power.deps.gate, self.clock()
         # Use indices, because schedulers show only the start of a reason.
         names = {} if snapshot is None else gpu_names(snapshot)
-        for uuid, reason in self._failing().items():
-            message = reason.replace(uuid, names.get(uuid, uuid))
-            yield Condition.of(ConditionKind.GPU_FAULT, message, uuid)
+        for problem in self.gpu_problems():
+            if problem.is_confirmed and problem.traits.migration_cause:
+                yield problem.condition
         for state in self.heat.decisions:
             # The thermal state of a removed or replaced GPU never changes again.
             if (state.must_drain or state.must_leave) and (snapshot is None or state.gpu in names):
@@ -260,20 +287,6 @@ class ConditionMonitor:
         demand = governor.floor_watts + view.wants.demand_watts
         cap = governor.floor_watts + view.actuator.in_force_watts
         return (demand, cap) if demand - cap > SHORTFALL_RATIO * demand > 0 else None
-
-    def _failing(self) -> dict[str, str]:
-        """Return GPUs that need a reset, reboot or repair, with the reason."""
-        snapshot = self.work.snapshot
-        faults = {} if snapshot is None else {fault.gpu: fault.line for fault in snapshot.troubles}
-        for gpu in () if snapshot is None else snapshot.gpus:
-            reading = gpu.reading
-            if reading is None:
-                continue
-            if reading.is_remap_failed:
-                faults[gpu.uuid] = f"GPU {gpu.uuid}: memory row remapping failed"
-            elif reading.is_remap_pending and gpu.has_new_ecc_errors:
-                faults[gpu.uuid] = f"GPU {gpu.uuid}: uncorrected memory errors; reset required"
-        return faults
 
 
 def _importance(condition: Condition) -> tuple[int, int]:

@@ -21,7 +21,7 @@ class LocalControllers:
         self._executor = acting
         self.cooling, self.throttler, self.prober = cooling, sharing, abilities
         self.thermal_limits = cooling.limits
-        acting.more |= {
+        acting.status_sections |= {
             "held_limits": cooling.describe,
             "abilities": abilities.describe,
             "gpu_indices": cooling.gpu_indices,

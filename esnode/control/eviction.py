@@ -16,9 +16,9 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
-from esnode.migration.outbound import OutboundMigration
-from esnode.workloads.decisions import JobActionPermit
-from esnode.workloads.job import Job
+from esnode.migration._transfer.outbound import OutboundMigration
+from esnode.workloads._model.job import Job
+from esnode.workloads._placement.decisions import JobActionPermit
 
 
 class EvictionAuthorizer:
@@ -54,23 +54,23 @@ class EvictionAuthorizer:
         self, leave: JobActionPermit, trip: OutboundMigration | None, why_not: str
     ) -> None:
         """Wait for the result and record it. `trip` is None if the migration never started."""
-        ticket = self._tickets.pop(leave.ticket, None)
-        if ticket is None:
+        if leave.ticket not in self._tickets:
             return
         if trip is None:
+            ticket = self._tickets.pop(leave.ticket)
             await self._executor.done(ticket, ActionResult.FAILED, read_back=why_not)
             return
         await trip.decided.wait()
         is_gone = trip.departure.outcome is MigrationStep.RELEASED
         name = trip.deps.peers.name_of(trip.departure.plan.to)
-        await self._executor.done(
-            ticket,
-            ActionResult.DONE if is_gone else ActionResult.FAILED,
-            read_back=f"migrated to {name}"
-            if is_gone
-            else f"not migrated: {trip.departure.reason}",
-            has_effect=is_gone,
-        )
+        outcome = f"migrated to {name}" if is_gone else f"not migrated: {trip.departure.reason}"
+        await self.record(leave, outcome, has_moved=is_gone)
+
+    async def record(self, permit: JobActionPermit, outcome: str, *, has_moved: bool) -> None:
+        """Record the result of a move, to another node or to other GPUs."""
+        if (ticket := self._tickets.pop(permit.ticket, None)) is not None:
+            result = ActionResult.DONE if has_moved else ActionResult.FAILED
+            await self._executor.done(ticket, result, read_back=outcome, has_effect=has_moved)
 
     def _proposal(self, proposal: MigrationProposal, job: Job, to: str) -> Proposal:
         evidence = Evidence(

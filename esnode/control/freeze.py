@@ -62,14 +62,14 @@ class FreezeMonitor:
             f"Frozen by operator {freeze.operator} since {utc_text(freeze.since_unix_seconds)} "
             f"({freeze.reason}): {limits}",
         )
-        has_budget = self._power.deps.rack_state.charters and not self._power.static_reason
+        has_budget = self._power.deps.rack_state.domain_configs and not self._power.static_reason
         if has_budget and (governor is None or not self._has_reached(governor)):
             yield Condition.of(ConditionKind.FREEZE_PENDING)
 
     def _has_reached(self, governor: PowerGovernor) -> bool:
         """Whether the fixed limits were reached, and the cap has not been above them since."""
         deps, writer = self._power.deps, self._power.hardware
-        now, configs = deps.clock(), deps.rack_state.charters.values()
+        now, configs = deps.clock(), deps.rack_state.domain_configs.values()
         goal = governor, [static_watts(config) for config in configs]
         if goal != self._goal:
             self._goal, self._goal_seconds, self._is_reached = goal, now, False

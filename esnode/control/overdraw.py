@@ -23,11 +23,11 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
-from esnode.migration.evictions import EvictionRefused, Evictions, MigrationBackend
+from esnode.migration._placement.evictions import EvictionRefused, Evictions, MigrationBackend
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.records import StopPurpose
+from esnode.workloads._process.process_checks import why_job_protected
 from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.job import Job, Phase
-from esnode.workloads.process_checks import why_protected
-from esnode.workloads.records import StopPurpose
 
 _POLL_SECONDS = 2.0
 _SETTLE_SECONDS = 10.0
@@ -61,7 +61,7 @@ class OverdrawController:
         running = [job for job in work.job_table.held(Phase.RUNNING) if job.gpus]
         for job in sorted(running, key=_stop_order):
             assert job.spec is not None
-            if await trio.to_thread.run_sync(why_protected, work.pids_of(job.id), job.owner.uid):
+            if await trio.to_thread.run_sync(why_job_protected, job, work.pids_of(job.id)):
                 continue
             purpose = StopPurpose.REQUEUE if job.spec.may_run_again else StopPurpose.END
             action = f"{'requeue' if job.spec.may_run_again else 'stop'} job {job.name}"

@@ -16,12 +16,12 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
-from esnode.workloads.decisions import JobActionPermit, PreemptionRequest
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import Job, Phase
-from esnode.workloads.preemption import shown
-from esnode.workloads.process_checks import why_protected
-from esnode.workloads.state import JobTable
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.state import JobTable
+from esnode.workloads._placement.decisions import JobActionPermit, PreemptionRequest
+from esnode.workloads._placement.preemption import shown
+from esnode.workloads._process.process_checks import why_job_protected
 
 RULE = "make-room"
 POLL_SECONDS = 1.0
@@ -46,12 +46,12 @@ class PreemptionAuthorizer:
         self, room: PreemptionRequest, book: JobTable, pids_of: Callable[[JobId], Sequence[int]]
     ) -> JobActionPermit:
         """Request a permit for a preemption plan."""
-        for target in room.makings:
+        for target in room.victims:
             job = book.get(target.job)
             if job is None:
                 return JobActionPermit(why_not=f"job {target.job} no longer exists")
             pids = pids_of(target.job)
-            reason = await trio.to_thread.run_sync(why_protected, pids, job.owner.uid)
+            reason = await trio.to_thread.run_sync(why_job_protected, job, pids)
             if reason:
                 return JobActionPermit(why_not=f"{shown(job)} cannot be preempted: {reason}")
         verdict = await self._executor.authorize(self.proposal(room, book))
@@ -64,15 +64,15 @@ class PreemptionAuthorizer:
     def proposal(self, room: PreemptionRequest, book: JobTable) -> Proposal:
         """Convert a preemption plan to a guardrail proposal."""
         waiter = book.get(room.for_job)
-        owners = sorted({target.owner: None for target in room.makings if target.gpus})
-        gpus = [gpu for target in room.makings for gpu in target.gpus]
-        promises = [target for target in room.makings if target.promised_by_unix_seconds]
+        owners = sorted({target.owner: None for target in room.victims if target.gpus})
+        gpus = [gpu for target in room.victims for gpu in target.gpus]
+        promises = [target for target in room.victims if target.promised_by_unix_seconds]
         promise = ""
         if promises:
             left = max(target.promised_by_unix_seconds for target in promises) - self._unix_clock()
             promise = f"; requeued, to restart within {left / 3600:.1f} h"
-        lines = "; ".join(target.line for target in room.makings)
-        named = (book.get(job) for job in (room.for_job, *(target.job for target in room.makings)))
+        lines = "; ".join(target.line for target in room.victims)
+        named = (book.get(job) for job in (room.for_job, *(target.job for target in room.victims)))
         names = [job.name for job in named if job is not None]
         return Proposal(
             feature=PREEMPTION.name,
@@ -81,7 +81,7 @@ class PreemptionAuthorizer:
             action=f"preempt {room.victims_shown} ({room.level})",
             evidence=self._evidence(room, waiter),
             expects=f"frees {len(gpus)} GPUs for {shown(waiter, room.for_job)}{promise}; {lines}",
-            about=(*(target.job for target in room.makings), *gpus, *names),
+            about=(*(target.job for target in room.victims), *gpus, *names),
             gpu_owners=tuple(owners),
         )
 
@@ -104,7 +104,7 @@ class PreemptionAuthorizer:
             evidence(f"priority of {waiter.name}", waiter.spec.priority),
             evidence(f"queue time of {waiter.name}", round(self._unix_clock() - since), "s"),
         ]
-        for target in request.makings:
+        for target in request.victims:
             facts.append(evidence(f"priority of {target.job[-8:]}", target.priority))
             facts.append(
                 evidence(f"lost work of {target.job[-8:]}", round(target.lost_gpu_seconds), "GPU s")
@@ -114,7 +114,7 @@ class PreemptionAuthorizer:
             what="GPUs freed",
             value=None
             if age is None
-            else float(sum(len(target.gpus) for target in request.makings)),
+            else float(sum(len(target.gpus) for target in request.victims)),
             age_seconds=age or 0.0,
             interval_seconds=self._interval_seconds,
             source="GPU telemetry",
@@ -123,7 +123,7 @@ class PreemptionAuthorizer:
 
     async def follow(self, ticket: str, room: PreemptionRequest, book: JobTable) -> None:
         """Wait, with timeouts, for the victims to stop and the job to start; record the result."""
-        before = {target.job: book.get(target.job) for target in room.makings}
+        before = {target.job: book.get(target.job) for target in room.victims}
         with trio.move_on_after(max(map(_stop_timeout_seconds, before.values()))):
             await _until(lambda: all(_is_gone(book, job) for job in before.values()))
         are_gone = all(_is_gone(book, job) for job in before.values())

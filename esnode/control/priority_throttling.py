@@ -20,10 +20,10 @@ from esnode.control.guardrails.types import (
     Ticket,
 )
 from esnode.runtime.timer import sleep_aligned
-from esnode.workloads.job import Job, Phase
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._placement.preemption import shown
+from esnode.workloads._process.weights import CpuWeight, read_cpu_weight, read_weight, set_weight
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.preemption import shown
-from esnode.workloads.weights import CpuWeight, read_cpu_weight, read_weight, set_weight
 
 RULE = "less-weight"
 WEIGHT_DIVISOR = 4

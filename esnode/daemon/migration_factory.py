@@ -20,38 +20,40 @@ from esnode.control.eviction import EvictionAuthorizer
 from esnode.control.executor import ActionExecutor
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.service import ClusterService
-from esnode.migration import drain_plan
-from esnode.migration.admission import JobAdmission, LocalAccounts
-from esnode.migration.backup_sender import BackupSender
-from esnode.migration.backup_store import BackupStore
-from esnode.migration.backups import BACKUP_RPC
-from esnode.migration.blocked import BLOCKED_JOBS_RPC, BlockedJobs
-from esnode.migration.checkpoint_receiver import CheckpointReceiver
-from esnode.migration.checkpoint_sender import CheckpointSender
+from esnode.migration._placement import drain_plan
+from esnode.migration._placement.blocked import BLOCKED_JOBS_RPC, BlockedJobs
+from esnode.migration._placement.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
+from esnode.migration._placement.evacuation import Evacuator
+from esnode.migration._placement.feasibility import FEASIBILITY_RPC, FeasibilityChecker
+from esnode.migration._placement.local_restarts import LocalRestarts
+from esnode.migration._queries.gpu_listing import GPU_LIST_RPC, GpuLister
+from esnode.migration._queries.listing import LISTING, JobLister
+from esnode.migration._recovery.backup_sender import BackupSender
+from esnode.migration._recovery.backup_store import BackupStore
+from esnode.migration._recovery.backups import BACKUP_RPC
+from esnode.migration._recovery.reclaim import OWNERSHIP_RPC, OwnershipMonitor
+from esnode.migration._recovery.recovery import BACKUPS_RPC, RecoveryPlanner
+from esnode.migration._transfer.admission import JobAdmission, LocalAccounts
+from esnode.migration._transfer.checkpoint_receiver import CheckpointReceiver
+from esnode.migration._transfer.checkpoint_sender import CheckpointSender
+from esnode.migration._transfer.inbound import InboundMigrations
+from esnode.migration._transfer.outbound import JOB
+from esnode.migration._transfer.outbound_manager import EXPIRED, OutboundManager
+from esnode.migration._transfer.ownership import JournalOwnership
+from esnode.migration._transfer.preflight import PREFLIGHT_RPC, PreflightServer
+from esnode.migration._transfer.replacement import READINESS_RPC, Replacer
 from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.fetch_state import RATE_BYTES_PER_SECOND_MIN, FetchSettings
 from esnode.migration.checkpoints.requests import CHECKPOINT_RPC, SECRET_BYTES
 from esnode.migration.checkpoints.server import CheckpointServer
 from esnode.migration.checkpoints.staging import StagingArea, StagingLimits
-from esnode.migration.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
-from esnode.migration.evacuation import Evacuator
-from esnode.migration.feasibility import FEASIBILITY_RPC, FeasibilityChecker
-from esnode.migration.gpu_listing import GPU_LIST_RPC, GpuLister
-from esnode.migration.inbound import InboundMigrations
-from esnode.migration.listing import LISTING, JobLister
-from esnode.migration.outbound import JOB
-from esnode.migration.outbound_manager import EXPIRED, OutboundManager
-from esnode.migration.ownership import JournalOwnership
-from esnode.migration.reclaim import OWNERSHIP_RPC, OwnershipMonitor
-from esnode.migration.recovery import BACKUPS_RPC, RecoveryPlanner
-from esnode.migration.replacement import READINESS_RPC, Replacer
 from esnode.migration.service import MigrationService, why_closed
 from esnode.power.controller import PowerController
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.runtime.state_file import StateFile
-from esnode.workloads._cluster_hooks import ClusterHooks
-from esnode.workloads.ids import JobId
-from esnode.workloads.local_scheduler import LocalScheduler
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._placement.cluster_hooks import ClusterHooks
+from esnode.workloads._placement.local_scheduler import LocalScheduler
 from esnode.workloads.manager import WorkloadManager
 
 GIB = 1024**3
@@ -90,7 +92,7 @@ def make_migration_service(
         roster=peers.roster,
         is_state_outdated=lambda: bool(power.governor and power.governor.power.outdated),
     )
-    backups, recovery = _backups(ownership, inbound.judge, peers, cluster)
+    backups, recovery = _backups(ownership, inbound.admission, peers, cluster)
 
     def emit_outbound(kind: str, job: JobId, line: str) -> None:
         if kind in ("moved", "placed"):
@@ -105,8 +107,9 @@ def make_migration_service(
         checkpoint_of=offers,
         tell=emit_outbound,
     )
-    checker = FeasibilityChecker(inbound.judge, peers, is_sending=config.jobs_to_peers)
+    checker = FeasibilityChecker(inbound.admission, peers, is_sending=config.jobs_to_peers)
     cluster.rpc_handlers[FEASIBILITY_RPC] = checker.answer
+    cluster.rpc_handlers[PREFLIGHT_RPC] = PreflightServer(inbound.admission).answer
     scheduler = ClusterScheduler(
         checker=checker,
         work=work,
@@ -136,6 +139,8 @@ def make_migration_service(
         seeker=scheduler,
         condition=monitor.poll,
         rules=rules,
+        restarts=LocalRestarts(work, local_scheduler, rules),
+        is_enforcing=lambda: not acting.rules_line("migration"),
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         history_file=StateFile(state_folder / "evacuations.json", list[float]),
@@ -176,7 +181,7 @@ def make_migration_service(
         gpus=gpus,
     )
     hooks = ClusterHooks(
-        excluded_gpus=partial(_excluded_gpus, monitor, acting),
+        excluded_gpus=partial(_excluded_gpus, monitor),
         why_held_back=migration.why_held_back,
         speed_elsewhere=scheduler.pace_elsewhere,
         power_shortfall=monitor.power_shortfall,
@@ -215,17 +220,9 @@ def _backups(
     return sender, planner
 
 
-def _excluded_gpus(monitor: ConditionMonitor, executor: ActionExecutor) -> dict[str, str]:
-    """GPUs that get no new jobs, with the reason: a job placed there would have to move."""
-    is_frozen = executor.rules.freeze() is not None  # a freeze must not open a failing GPU
-    is_off = executor.rules_line("migration") and not is_frozen
-    failing = {} if is_off else monitor.poll().failing
-    return {
-        **monitor.slowed_gpus(),
-        **monitor.unusable_gpus(),
-        **failing,
-        **monitor.heat.refusals(),
-    }
+def _excluded_gpus(monitor: ConditionMonitor) -> dict[str, str]:
+    """Return the GPUs that get no new jobs, with the reason."""
+    return {**monitor.heat.refusals(), **monitor.unusable_gpus()}
 
 
 def _inbound(

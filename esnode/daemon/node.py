@@ -18,7 +18,7 @@ import trio
 
 from cluster.base import system
 from cluster.base.structs import replace
-from cluster.rack.conditions import Condition
+from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.model import NodeState
 from esnode import __version__
 from esnode.accounting import collector
@@ -66,7 +66,7 @@ from esnode.policy.dependencies import PolicyDependencies
 from esnode.policy.job_limits import JobLimits
 from esnode.policy.service import PolicyService
 from esnode.policy.serving_reserves import ServingReserves
-from esnode.policy.workloads import OWN
+from esnode.power._departure import Stop
 from esnode.power._held_back import SiteLimitMonitor
 from esnode.power.curtailment._fallback_recorder import FallbackRecorder
 from esnode.power.curtailment.recorder import LimitRecorder
@@ -82,9 +82,10 @@ from esnode.telemetry.pipeline import TelemetryChange, TelemetryPipeline
 from esnode.telemetry.registry import Hardware, make_plan, settings_of, with_job_urls
 from esnode.telemetry.scheduler import CollectorScheduler
 from esnode.telemetry.worker import Clock
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import LIVE, Job
-from esnode.workloads.metering import metrics_urls_of
+from esnode.workloads._inventory.metering import metrics_urls_of
+from esnode.workloads._inventory.workloads import OWN
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import LIVE, Job
 
 if TYPE_CHECKING:
     from esnode.accounting.recorder import UsageRecorder
@@ -199,6 +200,7 @@ class Node:
         self.executor.status_sections["conditions"] = lambda: [
             c.describe() for c in self._monitor.conditions
         ]
+        self.executor.status_sections["unusable_gpus"] = self._unusable_gpus
         self.insights = Insights(
             loaded.config, environment, state_folder=self._state_path, cache=self._cache,
             cluster=self.cluster_service, power=self.power, work=self.work,
@@ -240,6 +242,11 @@ class Node:
 
     def _freeze_pause(self) -> Pause | None:
         return self._freeze.pause()
+
+    def _unusable_gpus(self) -> dict[str, str]:
+        gpus = self.work.snapshot.gpus if self.work.snapshot else ()
+        down = {gpu.uuid: f"it does not answer: {gpu.reason}" for gpu in gpus if gpu.is_up is False}
+        return {**down, **self.migration.scheduler.local_scheduler.refusals()}
 
     def _risk_scores(self) -> Mapping[str, int]:
         return self.insights.risk_scores()
@@ -345,7 +352,7 @@ class Node:
             "conditions": advisory(run=trio.sleep_forever, observe=self._observe_conditions),
             "power": Controller(
                 run=self.power.run,
-                observe=self.power.tick,
+                observe=self._observe_power,
                 status=lambda: count_power(
                     self.power, self._usage.work_seconds if self._usage else ()
                 ),
@@ -574,6 +581,16 @@ class Node:
     def _observe_conditions(self, snapshot: Snapshot) -> None:
         self._monitor.update(self._report_conditions(snapshot))
 
+    def _observe_power(self, snapshot: Snapshot) -> None:
+        drains = (ConditionKind.DRAINED, ConditionKind.SCHEDULER_DRAINED)
+        has_jobs = self.work.is_any_held or bool(self.scheduler and self.scheduler.jobs.running)
+        self.power.deps.departure.observe(
+            snapshot,
+            is_drained=any(condition.kind in drains for condition in self._monitor.conditions),
+            has_work=has_jobs or self._calibrator.is_active,
+        )
+        self.power.tick(snapshot)
+
     def _report_conditions(self, snapshot: Snapshot) -> Iterator[Condition]:
         yield from self._supervisor.conditions()  # first: reported even if a later source fails
         for controller in self._controllers.values():
@@ -585,7 +602,9 @@ class Node:
         yield from membership_conditions(self.cluster_service.host)
         yield from telemetry_conditions(snapshot)
         yield from gpu_conditions(
-            snapshot, self.thermal_monitor.decisions, self.migration.scheduler.placer.refusals()
+            snapshot,
+            self.thermal_monitor.decisions,
+            self.migration.scheduler.local_scheduler.refusals(),
         )
         is_observed = (
             self.config.power_control == "observe"
@@ -643,7 +662,7 @@ class Node:
     async def _watch_signals(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        numbers = system.signals("SIGTERM", "SIGINT", "SIGHUP", "SIGBREAK")
+        numbers = system.signals("SIGTERM", "SIGINT", "SIGHUP", "SIGBREAK", "SIGUSR1")
         with trio.open_signal_receiver(*numbers) as received:
             task_status.started()
             async for number in received:
@@ -651,8 +670,13 @@ class Node:
                     self._apply_new_configuration()
                 else:
                     log.info("agent_stopping", signal=signal.Signals(number).name)
-                    await self.insights.stop_notices.announce()
-                    self._stop.set()
+                    is_shutdown = number in system.signals("SIGUSR1")
+                    await self._stop_on_request(Stop.MACHINE if is_shutdown else Stop.AGENT)
+
+    async def _stop_on_request(self, stop: Stop) -> None:
+        await self.power.return_shares(stop)
+        await self.insights.stop_notices.announce()
+        self._stop.set()
 
     def _apply_new_configuration(self) -> None:
         """Reload the configuration; if it is invalid, keep the current one."""

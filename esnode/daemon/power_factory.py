@@ -18,6 +18,7 @@ from esnode.power.dependencies import (
     NoPowerHardware,
     PowerDependencies,
 )
+from esnode.power.enforce.boot_records import _has_earlier_budget
 from esnode.power.enforce.cap_writer import CapWriter, DeviceNotice
 from esnode.power.enforce.setter.remote import Setter
 from esnode.power.gate import FOLDER, PowerGate
@@ -41,7 +42,7 @@ def make_power_controller(
     *,
     guard: Callable[[str], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
 ) -> PowerController:
-    """Build the power controller, without I/O."""
+    """Build the power controller, without opening a device."""
     audit = PowerAudit(state_folder / FOLDER, unix_seconds)
     deps = PowerDependencies(
         terms=NodePowerSettings(
@@ -54,6 +55,7 @@ def make_power_controller(
             speed_curve=curve_points(config.power_speed_curve),
             is_diskless=config.hardware == "auto" and bool(ephemeral_reason(state_folder)),
             may_raise_limits=config.power_raise_limits,
+            may_be_workstation=_may_be_workstation(config, hardware, state_folder),
         ),
         gate=PowerGate(),
         logs=LedgerStore(state_folder, lambda line: deps.alarm(line, is_standing=True)),
@@ -67,6 +69,21 @@ def make_power_controller(
         wishes=NodeDemandEstimator(priority=config.power_priority),
     )
     return PowerController(deps, _make_hardware(config, hardware, state_folder, deps))
+
+
+def _may_be_workstation(config: Config, hardware: Hardware, state_folder: Path) -> bool:
+    """Whether the smaller reserve would cover the CPUs, and raise no limit by an upgrade."""
+    if _has_earlier_budget(state_folder / FOLDER):
+        return False
+    return hardware.is_simulated or _count_sockets(Path(config.sysfs_path)) <= 1
+
+
+def _count_sockets(sysfs: Path) -> int:
+    sockets = set()
+    with contextlib.suppress(OSError):
+        for path in sysfs.glob("devices/system/cpu/cpu[0-9]*/topology/physical_package_id"):
+            sockets.add(path.read_bytes())
+    return len(sockets)
 
 
 def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> str:
@@ -98,6 +115,7 @@ def _make_hardware(
         rest_watts=None if rest is None else int(rest),
         efficiency=Efficiency(points=((0, config.power_supply_efficiency),)),
         may_exceed_originals=config.power_raise_limits,
+        may_be_workstation=deps.settings.may_be_workstation,
     )
 
     def report_notice(notice: DeviceNotice) -> None:

@@ -76,7 +76,11 @@ def make_scheduler(
         is_own_limit_binding=is_own_limit_binding,
     )
     power.deps.demand_estimator.attach_scheduler(service)
-    migration.listing.attach_scheduler(partial(status.listed_jobs, service))
+    inventory = migration.outbound.work.inventory
+    inventory.scheduled = partial(status.scheduled_workloads, scheduler=service)
+    migration.listing.attach_scheduler(
+        partial(status.listed_jobs, service), lambda: "" if service.error else config.scheduler
+    )
     migration.attach_scheduler(
         is_in_use=service.is_in_use,
         migrations=partial(status.describe_migrations, service),

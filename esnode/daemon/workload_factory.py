@@ -23,20 +23,20 @@ from esnode.power.report.headroom import spare_watts
 from esnode.power.view import binding_domain_of, power_status_of, throttle_watts_of
 from esnode.runtime.clock import unix_seconds
 from esnode.telemetry.registry import Hardware
-from esnode.workloads.adapters import Adapter
+from esnode.workloads._inventory.gpu_contexts import GpuContexts
+from esnode.workloads._inventory.metering import JobMeter
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._placement.learned_curves import LearnedCurves
+from esnode.workloads._placement.local_scheduler import LocalScheduler
+from esnode.workloads._placement.machine import NodeName, PowerHeadroom, extra_watts
+from esnode.workloads._process.adapters import Adapter
+from esnode.workloads._process.draining import drain
+from esnode.workloads._process.local import LocalProcesses
+from esnode.workloads._process.simulated import OnSimulatedGpus
+from esnode.workloads._process.weights import why_no_weights
 from esnode.workloads.dependencies import WorkloadDependencies
-from esnode.workloads.draining import drain
-from esnode.workloads.gpu_contexts import GpuContexts
-from esnode.workloads.job import Job
-from esnode.workloads.journal import JobJournal
-from esnode.workloads.learned_curves import LearnedCurves
-from esnode.workloads.local import LocalProcesses
-from esnode.workloads.local_scheduler import LocalScheduler
-from esnode.workloads.machine import NodeName, PowerHeadroom, extra_watts
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.metering import JobMeter
-from esnode.workloads.simulated import OnSimulatedGpus
-from esnode.workloads.weights import why_no_weights
 
 
 def make_workloads(
@@ -57,6 +57,7 @@ def make_workloads(
     workloads: WorkloadManager
     local_scheduler = LocalScheduler(
         saved_at=lambda job: workloads.saved_at(job),
+        workloads=lambda snapshot: workloads.inventory.workloads(snapshot),
         curves=LearnedCurves(power.uncapped_draws, power.deps.settings.speed_curve),
         node=partial(_node_name, power),
         power=partial(_power_headroom, power),
@@ -66,9 +67,11 @@ def make_workloads(
         refusals=heat.refusals,
         risk_scores=risk_scores,
     )
+    local = LocalProcesses(journal.folder, root=Path(config.sysfs_path) / "fs/cgroup")
+    contexts = GpuContexts(hardware.another_driver)
     deps = WorkloadDependencies(
         journal=journal,
-        adapter=_adapter(hardware, journal),
+        adapter=_adapter(hardware, local),
         placer=local_scheduler,
         gate=power.deps.gate,
         room_rules=PreemptionAuthorizer(
@@ -79,7 +82,9 @@ def make_workloads(
         unix_clock=unix_seconds,
         rng=random.Random(secrets.randbits(128)),
         read_boot_id=power.deps.read_boot_id,
-        why_left_on_gpus=GpuContexts(hardware.another_driver).why_left,
+        why_left_on_gpus=contexts.why_left,
+        other_work_on_gpus=contexts.other_work,
+        why_no_memory_limit=lambda: local.groups.why_no_memory_limit,
         tell=tell,
         binding_domain=partial(binding_domain_of, power),
         temporary_limit=partial(temporary_limit_of, power),
@@ -146,8 +151,7 @@ def _power_headroom(power: PowerController) -> PowerHeadroom:
     )
 
 
-def _adapter(hardware: Hardware, journal: JobJournal) -> Adapter:
-    local = LocalProcesses(journal.folder)
+def _adapter(hardware: Hardware, local: LocalProcesses) -> Adapter:
     if not hardware.is_simulated:
         return local
     return OnSimulatedGpus(local, hardware.simulated())

@@ -61,7 +61,8 @@ def parse_supply_states(text: str) -> Iterator[SupplyReading | Absence]:
 def _missing_supplies(text: str, seen: set[str]) -> tuple[str, ...]:
     """Name the empty bays that were filled earlier, or that leave a supply without its pair.
 
-    Many chassis have spare bays. `seen` collects the filled ones.
+    Many chassis have spare bays, and three supplies can be redundant. `seen` collects the filled
+    bays.
     """
     filled, empty = list[str](), dict[str, str]()
     for sensor, _, _, entity, state in _rows(text):
@@ -72,7 +73,13 @@ def _missing_supplies(text: str, seen: set[str]) -> tuple[str, ...]:
             seen.add(name)
         elif states <= _EMPTY and not state[:1].isdigit():
             empty[name] = family
-    return tuple(name for name, family in empty.items() if name in seen or filled.count(family) % 2)
+    is_redundant = "fully redundant" in text.lower()
+
+    def is_unpaired(family: str) -> bool:
+        count = filled.count(family)
+        return count == 1 or (count % 2 == 1 and not is_redundant)
+
+    return tuple(name for name, family in empty.items() if name in seen or is_unpaired(family))
 
 
 def _rows(text: str) -> Iterator[list[str]]:

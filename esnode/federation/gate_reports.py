@@ -42,7 +42,7 @@ class GateReporter:
         self._cluster = cluster
         self._power = power
         self._bind_host = bind_host
-        cluster.more_answers[_RPC] = self._answer
+        cluster.rpc_handlers[_RPC] = self._answer
 
     async def run(self) -> None:
         """Report periodically while a budget may apply and gossip is down, until cancelled."""

@@ -4,7 +4,7 @@ from cluster.rack.model import GPUS_MAX, GpuDigest, NodeState
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.readings.totals import sum_if_complete
-from esnode.telemetry._pending_recovery import faulty_gpus
+from esnode.telemetry._gpu_problems import faulty_gpus
 
 BUSY_RATIO = 0.05
 """A GPU below this utilization is idle."""
@@ -14,6 +14,7 @@ def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | 
     """Summarize a snapshot as the node state sent to rack peers."""
     power = snapshot.power.node
     # Report all GPUs or none: a partial list would look complete.
+    # A discovery that spans a change of the collection plan gives an inventory without targets.
     is_followed = not (snapshot.gpu_inventory and snapshot.gpu_inventory.gpus) or snapshot.gpus
     has_answered = is_followed and all(state.is_up is not None for state in snapshot.gpus)
     states = snapshot.gpus if has_answered else ()

@@ -7,6 +7,7 @@ import random
 import secrets
 import socket
 from collections.abc import Callable, Iterable
+from contextlib import nullcontext
 from pathlib import Path
 
 import structlog
@@ -196,7 +197,7 @@ class ClusterService:
 
     def _answers(self) -> dict[str, MemberRpcHandler]:
         own = {RACK: self.answer_rack, VIEW: self.answer_view, RENEWAL: self.renewer.answer}
-        return own | self.more_answers
+        return own | self.rpc_handlers
 
     def _begin(self, host: ClusterHost) -> None:
         self.host = host
@@ -399,7 +400,8 @@ class ClusterService:
             CredentialsError: the leave cannot be persisted; no peer was notified.
         """
         host = self.running()
-        async with self.changing:
+        leaving = nullcontext() if self._power is None else self._power.leaving_cluster()
+        async with self.changing, leaving:
             lifecycle.mark_left(node_folder(self._folder))
             informed = await host.leave()
         self._changed.set()

@@ -5,8 +5,11 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 
 from cluster.base.ids import RackId
+from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import GossipView, MemberView
 from cluster.node.host import ClusterHost
+from cluster.node.member_state import state_of
+from cluster.rack.conditions import ConditionKind
 from esnode.federation._key_expiry import latest_keys
 from esnode.federation.service import ClusterService
 from esnode.metrics.model import ClusterStats, Sample
@@ -33,6 +36,7 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
             identity.rack,
         ),
         members=_members(Counter(status for _, status in statuses)),
+        stopped_rack_peers=sum(map(_is_stopped, host.rack_peers())),
         is_isolated=gossip.is_isolated,
         epoch=gossip.version.epoch,
         health_score=gossip.health_score,
@@ -64,6 +68,11 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
             *_labelled(host.stream_server.requests_total, "called"),
         ),
     )
+
+
+def _is_stopped(member: MemberView) -> bool:
+    state = state_of(member) if member.status is MemberStatus.FAILED else None
+    return state is not None and ConditionKind.AGENT_STOPPED in state.flags
 
 
 def _members(counts: Counter[str]) -> tuple[Sample, ...]:

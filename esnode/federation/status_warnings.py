@@ -1,7 +1,7 @@
 """Warnings in the cluster status document. Warning codes are a stable interface."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from cluster.base.ids import NodeId, NodeName
 from cluster.base.structs import dataclass
@@ -78,7 +78,7 @@ def find_warnings(
 ) -> list[ClusterWarning]:
     """Return all warnings, most severe first."""
     warnings = [
-        *_local_warnings(troubles, own),
+        *_local_warnings(troubles, own, rows),
         *_rack_warnings(racks, rows, troubles.now_unix_seconds, rack_summaries or {}),
         *freeze_warnings(troubles.freezes, rows, troubles.now_unix_seconds),
         *_domain_warnings(domains),
@@ -113,7 +113,15 @@ def _warning(
     }
 
 
-def _local_warnings(problems: ClusterFaults, own: NodeIdentity) -> Iterator[ClusterWarning]:
+def _outage_severity(rows: Iterable[NodeRow]) -> str:
+    """An outage is not critical if each of its agents announced a clean stop."""
+    silent = [row for row in rows if row.status in ("suspect", "failed")]
+    return "warning" if silent and all(row.is_stopped for row in silent) else "critical"
+
+
+def _local_warnings(
+    problems: ClusterFaults, own: NodeIdentity, rows: Sequence[NodeRow]
+) -> Iterator[ClusterWarning]:
     if problems.is_contested:
         yield _warning(WarningCode.KEY_CONTESTED, "critical", own.name, KEY_CONTESTED)
     if problems.admission_line is not None:
@@ -122,7 +130,9 @@ def _local_warnings(problems: ClusterFaults, own: NodeIdentity) -> Iterator[Clus
         text = "no other member responds to this node; check its network and cluster_advertise"
         if problems.tcp_only:
             text = "other members answer this node on TCP only; allow UDP on the cluster port"
-        yield _warning(WarningCode.UNANSWERED, "critical", own.name, text)
+        if (severity := _outage_severity(rows)) != "critical":
+            text = "the agents of all other members were stopped"
+        yield _warning(WarningCode.UNANSWERED, severity, own.name, text)
     if problems.disk is not None:
         yield _warning(WarningCode.NOT_KEPT, "critical", own.name, problems.disk)
     for line in problems.losses:
@@ -166,7 +176,8 @@ def _rack_warnings(
         uncapped_age = ages.get((rack.rack, ConditionKind.POWER_GATE_CLOSED))
         if rack_state(rack.state) == "dark":
             text = "no node of this rack is reachable"
-            yield _warning(WarningCode.RACK_DARK, "critical", rack.rack, text)
+            severity = _outage_severity(row for row in rows if row.rack == rack.rack)
+            yield _warning(WarningCode.RACK_DARK, severity, rack.rack, text)
         power, draw_watts = rack.state.power, rack.state.power_draw_watts.value
         # Under a peak, nodes report a lasting overdraw as a condition.
         bound, limit = (
@@ -229,7 +240,7 @@ def _node_warnings(rows: Sequence[NodeRow], faults: ClusterFaults) -> Iterator[C
                 yield _warning(WarningCode.UDP_BLOCKED, "critical", row.name, text, since)
             case "failed":
                 is_long = since is None or since >= RESTART_SECONDS
-                severity = "critical" if is_long else "warning"
+                severity = _outage_severity([row]) if is_long else "warning"
                 text = _why_failed(row, is_long)
                 if is_long and (faults.is_unanswered or faults.tcp_only) and not row.is_stopped:
                     text = (

@@ -9,7 +9,7 @@ import msgspec
 from esnode.federation.events import CLEAN_STOP_SECONDS
 from esnode.readings.older_agents import decode_event
 from esnode.runtime.documents import Document
-from esnode.workloads.references import refers_to
+from esnode.workloads._model.references import refers_to
 
 EVENTS_MAX = 2000
 SAME_CHANGE_SECONDS = 30.0

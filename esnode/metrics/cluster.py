@@ -34,6 +34,7 @@ CLUSTER = (
     *_family(
         (),
         ("cluster_isolated", "gauge", "1 if other members are known but none responds.", _one(lambda c: c.is_isolated)),
+        ("cluster_stopped_rack_peers", "gauge", "Failed members of this rack whose agents announced a clean stop.", _one(lambda c: c.stopped_rack_peers)),
         ("cluster_epoch", "gauge", "Incarnation number of this node; increases when its agent restarts.", _one(lambda c: c.epoch)),
         ("cluster_health_score", "gauge", "Local network health score, 0 (healthy) to 7; higher values slow down probing.", _one(lambda c: c.health_score)),
         ("cluster_suspicions_total", "counter", "Times this node marked a member as suspect.", _one(lambda c: c.suspicions_total)),

@@ -50,7 +50,7 @@ JOBS = (
         (
             "other_work_gpus",
             "gauge",
-            "GPUs used by processes outside esnode, by workload manager: systemd, slurm, kubernetes, container, session, process.",
+            "GPUs held by workloads outside esnode, by workload manager: systemd, slurm, kubernetes, container, session, process.",
             _each(lambda j: j.other_gpus),
         ),
         (

@@ -71,6 +71,7 @@ class ClusterStats:
     """(cluster name, cluster ID, node name, node ID, rack)."""
     members: tuple[Sample, ...] = ()
     """By state."""
+    stopped_rack_peers: int | None = None
     is_isolated: bool | None = None
     epoch: int | None = None
     health_score: int | None = None

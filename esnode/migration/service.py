@@ -11,25 +11,26 @@ from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.migration.destination import InboundReservation
 from esnode.federation.peers import MigrationPeers, PeerNode
 from esnode.inputs.names import fold_name
-from esnode.migration.backup_sender import BackupSender
-from esnode.migration.blocked import BlockedJobs
-from esnode.migration.checkpoint_receiver import CheckpointReceiver
-from esnode.migration.cluster_scheduler import ClusterScheduler
-from esnode.migration.drain_plan import SchedulerPlan
-from esnode.migration.evacuation import Evacuator
-from esnode.migration.gpu_listing import GpuLister
-from esnode.migration.inbound import InboundMigrations
-from esnode.migration.listing import JobLister
-from esnode.migration.node_selection import NodeOption
-from esnode.migration.outbound import OutboundMigration
-from esnode.migration.outbound_manager import OutboundManager
-from esnode.migration.reclaim import OwnershipMonitor
-from esnode.migration.recovery import RecoveryPlanner
-from esnode.migration.replacement import Replacer
+from esnode.migration._placement.blocked import BlockedJobs
+from esnode.migration._placement.cluster_scheduler import ClusterScheduler
+from esnode.migration._placement.drain_plan import SchedulerPlan
+from esnode.migration._placement.evacuation import Evacuator
+from esnode.migration._placement.node_selection import NodeOption
+from esnode.migration._queries.gpu_listing import GpuLister
+from esnode.migration._queries.listing import JobLister
+from esnode.migration._recovery.backup_sender import BackupSender
+from esnode.migration._recovery.reclaim import OwnershipMonitor
+from esnode.migration._recovery.recovery import RecoveryPlanner
+from esnode.migration._transfer.checkpoint_receiver import CheckpointReceiver
+from esnode.migration._transfer.inbound import InboundMigrations
+from esnode.migration._transfer.job_wire import explain_refusal
+from esnode.migration._transfer.outbound import OutboundMigration
+from esnode.migration._transfer.outbound_manager import OutboundManager
+from esnode.migration._transfer.replacement import Replacer
 from esnode.runtime.documents import Document
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import HELD, Job, Phase
 from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import HELD, Job, Phase
 
 
 class MigrationRefused(JobRefused):
@@ -142,6 +143,7 @@ class MigrationService:
             if (
                 self.outbound.work.job_table.held(*HELD, Phase.HANDED)
                 or self.is_used_by_scheduler()
+                or any(job.gpu_uuids for job in self.listing.running_jobs())
             ):
                 yield Condition.of(DRAINING, f"The node is being drained: {reason}")
             else:
@@ -163,7 +165,10 @@ class MigrationService:
 
     async def rank_nodes(self, job: Job, include: str = "") -> list[NodeOption]:
         """Query candidate nodes for a job and rank them, best first."""
-        return await self.scheduler.rank_nodes(job, with_full=True, include=include)
+        options = await self.scheduler.rank_nodes(job, with_full=True, include=include)
+        if self.outbound.refusal_reason(job):
+            return options
+        return await self.scheduler.preflight(job, options)
 
     def find_node(self, text: str) -> PeerNode:
         """Resolve a destination by name or id prefix.
@@ -209,7 +214,8 @@ class MigrationService:
                 return migration
         assert migration is not None
         name = self.peers.name_of(migration.departure.plan.to)
-        why = migration.last_error or migration.departure.reason
+        assert job.spec is not None
+        why = explain_refusal(migration.last_error or migration.departure.reason, job.spec)
         raise MigrationRefused(f"job {job.id} cannot migrate: {name}: {why}")
 
     async def _best(self, job: Job) -> list[NodeId]:

@@ -5,7 +5,7 @@ from collections import Counter
 from cluster.rack.model import JobCounts
 from esnode.metrics.model import JobStats
 from esnode.migration.service import MigrationService
-from esnode.workloads.job import HELD, Phase
+from esnode.workloads._model.job import HELD, Phase
 from esnode.workloads.manager import WorkloadManager
 
 STATES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED)

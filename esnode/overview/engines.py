@@ -12,14 +12,14 @@ from esnode.overview.command_lines import engine_of, model_of, option_of, weight
 from esnode.overview.gpus import simulated_driver
 from esnode.overview.model import Engine, Note, Section, Target
 from esnode.runtime.clock import boottime_seconds
-from esnode.workloads.launch import (
+from esnode.workloads._process.launch import (
     PARSE_ERRORS,
     StateUnreadable,
     SupervisorState,
     launch_file,
     read_state,
 )
-from esnode.workloads.processes import is_alive
+from esnode.workloads._process.processes import is_alive
 
 _UNREADABLE = (OSError, StateUnreadable, *PARSE_ERRORS)
 

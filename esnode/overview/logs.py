@@ -16,7 +16,7 @@ from esnode.overview.deadline import OUTPUT_BYTES_MAX, ProbeFailed, run_tool
 from esnode.overview.model import Level, LogWarning, Note, Section, Target
 from esnode.overview.service import running_agent
 from esnode.runtime.clock import unix_seconds
-from esnode.workloads.launch import PARSE_ERRORS
+from esnode.workloads._process.launch import PARSE_ERRORS
 
 WINDOW_SECONDS = 3600
 JOURNAL_LINES_MAX = 4000

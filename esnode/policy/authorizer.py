@@ -78,6 +78,9 @@ class PolicyAuthorizer:
         measured: tuple[str, float] | None = None,
     ) -> Ticket:
         """Return a ticket, or raise `NotDone`. `measured` replaces the condition as evidence."""
+        if rule.condition is None and not measured and gpu.reading:
+            limit_watts = gpu.reading.power_limit_enforced_watts
+            measured = None if limit_watts is None else ("always; power limit", limit_watts)
         what, value = measured or (f"{rule.condition_text}, reading", gpu.value_for(rule))
         evidence = Evidence(
             what=what,

@@ -85,7 +85,7 @@ class BindingTable:
     def _bind(self, key: Key, rule: Rule, gpu: GpuFacts | None) -> Binding:
         """Continue an effect after a restart, and a limit after an edit that is still violated."""
         effect, value = self.effects.get(key), None if gpu is None else gpu.value_for(rule)
-        is_met = rule.condition is not None and rule.condition.is_met(value)
+        is_met = rule.condition is None or rule.condition.is_met(value)
         continues = effect is not None and (
             effect.fingerprint == fingerprint(rule)
             or (is_met and not effect.alert and effect.action_type == type(rule.action).__name__)

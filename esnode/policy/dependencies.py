@@ -11,7 +11,7 @@ from esnode.control.executor import ActionExecutor
 from esnode.federation.service import ClusterService
 from esnode.migration.service import MigrationService
 from esnode.power.controller import PowerController
-from esnode.workloads.learned_curves import LearnedCurves
+from esnode.workloads._placement.learned_curves import LearnedCurves
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:

@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 
 from esnode.policy.optimizer import PowerOptimizer, Session
-from esnode.policy.workloads import Workload, own_workload
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.documents import Document
-from esnode.workloads.job import Phase
+from esnode.workloads._inventory.metering import JobUsage, UsageAccumulator
+from esnode.workloads._inventory.workloads import Workload, own_workload
+from esnode.workloads._model.job import Phase
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.metering import JobUsage, UsageAccumulator
 
 ENDED_JOBS_MAX = 20
 

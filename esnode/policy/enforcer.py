@@ -81,9 +81,10 @@ class Enforcer:
         for binding in self.table.bindings.values():
             if not binding.trigger.is_active:
                 binding.detail = ""
-            if binding.gpu is None or not (binding.trigger.is_violated and binding.rule.condition):
+            if binding.gpu is None or not binding.trigger.is_violated:
                 continue
-            self.violations[binding.rule.name, binding.gpu.uuid] += 1
+            if binding.rule.condition:
+                self.violations[binding.rule.name, binding.gpu.uuid] += 1
             if binding.trigger.is_active and now >= binding.next_attempt_seconds:
                 try:
                     await self._act(binding, binding.gpu, now)

@@ -18,11 +18,10 @@ from esnode.policy.facts import GpuFacts, gather_facts
 from esnode.policy.limits import PolicyLimits
 from esnode.policy.optimizer import PowerOptimizer
 from esnode.policy.store import ProfileStore, Revision
-from esnode.policy.workloads import Workload, list_workloads, scheduled_workloads
 from esnode.power.plan.arbiter import ClaimSource
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.state_file import StateFile
-from esnode.workloads.job import LIVE
+from esnode.workloads._inventory.workloads import Workload
 from esnode.workloads.scheduler.curves import MeasuredCurve
 
 log = structlog.get_logger("esnode.policy")
@@ -111,8 +110,7 @@ class PolicyEngine:
         if node := deps.migration.peers.own():
             self._tags |= {"node": node.name, "rack": node.rack}
         snapshot = deps.jobs.snapshot or Snapshot(taken_at_seconds=0.0, sequence=0)
-        scheduled = scheduled_workloads(snapshot, deps.scheduler) if deps.scheduler else []
-        workloads = list_workloads(snapshot, deps.jobs.job_table.held(*LIVE), scheduled)
+        workloads = list(deps.jobs.inventory.workloads(snapshot))
         gpus = gather_facts(snapshot, workloads, self._tags, deps.risk_scores())
         return snapshot, workloads, gpus
 

@@ -9,9 +9,9 @@ from esnode.inputs.quantities import parse_bytes
 from esnode.policy.conditions import Target
 from esnode.policy.model import Profile, Rule
 from esnode.policy.selectors import value_matches
-from esnode.policy.workloads import Workload
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.workloads._inventory.workloads import Workload
 
 VRAM_TOLERANCE_RATIO = 0.08
 """An "80 GB" GPU reports anything from 80 GB to 80 GiB."""

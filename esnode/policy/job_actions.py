@@ -8,19 +8,19 @@ import trio
 
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import EvictionRequest
-from esnode.migration.evictions import EvictionRefused, MigrationBackend
+from esnode.migration._placement.evictions import EvictionRefused, MigrationBackend
 from esnode.policy.authorizer import READ_BACK_SECONDS, NotDone, PolicyAuthorizer, wait_for
 from esnode.policy.dependencies import PolicyDependencies
 from esnode.policy.facts import GpuFacts
 from esnode.policy.model import KillProcess, Rule
-from esnode.policy.workloads import SCHEDULED_KINDS, Workload
 from esnode.runtime.clock import boottime_seconds
-from esnode.workloads import processes
+from esnode.workloads._inventory.workloads import SCHEDULED_KINDS, Workload
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.records import StopPurpose
+from esnode.workloads._process import processes
+from esnode.workloads._process.process_checks import describe_process, why_job_protected
+from esnode.workloads._process.protected_processes import protection_reason
 from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.job import Job
-from esnode.workloads.process_checks import describe_process, why_protected
-from esnode.workloads.protected_processes import protection_reason
-from esnode.workloads.records import StopPurpose
 
 KILL_DISABLED = "kill_process needs policy_allow_kill = true in the agent's configuration"
 _HOST_PID_NAMESPACE = 0xEFFFFFFC
@@ -89,7 +89,7 @@ class JobActions:
     async def _stop(self, rule: Rule, gpu: GpuFacts, job: Job) -> str:
         """Stop a job through its supervisor, which keeps the job resumable."""
         jobs, uid = self._deps.jobs, job.owner.uid
-        if reason := await trio.to_thread.run_sync(why_protected, jobs.pids_of(job.id), uid):
+        if reason := await trio.to_thread.run_sync(why_job_protected, job, jobs.pids_of(job.id)):
             raise NotDone(reason)
         ticket = await self._authorizer.authorize(
             rule, gpu, "stop the job", target=f"job {job.id}", owners=(job.owner.user or str(uid),)

@@ -3,8 +3,8 @@
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from esnode.policy.workloads import OWN, Workload
 from esnode.readings.snapshot import GpuJob, Snapshot
+from esnode.workloads._inventory.workloads import OWN, Workload
 
 _SLURM_UNITS = ("slurmd.service", "slurmstepd.scope")
 """Without cgroup tracking, a Slurm job's processes belong to these units."""
@@ -55,7 +55,10 @@ def has_left(workload: Workload, snapshot: Snapshot, local_jobs: Collection[str]
     if workload.kind == "kubernetes" and kubelet and set(kubelet) != {"unavailable"}:
         return set(kubelet) == {"ok"}
     readings = [gpu.reading for gpu in snapshot.gpus if gpu.uuid in workload.gpus]
-    return bool(readings) and all(one and one.processes == () for one in readings)
+    return bool(readings) and all(
+        reading and reading.processes is not None and not reading.work_processes
+        for reading in readings
+    )
 
 
 def _sharing(gpu: str, workload: Workload, snapshot: Snapshot, all_: Sequence[Workload]) -> str:
@@ -69,7 +72,7 @@ def _sharing(gpu: str, workload: Workload, snapshot: Snapshot, all_: Sequence[Wo
     if workload.tracked and workload.tracked.job.gpu_count == 0:
         return "the job is not allocated a whole GPU"
     # The listing trusts the scheduler, which may not know a GPU's newest user yet.
-    others = [_name(use) for use in uses if use.kind != OWN and not _is_of(use, workload)]
+    others = [use.name for use in uses if use.kind != OWN and not _is_of(use, workload)]
     others += [
         other.name
         for other in all_
@@ -80,13 +83,9 @@ def _sharing(gpu: str, workload: Workload, snapshot: Snapshot, all_: Sequence[Wo
     return f"the GPU is shared with {min(others)}" if others else ""
 
 
-def _name(use: GpuJob) -> str:
-    return f"{use.namespace}/{use.pod}" if use.pod else use.job_id
-
-
 def _names(workload: Workload) -> set[str]:
     return {workload.id, workload.tracked.job.cgroup_id} if workload.tracked else {workload.id}
 
 
 def _is_of(use: GpuJob, workload: Workload) -> bool:
-    return not _names(workload).isdisjoint((_name(use), use.job_id))
+    return use in workload.uses or not _names(workload).isdisjoint((use.name, use.job_id))

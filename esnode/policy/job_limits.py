@@ -16,13 +16,12 @@ from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.rules import EVERYTHING
 from esnode.policy.job_limit_plan import LimitRequest, has_left, plan_limits
-from esnode.policy.workloads import OWN, Workload, list_workloads, scheduled_workloads
 from esnode.power.controller import PowerController
 from esnode.power.plan.arbiter import ClaimSource
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.state_file import StateFile
 from esnode.schedulers.model import SchedulerError
-from esnode.workloads.job import LIVE
+from esnode.workloads._inventory.workloads import OWN, Workload
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:
@@ -123,14 +122,18 @@ class JobLimits:
 
     async def _plan(self) -> None:
         snapshot, scheduler = self._snapshot, self._scheduler
-        scheduled = scheduled_workloads(snapshot, scheduler) if scheduler else []
+        workloads = self._jobs.inventory.workloads(snapshot)
+        scheduled = [workload for workload in workloads if workload.tracked]
         if scheduler and scheduler.error and any(map(_asks, scheduled)):
             if trio.current_time() >= self._local_jobs[0] + _LOCAL_JOBS_SECONDS:
                 self._local_jobs = trio.current_time(), await scheduler.deps.backend.local_jobs()
-            scheduled = [w for w in scheduled if not has_left(w, snapshot, self._local_jobs[1])]
+            workloads = [
+                workload
+                for workload in workloads
+                if not (workload.tracked and has_left(workload, snapshot, self._local_jobs[1]))
+            ]
         else:
             self._local_jobs = -math.inf, ()
-        workloads = list_workloads(snapshot, self._jobs.job_table.held(*LIVE), scheduled)
         self._requests = {one.workload.key: one for one in plan_limits(snapshot, workloads)}
 
     async def _apply(self) -> None:

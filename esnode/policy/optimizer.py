@@ -15,8 +15,8 @@ from esnode.policy.limits import PolicyLimits
 from esnode.policy.model import OptimizePower, Rule
 from esnode.policy.throughput import Unmeasurable, sample_of
 from esnode.policy.tuner import Tuner
-from esnode.policy.workloads import Workload
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._inventory.workloads import Workload
 
 SAVINGS_MAX = 1000
 

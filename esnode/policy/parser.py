@@ -159,7 +159,10 @@ class _ProfileBuilder:
         action = _action(policy.action.type, parameters)
         for unused, _ in parameters.remaining.values():
             self._warnings.append((unused, f"has no effect on this {policy.action.type} action"))
-        is_unconditional = isinstance(action, model.OptimizePower) and policy.condition is None
+        is_limit = isinstance(action, model.ThrottlePower | model.LockClock)
+        is_unconditional = policy.condition is None and (
+            isinstance(action, model.OptimizePower) or (is_limit and policy.target is None)
+        )
         return model.Rule(
             profile=profile,
             name=_parse(f"{path}.name", policy.name, _name),

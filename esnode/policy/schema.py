@@ -42,7 +42,7 @@ class Action(Parameters, kw_only=True):
 
 
 class Policy(Struct, kw_only=True):
-    """A condition and an action. Only optimize_power needs no target and condition."""
+    """A condition and an action. Power and clock actions without a condition always apply."""
 
     name: Name
     description: str = ""

@@ -14,7 +14,7 @@ from esnode.federation.profile_records import KIND
 from esnode.metrics.model import PolicyStats
 from esnode.policy.dependencies import PLAN_RPC, STATUS_RPC, PolicyDependencies, PolicyRefused
 from esnode.readings.snapshot import Snapshot
-from esnode.workloads.job import Phase
+from esnode.workloads._model.job import Phase
 
 if TYPE_CHECKING:
     from esnode.policy.engine import PolicyEngine
@@ -34,8 +34,8 @@ class PolicyService:
         self._loaded = trio.Event()
         self._advice = "check the state directory, then retry"
         self._checked_log: object = None
-        deps.cluster.more_answers[STATUS_RPC] = self._answer_peer
-        deps.cluster.more_answers[PLAN_RPC] = self._answer_plan
+        deps.cluster.rpc_handlers[STATUS_RPC] = self._answer_peer
+        deps.cluster.rpc_handlers[PLAN_RPC] = self._answer_plan
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled. Reports started once persisted limits are claimed again."""

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from urllib.parse import urlsplit
 
 from esnode.inputs.reserve import AUTO, OFF, Reserve
-from esnode.policy.workloads import Workload
 from esnode.power.measure.demand.serving_reserve import ReserveRequest
 from esnode.readings.app import AppReading
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._inventory.workloads import Workload
 
 _PROCESS_NAMES = {
     "vllm": ("vllm", "tritonserver", "ray::rayworkerw"),

@@ -13,12 +13,16 @@ from cluster.rack.migration.messages import printable
 from esnode.control.executor import ActionExecutor
 from esnode.inputs.reserve import AUTO, Reserve
 from esnode.policy.serving_plan import plan_reserves, server_gpus
-from esnode.policy.workloads import list_workloads, scheduled_workloads
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.readings.snapshot import AppState, Snapshot
 from esnode.schedulers.model import SchedulerError
-from esnode.workloads.job import LIVE
+from esnode.workloads._inventory.workloads import (
+    Workload,
+    own_workload,
+    with_endpoints,
+)
+from esnode.workloads._model.job import LIVE
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:
@@ -67,14 +71,21 @@ class ServingReserves:
         requests = {}
         if self._servers or has_jobs or self._setting() != AUTO:
             app = AppState(endpoints=tuple(app for app, _ in self._servers.values()))
+            workloads = self._workloads(snapshot, app.endpoints)
             snapshot = replace(snapshot, app=app)
-            scheduled = scheduled_workloads(snapshot, scheduler) if scheduler else []
-            workloads = list_workloads(snapshot, self._jobs.job_table.held(*LIVE), scheduled)
             requests = plan_reserves(snapshot, workloads, self._setting())
             if now - self._checked_seconds >= _PLACEMENT_SECONDS and self._setting() == AUTO:
                 self._checked_seconds = now
                 self._warn_unplaced(server_gpus(snapshot, workloads) if workloads else {})
         hardware.devices.draws.set_reserves(requests)
+
+    def _workloads(self, snapshot: Snapshot, servers: "Sequence[AppReading]") -> list[Workload]:
+        """Match the node's workloads with the servers, which include briefly silent ones."""
+        # A server in a job without GPUs must not be taken for another workload's.
+        jobs = [job for job in self._jobs.job_table.held(*LIVE) if not job.gpus]
+        without_gpus = [own_workload(job, snapshot) for job in jobs]
+        workloads = [*self._jobs.inventory.workloads(snapshot), *without_gpus]
+        return [workload for workload in with_endpoints(workloads, servers) if workload.gpus]
 
     def _warn_unplaced(self, servers: Mapping[str, Sequence[str]]) -> None:
         """Warn at the second check: a starting server may answer before its GPUs are listed."""

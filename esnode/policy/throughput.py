@@ -5,10 +5,10 @@ from statistics import fmean
 
 from cluster.base.structs import dataclass
 from esnode.policy.search import Measurement
-from esnode.policy.workloads import Workload
 from esnode.readings.app import AppReading
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._inventory.workloads import Workload
 
 UNITS_MIN = 100
 """A window is extended until it has this much work, which bounds the counting error to 1%."""

@@ -14,6 +14,7 @@ These run the four steps:
 - `governor` runs the protocol core under a budget. `rack` has its ledgers and the peers' reports.
 - `_mode` decides why the gate is closed; jobs and schedulers wait on `gate`.
 - `_handover` keeps the site's own limits until every node enforces.
+- `_departure` decides when a drained or stopping node returns its shares.
 - `limit_manager` holds the limits that thermal control, policies, jobs and calibration claim. Under
   a budget `governor` applies them; without one it passes them to `cap_writer` itself.
 - `view`, `stats`, `readiness`, `_held_back` and `_gossip_state` read the node for status, metrics,

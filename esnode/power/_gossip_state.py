@@ -51,6 +51,8 @@ def _with_bounds(state: NodeState, devices: PowerDevices) -> NodeState:
         return state
     return replace(
         state,
-        power_lowest_watts=float(devices.lowest_watts) if devices.is_any_settable else None,
+        power_lowest_watts=float(devices.floor_parts["floor_watts"])
+        if devices.is_any_settable
+        else None,
         power_highest_watts=float(devices.highest_watts),
     )

@@ -3,8 +3,11 @@
 from collections.abc import Iterator
 from math import inf
 
+from cluster.base.structs import replace
 from cluster.rack._feeds import FALLBACK_ID
-from cluster.rack.conditions import Condition, ConditionKind
+from cluster.rack.conditions import Condition, ConditionKind, Severity
+from cluster.rack.rebalancing import DEADBAND_WATTS_MIN, ROW_ALIVE_SECONDS
+from esnode.inputs.errors import shortened_list
 from esnode.power.controller import PowerController
 from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of
@@ -54,16 +57,52 @@ def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:
     return True
 
 
+def withheld_power(power: PowerController) -> Iterator[Condition]:
+    """Name the absent members whose shares slow the others, or put a fallback out of reach."""
+    rack_state = power.deps.rack_state
+    now = power.deps.clock()
+    for key, config in rack_state.domain_configs.items():
+        if power.governor is None or key not in power.governor.power.domain_ids:
+            continue
+        peers = (node_id for node_id in config.holders if node_id != rack_state.own_id)
+        ages = [power.governor.power.row_age_seconds(key, node_id, now) for node_id in peers]
+        is_uncovered = rack_state.fallbacks.is_uncovered(key, now)
+        if not is_uncovered and all(age is not None and age <= ROW_ALIVE_SECONDS for age in ages):
+            continue
+        status = power_status_of(power)
+        domain = describe_domain(status, key)
+        names = shortened_list(domain["absent_nodes"])
+        watts = domain["stranded_watts"] or 0
+        is_short = domain["is_binding"] or (status.view is not None and status.view.cover_watts)
+        if is_uncovered:
+            text = (
+                f"{key} cannot meet its fallback with the power held by {names or 'older agents'}"
+            )
+            condition = Condition.of(ConditionKind.POWER_WITHHELD, text, key)
+            yield replace(condition, severity=Severity.WARNING)
+        elif names and is_short and watts > DEADBAND_WATTS_MIN:
+            text = f"Busy nodes lack {watts:,} W of {key}, held by {names} (not reporting)"
+            yield Condition.of(ConditionKind.POWER_WITHHELD, text, key)
+
+
 class SiteLimitMonitor:
-    """Reports `is_site_limited` once three checks in a row agree."""
+    """Reports `is_site_limited` after three checks in a row, and `withheld_power` after two."""
 
     def __init__(self, power: PowerController) -> None:
-        self._power, self._checked, self._count = power, -inf, 0
+        self._power = power
+        self._checked = -inf
+        self._count = 0
+        self._withheld: tuple[Condition, ...] = ()
+        self._was_withheld = False
 
     def conditions(self, snapshot: Snapshot) -> Iterator[Condition]:
-        """Yield the condition while it lasts."""
+        """Yield the conditions while they last."""
         if (now := self._power.deps.clock()) - self._checked >= CHECK_SECONDS:
             self._checked = now
             self._count = self._count + 1 if is_site_limited(self._power, snapshot) else 0
+            self._was_withheld = bool(self._withheld)
+            self._withheld = tuple(withheld_power(self._power))
         if self._count >= 3:
             yield Condition.of(ConditionKind.SITE_LIMITED)
+        if self._was_withheld:
+            yield from self._withheld

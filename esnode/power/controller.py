@@ -6,7 +6,8 @@ own ledger, or its lowest cap if the ledger or the state directory is unusable. 
 repeats. When a budget is removed, its ledger stays on disk and the original limits are restored.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager
 
 import trio
 
@@ -18,11 +19,13 @@ from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
+from esnode.power._departure import Stop
 from esnode.power._gossip_state import gossiped_power
 from esnode.power._mode import OFFLINE, Budget, governed_fault
 from esnode.power.capacity.uncapped_draw import UncappedDraws
-from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
+from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies, log
 from esnode.power.enforce.boot_records import (
+    _record_current_reserves,
     has_gate_file,
     record_budget_limits,
     was_capped_this_boot,
@@ -58,8 +61,9 @@ HELD_ABOVE = "another program keeps raising GPU limits above the node's cap: fin
 CONTESTED = "another machine is using this node's key, and its draw is not accounted for"
 PERSISTENCE_OFF = (
     "{gpu}: persistence mode is off, so the power limit is lost when no process has the GPU "
-    "open, such as after an agent crash: run nvidia-persistenced, or nvidia-smi -pm 1"
+    "open, such as after an agent crash: run `nvidia-smi -pm 1` as root"
 )
+_RETURN_POLL_SECONDS = 0.05
 OFFLINE_DELAY_SECONDS = 3.0
 """Wait for the cluster host before enforcing the cap offline."""
 
@@ -92,7 +96,7 @@ class PowerController:
         self.reset_tokens = ResetTokens(means.rng)
         self._ledgers = LedgerLoader(means, self.reset_tokens)
         self._is_folder_intact = False
-        means.record(is_observing=means.terms.is_observing, static_reason=self.static_reason)
+        means.record(is_observing=means.settings.is_observing, static_reason=self.static_reason)
 
     @property
     def error(self) -> str:
@@ -139,6 +143,31 @@ class PowerController:
         self.deps.record(is_connected=False)
         self._governor_scope.cancel()
         self._host_changed.set()
+
+    async def return_shares(self, stop: Stop) -> None:
+        """Give the peers what they would lack after a stop. The wait is bounded."""
+        departure = self.deps.departure
+        governor = self.governor
+        if governor is None or self.host is None or governor.freeze or departure.stop:
+            return
+        if stop is Stop.AGENT and not (departure.is_idle and governor.power.is_above_equal_share):
+            return
+        departure.stop = stop
+        governor.announce_departure()
+        with trio.move_on_after(stop.wait_seconds) as wait:
+            while self.governor is governor and governor.power.has_surplus(self.deps.clock()):  # noqa: ASYNC110
+                await trio.sleep(_RETURN_POLL_SECONDS)
+        log.info("power_shares_returned", is_complete=not wait.cancelled_caught)
+
+    @asynccontextmanager
+    async def leaving_cluster(self) -> AsyncIterator[None]:
+        """Return the shares, and ask for none back until the node has left or failed to."""
+        try:
+            await self.return_shares(Stop.MEMBERSHIP)
+            yield
+        finally:
+            if self.deps.departure.stop is Stop.MEMBERSHIP:
+                self.deps.departure.stop = None
 
     def handle_effect(self, effect: Effect) -> None:
         """Handle a peer message, incarnation change or operator command."""
@@ -216,9 +245,15 @@ class PowerController:
             devices.release()
         self.uncapped_draws.observe(snapshot)
         forget = gpus_without_persistence(snapshot)
-        self._persistence_warnings = tuple(
-            PERSISTENCE_OFF.format(gpu=gpu) for gpu in devices.names if gpu in forget
-        )
+        gpus = [gpu for gpu in devices.gpu_names if gpu in forget]
+        subject = "every GPU" if 1 < len(gpus) == len(devices.gpu_names) else ", ".join(gpus)
+        self._persistence_warnings = (PERSISTENCE_OFF.format(gpu=subject),) if gpus else ()
+        devices.idle_draws.observe(gpu.reading for gpu in snapshot.gpus if gpu.reading)
+
+    @property
+    def is_persistence_off(self) -> bool:
+        """Whether a GPU would lose its limit while no process has it open."""
+        return bool(self._persistence_warnings)
 
     def with_power_state(self, state: NodeState) -> NodeState:
         """Add this node's cap and ledger rows to its gossip state."""
@@ -260,6 +295,7 @@ class PowerController:
         if await store.in_thread(was_capped_this_boot, store.folder, boot_id):
             self._capped_boot = boot_id
         self._is_folder_intact = await store.in_thread(has_gate_file, store.folder)
+        await store.in_thread(deps.confirmations.load, store.folder)
         async with trio.open_nursery() as nursery:
             await self._load_originals(nursery)
             nursery.start_soon(deps.audit.run)
@@ -349,6 +385,9 @@ class PowerController:
                 await self._hold.release()
             return
         if holds_any and self.static_reason:
+            with trio.move_on_after(OFFLINE_DELAY_SECONDS if deps.settings.is_observing else 0):
+                await self._host_changed.wait()  # the operator log may void the ledger's caps
+                return
             deps.record(budget=Budget.WATCHED, has_ledger=True)
             return
         if holds_any and not deps.gate.is_governed:
@@ -393,8 +432,9 @@ class PowerController:
         deps, rack_state = self.deps, self.deps.rack_state
         while True:
             self._wakeup = trio.Event()
-            has_ledger = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
             rack_state.read_domain_configs(host, domain_id)
+            removals = rack_state.last_removals() if deps.settings.is_observing else {}
+            has_ledger = await deps.ledger_store.in_thread(deps.ledger_store.holds_any, removals)
             is_required = not has_ledger and self._hold.why_budget_required(host)
             if not rack_state.domain_configs and (rack_state.removed or is_required):
                 await self._wait_for_budget(host)
@@ -434,6 +474,8 @@ class PowerController:
         self._hold.forget()
         await self._discovery.check_gpu_count(self.hardware)
         store = self.deps.ledger_store
+        if self.deps.settings.may_be_workstation:
+            await store.in_thread(_record_current_reserves, store.folder)
         await store.in_thread(record_budget_limits, store.folder, True)
         governor = PowerGovernor(
             self.deps,

@@ -11,10 +11,12 @@ import structlog
 
 from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
+from esnode.power._departure import Departure
 from esnode.power._mode import NodeFacts, NodeMode, node_mode
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.gate import PowerGate
 from esnode.power.plan.node_demand import NodeDemandEstimator
+from esnode.power.rack._confirmations import ConfirmationStore
 from esnode.power.rack.ledger_store import LedgerStore
 from esnode.power.rack.meter_service import MeterService
 from esnode.power.rack.rack_state import RackStateCache
@@ -44,6 +46,8 @@ class NodePowerSettings:
     speed_curve: tuple[tuple[float, float], ...] = ()
     """The measured curve, if one is configured."""
     is_diskless: bool = False
+    may_be_workstation: bool = True
+    """Whether workstation cards may get the smaller default reserve."""
     may_raise_limits: bool = False
 
 
@@ -68,6 +72,8 @@ class PowerDependencies:
     wishes: NodeDemandEstimator = field(default_factory=NodeDemandEstimator)
     heard: RackStateCache = field(default_factory=RackStateCache)
     meters: MeterService = field(default_factory=MeterService)
+    confirmations: ConfirmationStore = field(default_factory=ConfirmationStore)
+    departure: Departure = field(default_factory=Departure)
     counts: Counter[str] = field(default_factory=Counter)
     facts: NodeFacts = field(default_factory=NodeFacts)
     _alarms: dict[str, float] = field(default_factory=dict)

@@ -56,6 +56,7 @@ from esnode.power.report.ledger_audit import describe_entry
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
+from esnode.runtime.timer import sleep_aligned
 
 POWER_CHANNEL = 1
 """Application channel for power messages."""
@@ -128,6 +129,7 @@ class PowerGovernor:
             rng=random.Random(deps.rng.getrandbits(64)),
             decide_seconds=DECIDE_SECONDS,
             awaits_configs=not all(map(is_rack_domain, deps.rack_state.domain_configs)),
+            confirmations=deps.confirmations.of(deps.rack_state.domain_configs.values()),
         )
         self._link = CapLink(
             writer=hardware,
@@ -161,9 +163,18 @@ class PowerGovernor:
                     await self._start_cap()
                     nursery.start_soon(self._enforce_cap)
                     nursery.start_soon(self._timer_loop)
+                    nursery.start_soon(self._persist_confirmations)
                     await self._input_loop()
                 finally:
                     self._nursery = None  # late callers must not start tasks
+
+    async def _persist_confirmations(self) -> None:
+        deps = self._deps
+        while True:
+            await sleep_aligned(1.0)
+            rows = deps.rack_state.rows(deps.clock())
+            if deps.confirmations.update(deps.rack_state.domain_configs.values(), rows):
+                await deps.ledger_store.in_thread(deps.confirmations.save, deps.ledger_store.folder)
 
     async def _start_cap(self) -> None:
         """Give the core the enforced cap and the configured node limit."""
@@ -183,7 +194,15 @@ class PowerGovernor:
             slot_floor_watts=self._slot_floor,
             older_peers=self._deps.rack_state.older_peers(),
             observers=observers,
+            is_leaving=self.freeze is None and self._deps.departure.is_leaving,
+            is_vacant=self.freeze is None and self._deps.departure.is_vacant,
         )
+
+    def announce_departure(self) -> None:
+        """Report the lower demand and start to give, without waiting for a tick."""
+        self._link.apply(self._policy())
+        self._link.report_demand()
+        self._execute_all(self.power.trade_now(self._deps.clock()))
 
     def _constrain(self) -> None:
         """Bound the cap by the node's own limit and, if frozen, by each domain's static cap."""

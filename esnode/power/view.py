@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from functools import partial
 
+from cluster.base.ids import NodeId
 from cluster.rack.actuator import ActuatorView
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -71,6 +72,12 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         speed_curve=deps.settings.speed_curve,
         is_calibrated=None if devices is None else devices.is_rest_configured,
         needed_floor_watts=None if devices is None else devices.needed_floor_watts,
+        floor_parts=devices.floor_parts if devices is not None and is_found else None,
+        highest_without_modules_watts=None
+        if devices is None
+        else devices.highest_without_modules_watts,
+        is_persistence_off=controller.is_persistence_off,
+        node_limit_watts=deps.settings.limit_watts,
         settle_seconds=deps.settings.settle_seconds,
         draw_watts=draw.watts,
         draw_source=draw.source,
@@ -104,6 +111,8 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         )
         if host
         else {},
+        confirmations=partial(deps.confirmations.of, deps.rack_state.domain_configs.values()),
+        name_of=partial(_name_of, controller),
         domain_limits=deps.rack_state.domain_limits,
         limit_compliances={} if governor is None else governor.power.limit_compliances,
         unix_seconds=unix_seconds(),
@@ -112,6 +121,12 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         if devices is not None and is_found
         else None,
     )
+
+
+def _name_of(controller: PowerController, node_id: NodeId) -> str:
+    host = controller.host
+    identity = None if host is None else host.peer.roster.identity_of(node_id)
+    return node_id.short if identity is None else identity.name
 
 
 def _shadow_rack(controller: PowerController) -> ShadowRack | None:

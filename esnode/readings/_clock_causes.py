@@ -19,6 +19,17 @@ _CAUSES: dict[str, ClockCause] = {
 """By throttle reason. The first applies: beside any other, a higher power limit would not help."""
 
 
+def core_clock_hertz(reading: GpuReading) -> float | None:
+    """Return the clock that sets the speed. AMD and Intel report it as the graphics clock."""
+    has_sm_clock = reading.clock_sm_hertz is not None
+    return reading.clock_sm_hertz if has_sm_clock else reading.clock_graphics_hertz
+
+
+def core_clock_max_hertz(reading: GpuReading) -> float | None:
+    """Return the highest value of that clock."""
+    return reading.clock_sm_max_hertz or reading.clock_graphics_max_hertz
+
+
 def clock_cause(reading: GpuReading) -> ClockCause | None:
     """Return the main cause; None if the GPU reports none."""
     reasons = reading.throttle_reasons or ()
@@ -43,8 +54,8 @@ class SlowestGpu(NamedTuple):
 def slowest_gpu(readings: Iterable[GpuReading]) -> SlowestGpu | None:
     """Return None unless a GPU is throttled and reports its clock."""
     throttled = (
-        SlowestGpu(reading.identity.index, round(reading.clock_sm_hertz / 1e6), cause)
+        SlowestGpu(reading.identity.index, round(hertz / 1e6), cause)
         for reading in readings
-        if reading.clock_sm_hertz and (cause := clock_cause(reading))
+        if (hertz := core_clock_hertz(reading)) and (cause := clock_cause(reading))
     )
     return min(throttled, key=lambda gpu: gpu.clock_megahertz, default=None)

@@ -9,6 +9,11 @@ from esnode.readings.host import Absence
 
 EVERYTHING = "everything"
 """`Absence.what` of a device that is not queried at all."""
+_BUSY_RATIO = 0.1
+"""Utilization at which a GPU counts as in use; less may be monitoring overhead."""
+_DESKTOP_PROCESS_BYTES_MAX = 1024**3
+"""A graphics process with more GPU memory is work, even while it is idle."""
+_JOB_KINDS = ("esnode", "slurm", "kubernetes")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,6 +234,31 @@ class GpuReading:
         return None if self.processes is None else len(self.processes) + self.unlisted_process_count
 
     @property
+    def work_processes(self) -> tuple[GpuProcess, ...]:
+        """The processes that occupy the GPU: all but those of an idle desktop.
+
+        Small graphics processes count only if no other process explains the GPU's load.
+        """
+        processes = self.processes or ()
+        work = tuple(filter(_is_work, processes))
+        is_busy = (self.utilization_ratio or 0.0) >= _BUSY_RATIO
+        return processes if is_busy and not work else work
+
+    @property
+    def has_work(self) -> bool:
+        """Whether anything occupies the GPU, including processes that are not listed."""
+        is_busy = (self.utilization_ratio or 0.0) >= _BUSY_RATIO
+        are_all_unlisted = self.unlisted_process_count > 0 and not self.processes
+        return is_busy or are_all_unlisted or bool(self.work_processes)
+
+    @property
+    def desktop_memory_bytes(self) -> int:
+        """The known memory of the processes that are not work."""
+        work = self.work_processes
+        desktop = (process for process in self.processes or () if process not in work)
+        return sum(process.memory_used_bytes or 0 for process in desktop)
+
+    @property
     def why_no_limit(self) -> Absence | None:
         """The reason why the power limit range is unknown, if one was reported.
 
@@ -252,3 +282,12 @@ class GpuReading:
         if self.power_average_watts is not None:
             return self.power_average_watts
         return self.power_instant_watts
+
+
+def _is_work(process: GpuProcess) -> bool:
+    """Whether a process occupies its GPU even without load."""
+    return (
+        process.kind != "graphics"
+        or (process.memory_used_bytes or 0) > _DESKTOP_PROCESS_BYTES_MAX
+        or (process.owner is not None and process.owner.kind in _JOB_KINDS)
+    )

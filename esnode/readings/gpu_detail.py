@@ -76,6 +76,12 @@ class GpuFabric:
     problems: tuple[str, ...] | None = None
     """Faults reported by the fabric manager; ``None`` if unknown."""
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether registration has succeeded, or has found that there is no fabric to join."""
+        is_error = self.status not in ("", "success") and "NOT_SUPPORTED" not in self.status
+        return self.state == "completed" and not is_error
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuNeighbour:

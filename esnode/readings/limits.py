@@ -38,6 +38,7 @@ class LimitRange:
     maximum_watts: int
     default_watts: int | None = None
     """Limit after a driver load; ``None`` if unknown."""
+    is_workstation_card: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

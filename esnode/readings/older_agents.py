@@ -1,4 +1,4 @@
-"""Derives codes from the text of releases up to 0.3, and of the data that they stored.
+"""Derives codes from the text of older releases, and of the data that they stored.
 
 This is the only module that may match esnode's own wording. The phrases are those of the old
 releases: never change them along with a message. Each function prefers a code that is present.
@@ -38,6 +38,11 @@ _CAUSES = {
     "by `esnode power calibrate`": _R.LIMITED_BY_CALIBRATION,
     "by a program other than esnode": _R.LIMITED_EXTERNALLY,
 }
+
+
+def _is_spec_rejection(reason: str) -> bool:
+    """Whether a destination refused a job because it could not parse the spec."""
+    return reason.startswith("the destination rejects the job spec")
 
 
 def event_code(event: Mapping[str, Any]) -> str:

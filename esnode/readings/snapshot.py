@@ -10,7 +10,7 @@ from cluster.base.structs import dataclass
 from esnode.readings.app import AppReading
 from esnode.readings.events import GpuFault
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
-from esnode.readings.gpu_detail import GpuDetail
+from esnode.readings.gpu_detail import GpuDetail, GpuFabric
 from esnode.readings.hardware import ClockReading, HardwareReading, RdmaReading
 from esnode.readings.host import (
     Absence,
@@ -146,6 +146,10 @@ class GpuState:
     pcie_transmit_bytes_total: float | None = None
     """Since the agent started, integrated from rates."""
     pcie_receive_bytes_total: float | None = None
+    unready_fabric: GpuFabric | None = None
+    """The last known fabric registration, if that was not ready. Outlasts a stale `detail`."""
+    unready_fabric_seconds: float = 0.0
+    """How long the agent has seen the fabric not ready."""
 
     @property
     def energy_correction_joules(self) -> float:
@@ -203,7 +207,7 @@ class GpuJob:
 
     uuid: str
     kind: str
-    """``kubernetes``, ``hpc`` (a scheduler's files), or a kind of `readings.gpu.Keeper`."""
+    """``kubernetes``, ``hpc`` (a scheduler's files), or a kind of `ProcessOwner`."""
     job_id: str = ""
     namespace: str = ""
     pod: str = ""
@@ -215,6 +219,15 @@ class GpuJob:
     """The workload was allocated one of the GPU's replicas."""
     age_seconds: float = 0.0
     """Age of the source data."""
+    file_age_seconds: float = 0.0
+    """Age of the job mapping file when it was read."""
+    pod_uid: str = ""
+    """Links a pod that the kubelet lists to its processes; empty if unknown."""
+
+    @property
+    def name(self) -> str:
+        """A pod's ``namespace/name``, or else `job_id`."""
+        return f"{self.namespace}/{self.pod}" if self.pod else self.job_id
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,7 +9,7 @@ class GroupReading:
     """Usage of one service, session, pod, container or job. These groups never overlap."""
 
     kind: str
-    """As in `readings.gpu.Keeper`: ``systemd``, ``kubernetes``, ``slurm``, ``session`` ..."""
+    """As in `ProcessOwner`: ``systemd``, ``kubernetes``, ``slurm``, ``session`` ..."""
     name: str
     """Workload name; for a pod ``namespace/name``, or its UID if the name is unknown."""
     cpu_seconds_total: float
@@ -66,3 +66,5 @@ class AllocationReading:
 
     allocations: tuple[Allocation, ...] = ()
     absent: tuple[Absence, ...] = ()
+    file_ages_seconds: tuple[tuple[str, float], ...] = ()
+    """(device, time since its job mapping file was written)."""

@@ -14,21 +14,25 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from itertools import islice, pairwise
 from statistics import multimode
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
-from esnode.inputs.errors import BadDocument, BadValue, shortened
+from esnode.inputs.errors import BadDocument, BadValue, shortened, shortened_list
 from esnode.recordings import RecordingError, metrics
 from esnode.recordings import _log_columns as columns
 from esnode.recordings._labels import normalized
 from esnode.recordings._log_files import LogFile
-from esnode.recordings.csv_cells import parse_cell_time, parse_cell_watts
+from esnode.recordings._wide_columns import WideColumn, legend_columns, named_columns
+from esnode.recordings.csv_cells import _AmbiguousDate, parse_cell_time, parse_cell_watts
 from esnode.recordings.metrics import Labels, Quantity
 
 SeriesKey = tuple[Quantity, frozenset[tuple[str, str]]]
 
 _SPACES, _JSON = " ", "{"
 _PREAMBLE_LINES, _PROBED_ROWS, _GPUS_MAX = 20, 4000, 32
+_TORN_LINE = "torn"
 _DAY_MS = 86_400_000
+_TORN_COUNT_MAX, _TORN_RATIO_MAX = 10, 0.1
+"""More unreadable lines than both together mean that the format was misunderstood."""
 _SECONDS = re.compile(r"(.*\d:\d\d:)([0-5]\d(?:\.\d+)?)")
 _PREFIX = re.compile(r"\S+: ")
 """pdsh and clush put the node's name before each line."""
@@ -56,6 +60,11 @@ class LogTable:
         self.round_sizes: dict[str, int] = {}
         """The GPUs of each node, if only the order of the rows tells them apart."""
         self._line, self._round_gap_ms = 1, math.inf
+        self._last_line = 0
+        """The furthest line that any pass has reached."""
+        self._torn: dict[int, BadDocument] = {}
+        self._messages: set[int] = set()
+        """The lines that hold no reading, such as a driver's error."""
         with self._located():
             self._delimiter, self._skipped, self._header, self._names = self._find_header()
             names = self._names
@@ -64,7 +73,9 @@ class LogTable:
             wanted = {*_LABELS, options.group_label.lower()}
             self._labels = [at for at, name in enumerate(names) if name in wanted]
             self._node = next((names.index(n) for n in ("node", "instance") if n in names), None)
-            self._wide = [] if "power" in names else self._wide_columns()
+            self._wide = self._wide_columns()
+            if self._wide:  # such as a row number, which names no GPU
+                self._labels = [at for at in self._labels if names[at] not in ("gpu", "uuid")]
             self._is_ordered = not (self._wide or {"gpu", "uuid", "series"} & {*names})
             if not (self._times or options.interval_ms or self._header[0].startswith("#")):
                 error = columns.missing_column("with a time", "time", self._header)
@@ -104,22 +115,61 @@ class LogTable:
         return _split(lines, self._delimiter, self._header)
 
     def _wide_columns(self) -> list[tuple[int, SeriesKey]]:
-        if {"gpu", "uuid"} & {*self._names} or len(self._names) == len(self._times):
-            raise columns.missing_column("power.draw", "power", self._header)
-        legends = {at: n for at, n in enumerate(self._header) if n and at not in self._times}
-        if len({*legends.values()}) < len(legends):
+        """Return the columns of a wide log; none for a long one."""
+        rows = list(islice(self._cells(), _PREAMBLE_LINES))
+        full = next((row for row in rows if len(row) == len(self._header)), [])
+        _, renames = columns.parse_columns(self._options.columns)
+        found = named_columns(self._header, full, renames)
+        draws = {column.at for column in found if column.quantity is Quantity.DRAW}
+        if "power" in self._names and self._names.index("power") not in draws:
+            is_chosen = any(role == "power" for role, _ in renames)
+            if is_chosen or not draws or {"gpu", "uuid", "series"} & {*self._names}:
+                return []
+        if not draws:
+            found += self._legend_columns(rows, {column.at for column in found})
+        if len({self._header[column.at] for column in found}) < len(found) or any(
+            self._header.count(self._header[at]) > 1 for at in draws
+        ):
             raise BadDocument(f"has columns of the same name; set the legend to {columns.LEGEND}")
-        rows, found = list(islice(self._cells(), _PREAMBLE_LINES)), []
-        for at, legend in legends.items():
-            try:
-                if at not in self._labels and (series := columns.series_of(legend)):
-                    found.append((at, _key(*series)))
-            except BadDocument:
-                if any(_is_number(row[at]) for row in rows if len(row) > at):
-                    raise
-        if not found:
+        for column in found:
+            self._scales[column.at] = column.scale
+        return [(column.at, _key(column.quantity, column.labels)) for column in found]
+
+    def _legend_columns(self, rows: Sequence[list[str]], taken: set[int]) -> list[WideColumn]:
+        if {"gpu", "uuid"} & {*self._names}:
             raise columns.missing_column("power.draw", "power", self._header)
+        taken = {*taken, *self._times, *self._labels}
+        found, errors = legend_columns(
+            {at: name for at, name in enumerate(self._header) if name and at not in taken}
+        )
+        unread = [at for at in errors if any(_is_number(row[at]) for row in rows if len(row) > at)]
+        if not found:
+            missing = columns.missing_column("power.draw", "power", self._header)
+            raise errors[unread[0]] if unread else missing
+        if unread:
+            names = shortened_list([shortened(self._header[at], 30) for at in unread])
+            self.warnings[f"Columns that name no GPU's draw were ignored: {names}."] = None
         return found
+
+    @property
+    def skipped_warning(self) -> str:
+        """Count the lines that were skipped so far; empty if there is none."""
+        if not (lines := {*self._torn, *self._messages}):
+            return ""
+        return (
+            f"{len(lines):,} torn or unreadable line(s) in {self.path} were skipped; the first is "
+            f"line {min(lines):,}."
+        )
+
+    def _skip(self, error: BadDocument) -> None:
+        """Count the current line as torn, unless there are too many."""
+        self._torn.setdefault(self._line, error)
+        if len(self._torn) > _TORN_COUNT_MAX + _TORN_RATIO_MAX * self._last_line:
+            self._refuse()
+
+    def _refuse(self) -> NoReturn:
+        self._line = min(self._torn)
+        raise self._torn[self._line]
 
     def _find_rounds(self) -> None:
         """Learn the GPUs per node from the pauses between rounds of rows."""
@@ -141,7 +191,9 @@ class LogTable:
 
     def _rows(self) -> Iterator[tuple[int, str, list[str]]]:
         """Yield each row's time, node and cells. The node is empty if the row names none."""
-        width, short, is_after_header = len(self._header), None, False
+        width = len(self._header)
+        is_after_header = False
+        count = 0
         first_name = self._header[0].rpartition(": ")[2]
         is_one_node = self._node is None and not {"series", "uuid"} & {*self._names}
         latest_ms: dict[str, int] = {}
@@ -154,18 +206,25 @@ class LogTable:
             if is_legend or (cells[0] == first_name and cells[1:] == self._header[1:]):
                 is_after_header = True
                 continue
-            if short is not None:  # only the last line may have been cut off
-                raise BadDocument(f"has {short} cells, but the header has {width}")
             self._line = line
+            self._last_line = max(line, self._last_line)
             if len(cells) < width or any(cells[width:]):
                 if any(map(_is_number, cells)):
-                    short = len(cells)
-                elif not cells[0][:1].isdigit():
-                    self.warnings[f"Lines without a reading in {self.path} were skipped."] = None
+                    self._skip(BadDocument(f"has {len(cells)} cells, but the header has {width}"))
+                else:
+                    self._messages.add(line)
                 continue
+            count += 1
             node = node if self._node is None else cells[self._node]
             if self._times:
-                at_ms = self._time(" ".join([cells[at] for at in self._times]), latest_ms.get(node))
+                text = " ".join([cells[at] for at in self._times])
+                try:
+                    at_ms = self._time(text, latest_ms.get(node))
+                except BadDocument as error:
+                    if isinstance(error.__cause__, _AmbiguousDate):  # whole days would be lost
+                        raise
+                    self._skip(error)
+                    continue
             else:
                 key = node, *(cells[at] for at in self._labels)
                 at_ms, counts[key] = self._counted_time(counts[key]), counts[key] + 1
@@ -176,6 +235,8 @@ class LogTable:
                 )
             is_after_header, latest_ms[node] = False, at_ms
             yield at_ms, node, cells
+        if self._torn and 2 * len(self._torn) > count:
+            self._refuse()
 
     def _time(self, text: str, latest_ms: int | None) -> int:
         try:
@@ -229,8 +290,11 @@ class LogTable:
                     position, latest[node] = str(count % size), (at_ms, count + 1)
                 if is_wanted(at_ms):
                     for column, key in series(node, position, *[cells[at] for at in self._labels]):
-                        if cells[column]:
-                            yield key, at_ms, _watts(cells[column], self._scales[column])
+                        try:
+                            if cells[column]:
+                                yield key, at_ms, _watts(cells[column], self._scales[column])
+                        except BadDocument as error:
+                            self._skip(error)
 
     def _series(self, node: str, position: str, *cells: str) -> list[tuple[int, SeriesKey]]:
         named = {self._names[at]: cell for at, cell in zip(self._labels, cells, strict=True)}
@@ -276,7 +340,9 @@ def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> 
                 cells[:2] = [" ".join(cells[:2])]
             yield [prefix + cell for cell in cells[:1]] + cells[1:]
     else:
-        for cells in csv.reader(lines, delimiter=delimiter, skipinitialspace=True):
+        # The open quote of a torn line would swallow the following lines.
+        closed = (_TORN_LINE if line.count('"') % 2 else line for line in lines)
+        for cells in csv.reader(closed, delimiter=delimiter, skipinitialspace=True):
             yield [cell.replace("\xa0", " ").strip() for cell in cells]
 
 

@@ -145,4 +145,6 @@ class LogSource:
             for key, points in found.items():
                 series.add(key[0], self._labels(table, key), sorted(points))
             series.warnings |= table.warnings
+            if table.skipped_warning:
+                series.warnings[table.skipped_warning] = None
             series.round_sizes.update(table.round_sizes.values())

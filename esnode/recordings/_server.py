@@ -6,12 +6,13 @@ Unix epoch, so the result does not depend on how far the period reaches beyond t
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import pairwise
 from statistics import median_low
 
 from esnode.power.capacity._track import STEPS_MAX, Track, step_ms_for, windows_of
 from esnode.power.capacity.sampling import WINDOW_MS, spread, window_ms_for
-from esnode.recordings import RecordingError, metrics
+from esnode.recordings import RecordingError, SourceForbids, SourceUnreachable, metrics
 from esnode.recordings._labels import GPU_LABELS, INDEX_LABELS, describe_labels
 from esnode.recordings.matchers import Matcher, any_of, selector
 from esnode.recordings.metrics import Labels, Quantity
@@ -24,6 +25,7 @@ _Selection = tuple[str, tuple[Matcher, ...]]
 """A metric and its matchers."""
 
 _MINUTE_MS, _HOUR_MS = 60_000, 3_600_000
+_DAY_MS = 24 * _HOUR_MS
 _POINTS_MAX, _QUERY_POINTS_MAX, _QUERY_STEPS_MAX = 2_000_000, 50_000, 10_000
 _PROBES = 8
 _METER_WATTS_MAX = 100_000
@@ -57,8 +59,29 @@ class ServerSource:
         return [
             labels
             for name, variant in _selections(matchers)
-            for labels in self._api.label_sets(name + selector(variant), *self._period_ms)
+            for labels in self._series(name + selector(variant))
         ]
+
+    @cached_property
+    def _can_list_series(self) -> bool:
+        """Whether `/series` is complete. Azure's covers only 12 hours, and takes no pattern."""
+        probe = metrics.DRAW_METRICS[0] + selector([Matcher("instance", "=~", "no-such-node.+")])
+        try:
+            self._api.label_sets(probe, *self._period_ms)
+        except (SourceForbids, SourceUnreachable):
+            raise
+        except RecordingError:
+            return False
+        return True
+
+    def _series(self, query: str) -> list[Labels]:
+        """Return the labels of the series that match at any time in the period."""
+        if self._can_list_series and (listed := self._api.label_sets(query, *self._period_ms)):
+            return listed
+        found = self._steps(
+            lambda span: f"count_over_time({query}{span})", self._period_ms, _DAY_MS
+        )
+        return list({frozenset(labels.items()): labels for labels, _ in found}.values())
 
     def read(self, series: SeriesSet, group: tuple[str, str] | None = None) -> None:
         """Add all selected GPUs, or those that also have a label with a value."""
@@ -110,7 +133,10 @@ class ServerSource:
     def _steps(
         self, expression: Callable[[str], str], period: _Period, step_ms: int, series_count: int = 1
     ) -> Iterator[Series]:
-        """Evaluate an expression of a range, such as `[15000ms]`, at the end of each step."""
+        """Evaluate an expression of a range, such as `[15000ms]`, at the end of each step.
+
+        Thanos rounds range queries down to multiples of the step, so they ask for those times.
+        """
         start, end = self._clipped(
             period[0] // step_ms * step_ms, -(-period[1] // step_ms) * step_ms
         )
@@ -118,8 +144,14 @@ class ServerSource:
         while start < end:
             length = min(end - start, step_ms - start % step_ms)  # the ends can be partial steps
             count = min(most, (end - start) // step_ms) if length == step_ms else 1
-            first, start = start + length - 1, start + count * length
-            yield from self._api.matrix(expression(f"[{length}ms]"), first, start - 1, step_ms)
+            first, start = start + length, start + count * length
+            query = expression(f"[{length}ms] offset 1ms")
+            if first % step_ms:
+                found = self._api.instant(query, first)
+            else:
+                found = self._api.matrix(query, first, start, step_ms)
+            for labels, points in found:
+                yield labels, [(at_ms - 1, value) for at_ms, value in points]
 
     def _extent(self, draws: str) -> _Period | None:
         """Return the period from the first to the last minute that has a sample."""
@@ -201,7 +233,7 @@ class ServerSource:
         """Select the meters of the nodes that were read. Other exporters have other labels."""
         selectors, names, seen = [], series.short_names, []
         for matchers in [self._node_power] if self._node_power else metrics.NODE_POWER_METRICS:
-            seen += (found := self._api.label_sets(_named(matchers), *self._period_ms))
+            seen += (found := self._series(_named(matchers)))
             own = {one.get("instance", "") for one in found if series.meter_names(one) & names}
             if own:
                 selectors.append(_named([*matchers, _any_case("instance", own)]))

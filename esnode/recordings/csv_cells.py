@@ -24,6 +24,10 @@ _SECONDS_MIN, _SECONDS_MAX = 1e9, 1e10
 _reader = partial(csv.reader, skipinitialspace=True)
 
 
+class _AmbiguousDate(BadValue):
+    """A date can be read with the day or the month first."""
+
+
 def read_rows(text: str, header_pattern: re.Pattern[str]) -> Iterator[tuple[int, list[str]]]:
     """Yield line numbers and trimmed cells, from the first line that has a header cell.
 
@@ -72,7 +76,9 @@ def parse_cell_time(text: str) -> int:
         if day > 12 or day == month:
             text = f"{found[3]}-{month}-{day}{text[found.end() :]}"
     if re.match(r"\d\d?[/-]\d\d?[/-]\d\d", text):
-        raise BadValue("is ambiguous (day or month first); export times as 2026-11-30 12:00:00")
+        raise _AmbiguousDate(
+            "is ambiguous (day or month first); export times as 2026-11-30 12:00:00"
+        )
     iso = _DAY_FIRST.sub(r"\3-\2-\1", text.removesuffix(" UTC"))
     iso = _YEAR_FIRST.sub(lambda day: f"{day[1]}-{day[2]:0>2}-{day[3]:0>2}", iso, count=1)
     try:

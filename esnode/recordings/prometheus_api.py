@@ -121,6 +121,11 @@ class PrometheusApi:
         found = self.matrix(expression, start_ms, end_ms, step_ms)
         return [point for _, points in found for point in points]
 
+    def instant(self, expression: str, at_ms: int) -> Iterator[Series]:
+        """Yield an expression's series at one time."""
+        query = {"query": expression, "time": at_ms / 1000}
+        yield from self._read_matrix(self._request("POST", "query", query))
+
     def matrix(self, expression: str, start_ms: int, end_ms: int, step_ms: int) -> Iterator[Series]:
         """Yield an expression's series, in several parts if the server's limits require it."""
         query = {"start": start_ms / 1000, "end": end_ms / 1000, "step": step_ms / 1000}
@@ -141,7 +146,7 @@ class PrometheusApi:
             return [
                 (
                     _labels(series["metric"]),
-                    [(_time_ms(at), float(value)) for at, value in series.get("values", ())],
+                    [(_time_ms(at), float(value)) for at, value in _points(series)],
                 )
                 for series in data["result"] or ()
             ]
@@ -208,6 +213,10 @@ class PrometheusApi:
             document = {} if b"<" in body else {"message": body[:65536].decode(errors="replace")}
         location = shortened(response.headers.get("location", "").partition("?")[0], 200)
         return response.status_code, location, document if isinstance(document, dict) else {}
+
+
+def _points(series: Any) -> Any:
+    return [series["value"]] if "value" in series else series.get("values", ())
 
 
 def _labels(metric: Any) -> Labels:

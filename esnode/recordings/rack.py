@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from cluster.base.structs import dataclass, replace
-from esnode.drivers.simulated.parts import PARTS
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.proposal import LOWEST_LIMIT_RATIO
 from esnode.power.capacity._track import NodeTracks, RackDraw, rack_draw
@@ -19,24 +18,16 @@ from esnode.power.capacity.demand import (
 )
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.sampling import choose_instants, nearest, resample
-from esnode.power.measure.uncapped_bound import (
-    EFFICIENCY,
-    REST_BASE_WATTS,
-    REST_PER_GPU_WATTS,
-    extra_reserve_watts,
-)
+from esnode.power.measure._reserve import default_reserve_watts
+from esnode.power.measure.compliance import _floor_share_watts
+from esnode.power.measure.uncapped_bound import EFFICIENCY, MODULE_CPU_WATTS_PER_GPU
+from esnode.readings._gpu_models import GPUS_PER_MODULE, find_model, is_workstation_card
+from esnode.readings.limits import LimitRange
 from esnode.recordings import RecordingError
 from esnode.recordings.series import RecordedGpu, RecordedNode, SeriesSet
 
 JobSize = Literal["gpu", "node", "all"]
 
-_KNOWN_MODELS = {
-    "a100-sxm4-40gb": (100, 400),
-    **{
-        p.name.lower().removeprefix("nvidia "): (p.limit_min_watts, p.limit_max_watts)
-        for p in PARTS.values()
-    },
-}
 _FLAT_SAMPLES_MIN, _FLAT_SHARE_MIN, _FLAT_RATIO = 10, 0.25, 0.015
 _SLOW_INTERVAL_MS = 60_000
 _COVERAGE_RATIO_MIN = 0.8
@@ -159,12 +150,12 @@ class RecordedRack:
 
     def _range_of(self, model: str) -> _Range:
         gpus, options = [gpu for gpu in self._gpus if gpu.model == model], self._options
-        part = _KNOWN_MODELS.get(model.lower().removeprefix("nvidia "))
+        part = find_model(model)
         highest = max(gpu.highest_watts or 0 for gpu in gpus)
         lowest = max(gpu.lowest_watts or 0 for gpu in gpus)
         basis = "recorded" if highest and lowest else "the model's" if part else "guessed"
         if part:
-            highest, lowest = highest or part[1], lowest or part[0]
+            highest, lowest = highest or part.default_watts, lowest or part.lowest_watts
         seen = (watts for gpu in gpus for one in (gpu.limits, gpu.draws) for watts in one.values())
         highest = options.gpu_highest_watts or highest or max(seen)
         lowest = options.gpu_lowest_watts or lowest or LOWEST_LIMIT_RATIO * highest
@@ -200,13 +191,41 @@ class RecordedRack:
 
     def _rest_watts(self, name: str) -> int:
         """Follow the agent, whose meter can raise the default reserve but not lower it."""
-        highest = self._highest_watts(self._nodes[name])
-        default = REST_BASE_WATTS + sum(
-            REST_PER_GPU_WATTS + extra_reserve_watts(w) for w in highest
-        )
         if self._options.rest_watts is not None:
             return self._options.rest_watts
-        return max(default, self._metered_rest_watts(name))
+        gpus = self._nodes[name].gpus
+        devices = [
+            LimitRange(
+                device=key,
+                kind="gpu",
+                minimum_watts=self._ranges[gpu.model].lowest_watts,
+                maximum_watts=self._ranges[gpu.model].highest_watts,
+                is_workstation_card=is_workstation_card(gpu.model),
+            )
+            for key, gpu in gpus.items()
+        ]
+        superchips = {key for key, gpu in gpus.items() if _module_watts(gpu)}
+        return max(default_reserve_watts(devices, superchips), self._metered_rest_watts(name))
+
+    def _inlet_watts(self, name: str, devices_watts: float) -> int:
+        return math.ceil((self._rest_watts(name) + devices_watts) / self._efficiency_ratio)
+
+    def _floor_watts(self, name: str) -> int:
+        """Allow for GPUs that idle above their lowest limit."""
+        watts = 0
+        for gpu in self._nodes[name].gpus.values():
+            model = find_model(gpu.model)
+            lowest = self._ranges[gpu.model].lowest_watts
+            watts += _floor_share_watts(lowest, model.idle_watts if model else 0)
+        return self._inlet_watts(name, watts)
+
+    def _unthrottled_watts(self, name: str) -> float:
+        """Return the cap that covers the limits of the node's superchips, if it has only those."""
+        modules = [_module_watts(gpu) for gpu in self._nodes[name].gpus.values()]
+        if not all(modules):
+            return math.inf
+        cpus = MODULE_CPU_WATTS_PER_GPU * len(modules) if self._options.rest_watts is None else 0
+        return self._inlet_watts(name, sum(modules) / GPUS_PER_MODULE - cpus)
 
     def _history(self, name: str, node: RecordedNode, limit_watts: int = 0) -> NodeHistory:
         gpus, capped = [], 0
@@ -219,16 +238,17 @@ class RecordedRack:
             steps = demand_steps(samples, self._instants, highest, interval_ms=self._interval_ms)
             gpus.append(GpuDemand(lowest_watts=lowest, highest_watts=highest, steps=steps))
         lowest_watts, highest_watts = (
-            math.ceil((self._rest_watts(name) + sum(limits)) / self._efficiency_ratio)
+            self._inlet_watts(name, sum(limits))
             for limits in zip(*((g.lowest_watts, g.highest_watts) for g in gpus), strict=True)
         )
         times = [at for gpu in node.gpus.values() for at in gpu.draws]
         demand = NodeDemand(
-            floor_watts=lowest_watts,
+            floor_watts=self._floor_watts(name),
             lowest_watts=lowest_watts,
             highest_watts=highest_watts,
             gpus=tuple(gpus),
             meter=self._meter_line(name),
+            unthrottled_watts=self._unthrottled_watts(name),
         )
         capped_ratio = capped / len(gpus) / len(self._instants)
         return NodeHistory(demand, (min(times), max(times)), capped_ratio, self._instants)
@@ -272,7 +292,7 @@ class RecordedRack:
         elif self.flat_tops:
             limits = f"{_span(list(self.flat_tops.values()))} W (from the flat draw), to be lifted"
         sizes = list(self._series.round_sizes)
-        ordered = [f"{_span(sizes)} GPUs per node, from the order of the rows"] if sizes else []
+        ordered = [f"{_span(sizes)} GPU(s) per node, from the order of the rows"] if sizes else []
         jobs = {
             None: "from labels"
             if any(gpu.jobs for gpu in self._gpus)
@@ -283,7 +303,9 @@ class RecordedRack:
         }[options.job_size]
         return [
             Assumption(
-                "nodes", f"{shortened_list(names)} share the budget", "--select, --node-label"
+                "nodes",
+                f"{shortened_list(names)} {'share' if len(names) > 1 else 'has'} the budget",
+                "--select, --node-label",
             ),
             *(Assumption("GPUs", text, "--gpus") for text in ordered),
             *(Assumption("GPU limits", text, "--gpu-min, --gpu-max") for text in ranges),
@@ -332,6 +354,12 @@ class RecordedRack:
         sizes: Mapping[int, int] = Counter(len(node.gpus) for node in self._nodes.values())
         if len(sizes) > 1:
             yield f"The nodes have {_span(list(sizes))} GPUs. Check that no GPU is missing."
+
+
+def _module_watts(gpu: RecordedGpu) -> int:
+    """Return the limit of the GPU's superchip; 0 for other models."""
+    model = find_model(gpu.model)
+    return (model.module_watts or 0) if model else 0
 
 
 def _span(values: Sequence[int]) -> str:

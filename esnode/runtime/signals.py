@@ -9,7 +9,7 @@ import trio
 
 from cluster.base import system
 
-HANDLED_SIGNALS = system.signals("SIGTERM", "SIGINT", "SIGHUP", "SIGUSR2", "SIGBREAK")
+HANDLED_SIGNALS = system.signals("SIGTERM", "SIGINT", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGBREAK")
 
 
 def run_with_graceful_shutdown(

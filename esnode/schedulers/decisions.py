@@ -26,7 +26,9 @@ class Conditions(Struct, frozen=True, kw_only=True):
     gpu_count: int = 0
     driver_mismatch: str = ""
     power_brake: str = ""
-    """Like `driver_mismatch`, this drains the node but moves no running job."""
+    """This and `driver_mismatch` are older forms of entries in `drains`."""
+    drains: Mapping[Cause, str] = field(default_factory=dict)
+    """The evidence of each GPU problem that drains the node."""
 
 
 def priority_of(job: SchedulerJob, priorities: Mapping[str, int], default: int) -> int:
@@ -55,13 +57,14 @@ def headroom_of(spare_watts: float, budget_watts: float) -> Headroom:
 def drain_reason(conditions: Conditions, current: str) -> Reason | None:
     """Return why the node should be drained. `current` is the cause of its present drain."""
     is_cooling = current == Cause.HEAT and not conditions.is_cool
-    details = {
+    details = {  # the most urgent first
         Cause.DRAIN: conditions.operator_drain,
         Cause.FAULT: min(conditions.failing.values(), default=""),
         Cause.HEAT: min(conditions.hot.values(), default="cooling down" if is_cooling else ""),
         Cause.DRIVER: conditions.driver_mismatch,
         Cause.GATE: conditions.closed_gate,
         Cause.BRAKE: conditions.power_brake,
+        **conditions.drains,
     }
     return next((Reason(cause, detail) for cause, detail in details.items() if detail), None)
 

@@ -17,7 +17,7 @@ from esnode.control.guardrails.types import (
     Ticket,
 )
 from esnode.federation.peers import MigrationPeers
-from esnode.migration.evictions import Evictions
+from esnode.migration._placement.evictions import Evictions
 from esnode.schedulers.model import Backend, SchedulerError
 
 

@@ -7,7 +7,13 @@ from functools import partial
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import EvictionRequest, MigrationCandidate
 from esnode.control.guardrails.types import MIGRATION
-from esnode.migration.evictions import Authorize, BackendLoad, EvictionRefused, Evictions, Outcome
+from esnode.migration._placement.evictions import (
+    Authorize,
+    BackendLoad,
+    EvictionRefused,
+    Evictions,
+    Outcome,
+)
 from esnode.runtime.clock import unix_seconds
 from esnode.schedulers.decisions import Conditions, migration_reason
 from esnode.schedulers.dependencies import SchedulerDependencies

@@ -2,10 +2,9 @@
 
 from collections import Counter
 
-from cluster.rack.conditions import ConditionKind
+from cluster.rack.conditions import KIND_TRAITS
 from cluster.rack.migration.causes import Cause
 from cluster.rack.units import PowerDomainId, watts_of
-from esnode.control._hardware_conditions import braked_gpus
 from esnode.migration.service import drain_reason_of
 from esnode.power.admin.gate_check import evaluate_gate
 from esnode.power.controller import rack_domain
@@ -15,10 +14,10 @@ from esnode.readings.snapshot import Snapshot
 from esnode.schedulers.decisions import Conditions, headroom_of
 from esnode.schedulers.dependencies import SchedulerDependencies
 from esnode.schedulers.model import Headroom
-from esnode.telemetry._pending_recovery import driver_mismatch
 
 HEADROOM_POLLS = 4
 REPORT_AGE_SECONDS_MAX = 60.0
+_GPU_CAUSES = {traits.drain_cause for traits in KIND_TRAITS.values() if traits.excludes_gpus}
 
 
 class NodeHealth:
@@ -38,17 +37,11 @@ class NodeHealth:
         decisions = [decision for decision in monitor.heat.decisions if decision.gpu in present]
         hot = {gpu: text for gpu, text in conditions.hot.items() if gpu in present}
         short_seconds = now - (conditions.short_since_seconds or now)
-        mismatch = driver_mismatch(snapshot)
-        brakes = (one.text for one in monitor.conditions if one.kind == ConditionKind.POWER_BRAKE)
-        brake, is_read = next(brakes, ""), any(gpu.reading for gpu in snapshot.gpus)
-        # A restarted agent keeps its drain until a reading shows that the cause has gone.
-        if drain == Cause.DRIVER and not is_read:
-            mismatch = mismatch or "no GPU has been read yet"
-        if drain == Cause.BRAKE and (braked_gpus(snapshot) or not is_read):
-            brake = brake or "the power brake is not known to be released"
+        drains = self._gpu_drains(snapshot, drain)
         self.conditions = Conditions(
-            driver_mismatch=mismatch,
-            power_brake=brake,
+            drains=drains,
+            driver_mismatch=drains.get(Cause.DRIVER, ""),
+            power_brake=drains.get(Cause.BRAKE, ""),
             operator_drain=drain_reason_of(monitor.peers),
             closed_gate=self._failed_prolog_check()
             if drain == Cause.GATE
@@ -66,6 +59,22 @@ class NodeHealth:
         if has_lasted or self.headroom in (None, headroom):
             self.headroom, self._headroom_true_at = headroom, now
 
+    def _gpu_drains(self, snapshot: Snapshot, drain: str) -> dict[Cause, str]:
+        """Return the drains that GPU problems call for.
+
+        A restarted agent keeps its drain until a reading shows that the cause has gone.
+        """
+        drains: dict[Cause, str] = {}
+        for problem in self._deps.monitor.gpu_problems():
+            cause = problem.traits.drain_cause
+            if cause and (problem.is_confirmed or cause == drain):
+                drains.setdefault(cause, problem.condition.text)
+        read = [gpu for gpu in snapshot.gpus if gpu.reading]
+        lacks_detail = drain == Cause.FABRIC and any(gpu.detail is None for gpu in read)
+        if drain in _GPU_CAUSES and (not read or lacks_detail):
+            drains.setdefault(Cause(drain), "the GPUs have not been read yet")
+        return drains
+
     def _failed_prolog_check(self) -> str:
         """End a drain only by the prolog's stricter check, or the prolog would drain again."""
         is_open, reason = evaluate_gate(describe_power(power_status_of(self._deps.monitor.power)))
@@ -76,12 +85,12 @@ class NodeHealth:
         if power.host is None:
             return None
         rack, rack_state = rack_domain(power.host), power.deps.rack_state
-        if (config := rack_state.charters.get(rack)) is None:
+        if (config := rack_state.domain_configs.get(rack)) is None:
             return None
         spare: Counter[PowerDomainId] = Counter()
         for (domain, _), report in rack_state.rows(power.deps.clock()).items():
-            if domain in rack_state.charters and report.age_seconds <= REPORT_AGE_SECONDS_MAX:
-                held = watts_of(report.row.shares, rack_state.charters[domain].version.watts)
+            if domain in rack_state.domain_configs and report.age_seconds <= REPORT_AGE_SECONDS_MAX:
+                held = watts_of(report.row.shares, rack_state.domain_configs[domain].version.watts)
                 spare[domain] += held - report.row.demand.demand_watts
         # New load must fit the rack and every domain above it.
         return headroom_of(min(spare.values()), config.budget_watts) if rack in spare else None

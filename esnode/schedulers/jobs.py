@@ -9,21 +9,11 @@ from esnode.readings.gpu import SW_POWER_CAP
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.schedulers.gpu_numbering import numberings
 from esnode.schedulers.model import SchedulerJob
+from esnode.workloads._inventory.scheduler_jobs import TrackedJob as TrackedJob
 
 ENDED_MAX = 50
 GAP_SECONDS_MAX = 5.0
 """A longer time between ticks was not observed, and is not counted as capped."""
-
-
-class TrackedJob(Struct, kw_only=True):
-    """One run of a job, with its usage on this node."""
-
-    job: SchedulerJob
-    gpus: tuple[str, ...] = ()
-    energy_joules: float | None = None
-    """Of the GPUs that the job has to itself."""
-    capped_seconds: float | None = None
-    ended_unix_seconds: float | None = None
 
 
 class JobTable(Struct):
@@ -96,8 +86,7 @@ def gpus_by_job(snapshot: Snapshot) -> dict[str, set[str]]:
     by_job: dict[str, set[str]] = {}
     for use in snapshot.gpu_jobs.jobs:
         if use.kind in ("slurm", "hpc", "kubernetes"):
-            name = f"{use.namespace}/{use.pod}" if use.pod else use.job_id
-            by_job.setdefault(name, set()).add(use.uuid)
+            by_job.setdefault(use.name, set()).add(use.uuid)
     return by_job
 
 

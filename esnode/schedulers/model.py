@@ -4,12 +4,13 @@ from collections.abc import Collection
 from enum import StrEnum
 from typing import Protocol
 
-from msgspec import Struct, field, structs
+from msgspec import Struct, structs
 
 from cluster.rack.migration.causes import Cause
 from esnode.config.values import BadValue
 from esnode.inputs.reserve import AUTO, Reserve, parse_reserve
-from esnode.workloads import spec_values
+from esnode.workloads._inventory.scheduler_jobs import SchedulerJob as SchedulerJob
+from esnode.workloads._model import spec_values
 
 
 class SchedulerError(Exception):
@@ -36,41 +37,6 @@ class Reason(Struct, frozen=True):
 
     def __str__(self) -> str:
         return f"{self.cause}: {self.detail}"
-
-
-class SchedulerJob(Struct, frozen=True, kw_only=True):
-    """A Slurm job or a GPU pod on this node."""
-
-    id: str
-    """As users write it: ``812``, ``812_3`` or ``namespace/pod``."""
-    attempt: str
-    """Distinguishes runs with one id: the restart count, or the pod's UID."""
-    cgroup_id: str
-    """The id under which telemetry finds the job's processes."""
-    name: str
-    user: str
-    uid: int | None = None
-    state: str = "running"
-    started_unix_seconds: float | None = None
-    is_first_run: bool = False
-    """Known never to have been restarted."""
-    classes: tuple[str, ...] = ()
-    """Such as ``qos:high``, the most specific first."""
-    labels: dict[str, str] = field(default_factory=dict)
-    gang: str = ""
-    """Shared by all parts of a multi-node job."""
-    gpu_count: int | None = None
-    gpu_indices: tuple[int, ...] = ()
-    opt_in: bool | None = None
-    """The job's own choice about migration."""
-    obstacle: str = ""
-    """Why the job cannot migrate even if it opts in."""
-    power_limit_watts: int | None = None
-    """The limit per GPU that the job asks for."""
-    power_limit_error: str = ""
-    """Why the job's request for a limit is invalid."""
-    power_reserve: Reserve = AUTO
-    power_reserve_error: str = ""
 
 
 def parse_power_limit(text: str | None, where: str) -> tuple[int | None, str]:

@@ -1,14 +1,18 @@
 """Reports of the scheduler integration: its status document, job rows and node conditions."""
 
+from cluster.base.structs import replace
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.messages import printable
-from esnode.migration.drain_plan import DrainStep
-from esnode.migration.listing_wire import ListedJob, describe_listed
+from esnode.migration._placement.drain_plan import DrainStep
+from esnode.migration._queries.listing_wire import ListedJob, describe_listed
+from esnode.readings.snapshot import Snapshot
+from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 from esnode.runtime.times import optional_utc_text
 from esnode.schedulers.jobs import TrackedJob
 from esnode.schedulers.model import Migration, SchedulerError, Step
 from esnode.schedulers.service import SchedulerService
+from esnode.workloads._inventory.workloads import Workload, tracked_workload
 
 
 def describe(service: SchedulerService) -> Document:
@@ -67,6 +71,19 @@ async def plan_drain(service: SchedulerService) -> tuple[list[DrainStep], set[st
         job = f"{name} job {entry.job.id}"
         steps.append(DrainStep(name=job, destination=destination, detail=detail))
     return steps, {gpu for entry in entries for gpu in entry.gpus}
+
+
+def scheduled_workloads(snapshot: Snapshot, scheduler: SchedulerService) -> list[Workload]:
+    """Return the scheduler's GPU jobs, for the node's list of workloads."""
+    kind = scheduler.deps.config.scheduler
+    polled_at = scheduler.polled_unix_seconds
+    # Whole minutes, because every change rebuilds the list.
+    age = None if polled_at is None else (unix_seconds() - polled_at) // 60 * 60
+    return [
+        replace(tracked_workload(entry, kind, snapshot), listed_age_seconds=age)
+        for entry in scheduler.jobs.running.values()
+        if entry.gpus
+    ]
 
 
 def listed_jobs(service: SchedulerService, is_all: bool) -> list[ListedJob]:

@@ -24,6 +24,7 @@ _RACK_KINDS = (
     _K.POWER_LIMIT,
     _K.POWER_LIMIT_UNMET,
     _K.POWER_FALLBACK,
+    _K.POWER_WITHHELD,
     _K.INVITE_EXPIRING,
     _K.EMERGENCY_THROTTLE,
     _K.POWER_BUDGET_EXCEEDED,
@@ -55,7 +56,8 @@ _NEXT_STEPS = {
     '"enforce" for rack {rack} in esnode_config (Ansible) or config.extra (Helm), and deploy.',
     "control-paused": "Run `esnode control resume` on {node}.",
     "site-limited": "Set power_raise_limits = true on {node}, and restart its agent. Stop any job "
-    "that keeps setting the limits.",
+    "that keeps setting the limits. If the setting is on, run `esnode release`, then "
+    "`esnode release --resume` there.",
     "rack-dark": "Check the rack's power feed and its switch.",
     "power-cap-ignored": (
         f"Move its jobs with {_DRAIN}, stop those that cannot move with `esnode job stop JOB`, or "
@@ -69,6 +71,8 @@ _NEXT_STEPS = {
     "power-limit-unmet": _POWER,
     "power-fallback": "Check the named feed and its meter (`esnode power meter test`), or start "
     "the silent agents. The budget returns by itself.",
+    "power-withheld": "Start each named node to free its watts. For a node that is gone for good, "
+    "`esnode power status --rack {rack}` gives the command.",
     "cluster-frozen": "Resume with `esnode cluster unfreeze`.",
     "rack-frozen": "Resume with `esnode cluster unfreeze --rack {rack}`.",
     "freeze-pending": "Run `esnode power status` on {node}, unless this clears in a minute.",
@@ -80,6 +84,8 @@ _NEXT_STEPS = {
     "gpu-fault": f"Run {_DRAIN}. `esnode status` on the node names the remedy.",
     "driver-mismatch": f"Run {_DRAIN}, then reboot it. Until then keep its agent running: a new "
     "one could not set power limits.",
+    "fabric-not-ready": "Run `systemctl status nvidia-fabricmanager` on {node}; its version must "
+    "match the driver's. In a rack with NVLink switch trays, check those instead.",
     "supply-fault": "Check that supply of {node}, its cord and its feed. The other supplies now "
     "carry the node's whole draw.",
     "hardware-fault": f"Run {_DRAIN}, then replace the named part.",

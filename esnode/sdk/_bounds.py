@@ -1,23 +1,34 @@
-"""Refuses changes to the structure of a site that would lift a freeze, a limit or a cut."""
+"""Compares the bounds on a power domain before and after a plan.
+
+A *bound* holds a domain's racks below its budget: a freeze, a temporary limit, a cut or a fallback.
+`bounds_of` lists them, and `compare_bounds` applies the same two rules to every kind:
+
+1. No plan lifts a bound as a side effect.
+2. Every bound can still hold the floors afterwards.
+"""
 
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.identity.limit_records import TemporaryLimit
 from cluster.rack.declarations import leaves_of
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.freeze import active_freezes, freeze_of
+from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
-from esnode.power.admin._fallback import check_floors
 from esnode.power.admin.errors import PowerCommandError
+from esnode.power.site.changes import budget_of
 from esnode.power.site.names import name_in_file
 from esnode.runtime.clock import unix_seconds
-from esnode.sdk._context import PowerContext
-from esnode.sdk._errors import Rejected
+from esnode.sdk._context import PowerContext, read_domain_power
 from esnode.sdk._rollout import SiteGoal, rollout
 from esnode.sdk._session import Session
+from esnode.sdk._text import budget_text
 
 
 def pending_limits(
@@ -30,26 +41,134 @@ def pending_limits(
                 yield limit, watts
 
 
-def check_racks_may_leave(context: PowerContext, config: DomainConfig, action: str) -> None:
-    """Refuse an action that would take racks out of a freeze or a temporary limit."""
-    check_not_frozen(context, config, action)
-    for limit, _ in pending_limits(context, config):
-        raise Rejected(
-            f"{action} would lift temporary limit {limit.id} ({limit.terms.reason}). Wait until it "
-            f"ends, or limit the racks themselves and run `esnode power limit cancel {limit.id}`"
-        )
+class Kind(Enum):
+    """The kinds of bounds."""
+
+    FREEZE = auto()
+    LIMIT = auto()
+    CUT = auto()
+    FALLBACK = auto()
 
 
-def check_limits_fit(context: PowerContext, config: DomainConfig, layout: Layout) -> None:
-    """Refuse more racks if a temporary limit or the fallback could not hold their floors."""
-    if config.fallback and layout.lowest_budget_watts > config.layout.lowest_budget_watts:
-        check_floors(config.fallback, layout)
-    for limit, watts in pending_limits(context, config):
-        if layout.lowest_budget_watts > max(watts, config.layout.lowest_budget_watts):
-            raise Rejected(
-                f"{config.domain_id} would need {layout.lowest_budget_watts:,} W, more "
-                f"than temporary limit {limit.id} allows ({watts:,} W). Wait until that limit ends"
+class Bound(NamedTuple):
+    """One bound on a domain."""
+
+    kind: Kind
+    name: str
+    watts: int | None
+    """None if the budget's own check covers the floors."""
+    refusal: str
+    """Why the plan must not lift it, with the remedy."""
+    advice: str = ""
+    """What to do if it cannot hold the floors."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Planned:
+    """What a plan does to one domain."""
+
+    domain_id: PowerDomainId
+    action: str = ""
+    """Describes a step that lifts bounds, such as "removing row:a"."""
+    lifts: Collection[Kind] = ()
+    """All kinds if racks leave the domain."""
+    may_lift: Collection[Kind] = ()
+    """The kinds that the operator has asked to lift. They get a warning."""
+    layout: Layout | None = None
+    fallback: Fallback | None = None
+    """None keeps the present layout or fallback."""
+    is_connected: bool = False
+    """The new load draws power already, so refusing to count it would help no bound."""
+    cuts: Collection[Kind] = ()
+    """`CUT` if the budget was lowered by hand and must stay so; `FALLBACK` likewise."""
+
+
+def bounds_of(
+    context: PowerContext, planned: Planned, fallback: Fallback | None
+) -> Iterator[Bound]:
+    """Yield the bounds on a domain that has this fallback."""
+    name = name_in_file(planned.domain_id)
+    if config := context.domain_configs.get(planned.domain_id):
+        for rack in _frozen_racks(context, config):
+            refusal = (
+                f"{rack} is frozen, and {planned.action} would raise its GPU limits; "
+                f"run `esnode cluster unfreeze --rack {rack}` first"
             )
+            yield Bound(Kind.FREEZE, f"the freeze of {rack}", None, refusal)
+        for limit, watts in pending_limits(context, config):
+            cancel = f"run `esnode power limit cancel {limit.id}`"
+            refusal = (
+                f"{planned.action} would lift temporary limit {limit.id} ({limit.terms.reason}). "
+                f"Wait until it ends, or limit the racks themselves and {cancel}"
+            )
+            advice = f"wait until that limit ends, or {cancel}"
+            yield Bound(Kind.LIMIT, f"temporary limit {limit.id}", watts, refusal, advice)
+        if Kind.CUT in planned.cuts:
+            refusal = (
+                f"{name} was cut to {budget_text(*budget_of(config))} outside the file, and racks "
+                f"would escape the cut ({planned.action}). End the cut first, or pass --undo-cuts"
+            )
+            yield Bound(Kind.CUT, f"the cut of {name}", None, refusal)
+    if fallback is not None:
+        cause = "applies now. Wait until its feeds work"
+        if Kind.FALLBACK in planned.cuts:
+            cause = "was lowered outside the file. Pass --undo-cuts"
+        refusal = (
+            f"{planned.action} would lift the fallback of {name} ({fallback}), which {cause}, "
+            "or remove it with `esnode power budget set --fallback none`"
+        )
+        advice = "raise the fallback, lower the floors, or use fewer nodes"
+        yield Bound(Kind.FALLBACK, f"the fallback of {name}", fallback.watts, refusal, advice)
+
+
+def compare_bounds(session: Session, context: PowerContext, planned: Planned) -> list[str]:
+    """Return a warning for each bound that a plan may lift, or raise `PowerCommandError`."""
+    config = context.all_domain_configs.get(planned.domain_id)
+    fallback = config.fallback if config else None
+    before = list(bounds_of(context, planned, fallback))
+    after = list(bounds_of(context, planned, planned.fallback or fallback))
+    warnings = []
+    for bound in before:
+        if bound.kind not in planned.lifts:
+            continue
+        if bound.kind not in planned.may_lift and _is_in_force(session, context, planned, bound):
+            raise PowerCommandError(bound.refusal)
+        warnings.append(f"{bound.name} is then not enforced ({planned.action})")
+    needed_before = config.layout.lowest_budget_watts if config else 0
+    needed = planned.layout.lowest_budget_watts if planned.layout else needed_before
+    for bound in after:
+        is_tighter = needed > needed_before or bound not in before
+        if is_tighter and bound.watts is not None and bound.watts < needed:
+            problem = (
+                f"{bound.name} ({bound.watts:,} W) cannot hold the floors, static loads and "
+                f"margin, which would need {needed:,} W; {bound.advice}"
+            )
+            if not planned.is_connected:
+                raise PowerCommandError(problem)
+            warnings.append(problem)
+    return warnings
+
+
+def _is_in_force(session: Session, context: PowerContext, planned: Planned, bound: Bound) -> bool:
+    """Only a fallback can be dormant. If no member answers, it counts as in force."""
+    if bound.kind is not Kind.FALLBACK or bound.kind in planned.cuts:
+        return True
+    if planned.domain_id not in context.domain_configs:
+        return False
+    for domain in read_domain_power(session, context, planned.domain_id)["currencies"]:
+        if domain["currency"] == planned.domain_id and domain.get("fallback"):
+            return bool(domain["fallback"]["is_active"]) and not domain.get("is_shadow")
+    return True
+
+
+def _frozen_racks(context: PowerContext, config: DomainConfig) -> list[str]:
+    if not (freezes := active_freezes(context.log.log)):
+        return []
+    holders = set(config.holders)
+    racks = {node.rack for node in context.machines if node.node_id in holders}
+    if is_rack_domain(config.domain_id):
+        racks = {domain_argument(config.domain_id)}
+    return [rack for rack in sorted(racks) if freeze_of(freezes, rack)]
 
 
 def is_majority(nodes: Sequence[NodeId], absent: Collection[NodeId]) -> bool:
@@ -97,19 +216,3 @@ def check_division_holds(session: Session, context: PowerContext, config: Domain
             )
     if refusal := minority_refusals(context).get(config.domain_id):
         raise PowerCommandError(refusal)
-
-
-def check_not_frozen(context: PowerContext, config: DomainConfig, action: str = "") -> None:
-    """Refuse to remove a budget, or to do `action`, if that would raise a frozen rack's limits."""
-    holders, freezes = set(config.holders), active_freezes(context.log.log)
-    racks = {node.rack for node in context.machines if node.node_id in holders}
-    if is_rack_domain(config.domain_id):
-        racks = {domain_argument(config.domain_id)}
-    for rack in sorted(racks):
-        if freeze_of(freezes, rack):
-            whose = "its budget" if is_rack_domain(config.domain_id) else config.domain_id
-            action = action or f"removing {whose}"
-            raise Rejected(
-                f"{rack} is frozen, and {action} would raise its GPU limits; "
-                f"run `esnode cluster unfreeze --rack {rack}` first"
-            )

@@ -1,6 +1,7 @@
 """Creates, changes and removes power budgets."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -15,6 +16,7 @@ from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.power.admin import budgets
 from esnode.power.admin.budgets import BudgetPlan
 from esnode.power.admin.cuts import cut_advice, within_cut
+from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit
 from esnode.power.admin.genesis import GenesisPlan, plan_genesis
 from esnode.power.admin.genesis_file import RackSpec
 from esnode.power.admin.inventory import InventoryNode, find_domain, read_domains
@@ -23,7 +25,12 @@ from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.admin.removal import plan_removal
 from esnode.power.site.changes import Budget, budget_of, occupied_layout
 from esnode.power.site.divisions import check_divisions
-from esnode.sdk._bounds import check_division_holds, check_not_frozen, pending_limits
+from esnode.sdk._bounds import (
+    Kind,
+    Planned,
+    check_division_holds,
+    compare_bounds,
+)
 from esnode.sdk._context import (
     PowerContext,
     fetch_context,
@@ -216,15 +223,31 @@ def next_budget(
     if watts > config.budget_watts or (peak_watts or watts) > config.limit_watts:
         check_division_holds(session, context, config)
     peak_notes = _peak_notes(context, config.domain_id, watts, peak_watts, power)
-    effect = budgets.plan_budget(
-        config,
-        watts,
-        known=find_domain(read_domains(power), config.domain_id),
-        machines=context.machines,
-        settles=ends if on_cut is None or config.version.is_unanimous else (),
-        peak_watts=peak_watts,
-    )
+    holders = [node for node in context.machines if node.node_id in config.holders]
+    with _explaining_floors(session, holders, config):
+        effect = budgets.plan_budget(
+            config,
+            watts,
+            known=find_domain(read_domains(power), config.domain_id),
+            machines=context.machines,
+            settles=ends if on_cut is None or config.version.is_unanimous else (),
+            peak_watts=peak_watts,
+        )
     return replace(effect, notes=(*effect.notes, *peak_notes))
+
+
+@contextmanager
+def _explaining_floors(
+    session: Session, nodes: Sequence[InventoryNode], config: DomainConfig | None = None
+) -> Iterator[None]:
+    """Add the parts of these nodes' floors to the refusal of a budget that is too low."""
+    try:
+        yield
+    except _FloorsDoNotFit as error:
+        from esnode.sdk import _demand, _slowdown
+
+        readings = _demand.read_demand(session.endpoint, session.endpoint, nodes)
+        raise PowerCommandError(*error.lines, *_slowdown.floor_lines(readings, config)) from None
 
 
 def _ledger_name(context: PowerContext, text: str) -> str:
@@ -318,7 +341,8 @@ def _plan_first_budget(
             f"--rack {rack} --budget {watts}` and pass it to `esnode power create --file`"
         )
     notes = [f"the floor of {slot.machine.name} is an estimate: {slot.reason}" for slot in guessed]
-    return plan_custom_budget(context, proposal.spec, peak_watts, notes=(*notes, *peak_notes))
+    with _explaining_floors(session, reporting(context)):
+        return plan_custom_budget(context, proposal.spec, peak_watts, notes=(*notes, *peak_notes))
 
 
 def plan_custom_budget(
@@ -355,17 +379,28 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     if config.is_removed:
         return plan(steps=(), command=None)
     _check_divisions(context, config, WATTS_MAX, None)
-    check_not_frozen(context, config)
+    is_rack = is_rack_domain(config.domain_id)
+    planned = Planned(
+        domain_id=config.domain_id,
+        action=f"removing {'its budget' if is_rack else config.domain_id}",
+        lifts=tuple(Kind),
+        may_lift=(Kind.LIMIT, Kind.FALLBACK),
+    )
+    lifted = compare_bounds(session, context, planned)
+    holders = config.holders if is_rack else ()  # the racks of a row keep their own budgets
+    documents = {
+        node.node_id: document
+        for node in context.machines
+        if node.node_id in holders
+        if "devices" in (document := read_first_power(session.endpoint, [node]))
+    }
     power = _rack_report(session, context, domain_argument(rack))
     command, notes = plan_removal(
         config,
         machines=context.machines,
         support=power.get("peak_support", {}),
         settles=context.unsettled_ends(config.domain_id),
-    )
-    lifted = (
-        f"temporary limit {one.id} is then not enforced"
-        for one, _ in pending_limits(context, config)
+        documents=documents,
     )
     notes = [*notes, *lifted]
     return plan(

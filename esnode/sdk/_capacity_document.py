@@ -5,9 +5,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_args
 
 from cluster.base.ids import NodeId
+from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
-from esnode.power.admin._fallback import BREAKER_RATIO
 from esnode.power.capacity._outlook import Outlook, calibrated, lifted
 from esnode.power.capacity._track import RackDraw
 from esnode.power.capacity.comparison import FULL_SPEED_RATIO, Comparison, Method

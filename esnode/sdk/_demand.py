@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import field
+from math import inf
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -71,12 +72,17 @@ class NodeReading:
     route: str = ""
     """Where the agent serves the record that was read."""
     is_diskless: bool = False
+    is_persistence_off: bool = False
+    floor_parts: Mapping[str, Any] | None = None
 
 
 @dataclass(slots=True, kw_only=True)
 class _Node:
     is_calibrated: bool | None = None
     is_diskless: bool = False
+    is_persistence_off: bool = False
+    floor_parts: Mapping[str, Any] | None = None
+    highest_without_modules_watts: int | None = None
     speed_curve: tuple[tuple[float, float], ...] = ()
     machine: InventoryNode
     get: Callable[..., dict[str, Any]]
@@ -176,6 +182,9 @@ def _read_present(node: _Node) -> None:
             node.cap = {key: power["cap"][key] for key in ("lowest_watts", "highest_watts")}
             node.is_calibrated = power["cap"].get("is_calibrated")
             node.is_diskless = bool(power["cap"].get("is_diskless"))
+            node.is_persistence_off = bool(power["cap"].get("is_persistence_off"))
+            node.floor_parts = power["cap"].get("floor_parts")
+            node.highest_without_modules_watts = power["cap"].get("highest_without_modules_watts")
             node.speed_curve = tuple((x, y) for x, y in power["cap"].get("speed_curve", ()))
             gpus = [device for device in power["devices"] if device["kind"] == "gpu"]
             if power["cap"].get("may_raise_limits") and not power["cap"].get("is_raise_waiting"):
@@ -318,6 +327,8 @@ def _gpu_demand(
 def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
     """Narrow the node's range of caps as far as its GPUs' ranges are narrowed."""
     lowest, highest = node.cap["lowest_watts"], node.cap["highest_watts"]
+    unthrottled = highest if node.highest_without_modules_watts else inf
+    highest = node.highest_without_modules_watts or highest
     whole = sum(gpu["maximum_watts"] - gpu["minimum_watts"] for gpu in node.gpus)
     part = sum(gpu.highest_watts - gpu.lowest_watts for gpu in gpus) / whole if whole else 1
     return NodeDemand(
@@ -327,6 +338,7 @@ def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
         gpus=tuple(gpus),
         meter=_meter_line(node),
         speed_curve=node.speed_curve,
+        unthrottled_watts=unthrottled,
     )
 
 
@@ -350,6 +362,8 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         route=node.route if times else "",
         is_calibrated=node.is_calibrated,
         is_diskless=node.is_diskless,
+        is_persistence_off=node.is_persistence_off,
+        floor_parts=node.floor_parts,
         source="history" if times else "present",
         reason="" if times else node.history_error,
         capped_ratio=capped / (len(instants) * len(gpus)) if gpus else None,

@@ -7,7 +7,7 @@
 Each step is found in the log, so a new plan resumes an interrupted one.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from cluster.base.ids import NodeId
@@ -23,8 +23,9 @@ from esnode.power.admin.memberships import plan_release
 from esnode.power.admin.nested_domains import racks_under, slots_by_rack
 from esnode.power.site.changes import budget_of
 from esnode.sdk._bounds import (
-    check_not_frozen,
-    check_racks_may_leave,
+    Kind,
+    Planned,
+    compare_bounds,
 )
 from esnode.sdk._context import PowerContext, fetch_context, member_state
 from esnode.sdk._domains import older_racks
@@ -49,7 +50,7 @@ class DeparturePlan(Plan):
         context = self._wait_for_epoch(run)
         config = context.domain_configs[domain_id]
         if leaving := _holders(config, self.change):
-            check_racks_may_leave(context, config, f"taking a rack out of {domain_id}")
+            compare_bounds(session, context, _departure(domain_id, tuple(Kind)))
             if budget_of(config) != budget_of(self.context.domain_configs[domain_id]):
                 raise LogChanged(f"the budget of {domain_id} changed, so no rack has left it")
             known = member_state(session, context, config)
@@ -98,8 +99,8 @@ def plan_departure(
     )
     if change not in config.layout.pending.values():
         check_no_pending_change(config)
-    check = check_not_frozen if has_left(context, config, racks) else check_racks_may_leave
-    check(context, config, f"taking a rack out of {domain_id}")
+    lifts = (Kind.FREEZE,) if has_left(context, config, racks) else tuple(Kind)
+    compare_bounds(session, context, _departure(domain_id, lifts))
     if older := sorted(older_racks(context).intersection(racks, slots)):
         raise Rejected(
             f"upgrade {shortened_list(older)} first: an older agent stays parked after its rack "
@@ -122,6 +123,10 @@ def plan_departure(
         context=context,
         change=change,
     )
+
+
+def _departure(domain_id: PowerDomainId, lifts: Collection[Kind]) -> Planned:
+    return Planned(domain_id=domain_id, action=f"taking a rack out of {domain_id}", lifts=lifts)
 
 
 def has_left(context: PowerContext, config: DomainConfig, racks: Sequence[str]) -> bool:

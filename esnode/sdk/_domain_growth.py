@@ -13,9 +13,6 @@ from cluster.rack.units import PowerDomainId
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
 from esnode.power.admin.nested_domains import fixed_slot, nested_slots, racks_in
-from esnode.sdk._bounds import (
-    check_limits_fit,
-)
 from esnode.sdk._budgets import BudgetChangePlan
 from esnode.sdk._context import PowerContext, fetch_context, poll_context
 from esnode.sdk._errors import Rejected
@@ -157,7 +154,6 @@ def plan_growth(
         layout = plan_layout(
             session, assumed, ChangePrepared(currency=config.domain_id, slots=tuple(slots))
         )
-        check_limits_fit(context, config, layout.effect.after)
     parked = "the new nodes are parked for a few seconds, and start at their floors"
     return DomainGrowthPlan(
         steps=(

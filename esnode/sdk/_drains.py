@@ -98,9 +98,17 @@ def _follow(run: Run, node: dict[str, Any], ends: float) -> bool:
     report = partial(session.report, "status")
     reported = ""
     reported_by_job: dict[str, str] = {}
+    has_named_other_work = False
     while True:
         row = find_node(session.status(), node["id"])
         name, flags = row["name"], row["flags"] or []
+        is_rest_external = DRAINED in flags or (
+            DRAINING in flags and not any(row["jobs"][key] for key, _ in COUNTED)
+        )
+        if is_rest_external and not has_named_other_work:
+            has_named_other_work = True
+            for text in _unmovable_work(session.endpoint, row):
+                report(f"{name} has work that a drain cannot move: {text}")
         if DRAINED in flags:
             report(f"{name} is drained: no jobs or migrations remain")
             return True
@@ -151,6 +159,21 @@ def _job_counts(node: dict[str, Any]) -> str:
     jobs = node["jobs"]
     parts = [f"{jobs[key]} {word}" for key, word in COUNTED if jobs[key]]
     return f"jobs: {', '.join(parts)}" if parts else "not finished draining"
+
+
+def _unmovable_work(endpoint: AgentEndpoint, node: dict[str, Any]) -> list[str]:
+    """Describe the workloads that esnode does not manage; empty if the request fails."""
+    try:
+        plan = client.request_document(
+            endpoint, f"/v1/cluster/drain-plan/{node['id']}", schema="esnode.drain_plan/"
+        )
+    except (AgentRefused, AgentUnreachable):
+        return []
+    return [
+        f"{step['name']} is {step['detail']}"
+        for step in plan["jobs"]
+        if not step["job"] and step["name"].startswith("GPU ")
+    ]
 
 
 def _scheduler_obstacles(endpoint: AgentEndpoint, node: dict[str, Any]) -> list[str]:

@@ -14,11 +14,12 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import rack_of_slot
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import BadValue, shortened_list
-from esnode.power.admin._fallback import check_floors, check_meters, fallback_notes, read_fallback
+from esnode.power.admin._fallback import absence_note, check_meters, fallback_notes, read_fallback
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.site.changes import occupied_layout
 from esnode.readings._features import Feature, lacks
 from esnode.readings.schemas._fallback import FeedMeter
+from esnode.sdk._bounds import Planned, compare_bounds
 from esnode.sdk._context import PowerContext, read_first_power
 from esnode.sdk._errors import InvalidRequest
 from esnode.sdk._plan import Plan, Run
@@ -105,9 +106,13 @@ def with_fallback(
     elif after == before:  # reads no other node, so that it cannot delay a cut
         notes = list(fallback_notes(after, limit_watts, {}))
     else:
-        check_floors(after, layout)
+        compare_bounds(
+            session, context, Planned(domain_id=domain_id, layout=layout, fallback=after)
+        )
         racks = _racks(context, domain_id, layout)
         notes = check_feeds(session, context, domain_id, racks, after, limit_watts)
+    if after and after.watts < limit_watts:
+        notes.append(absence_note(after, limit_watts, layout))
     if not (before or after):
         return plan
     step = FallbackStep(
@@ -160,6 +165,6 @@ def check_feeds(
     if names := [node.name for node in older if node.rack in racks and node.is_reporting]:
         notes.append(
             f"upgrade {shortened_list(names)}: an older agent ignores the fallback, so its peers "
-            "cut deeper, and fall back in advance if they could not cover for it"
+            "cut deeper. It counts as an absent node"
         )
     return notes

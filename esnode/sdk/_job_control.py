@@ -16,9 +16,9 @@ from esnode.sdk._job_search import JobNode, LocatedJob, held_jobs, locate_job
 from esnode.sdk._jobs import JOB_SCHEMA, PATH, explain_if_migrated, fetch_job, only_job
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
-from esnode.workloads.requirements import NO_PROGRAM
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.spec_parser import SpecRefused, document_of, spec_notes, submitted_spec
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.spec_parser import SpecRefused, document_of, spec_notes, submitted_spec
+from esnode.workloads._placement.requirements import NO_PROGRAM
 
 TRIES = 3
 _CHECK_SECONDS = 30.0
@@ -138,7 +138,7 @@ class HeldJobCancellation(StopPlan):
 
 def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool) -> JobPlan:
     """Validate a job and, unless `force`, check that some node could run it."""
-    from esnode.workloads.ids import make_job_id
+    from esnode.workloads._model.ids import make_job_id
 
     try:
         job = spec if isinstance(spec, JobSpec) else submitted_spec(dict(spec))

@@ -64,7 +64,8 @@ def shortfalls(
                 f"{'the total' if is_total else group[0].rack} cannot go below "
                 f"{watts_text(reachable)}, a cut of {percent_text(1 - reachable / budget)}: that "
                 f"is {'the least that feedback can hold under ' if regulated else ''}its floors, "
-                "static loads and margin. For more, stop jobs or power nodes off"
+                "static loads and margin. For more, stop jobs or power nodes off. "
+                "`esnode power explain NODE` shows whether a floor can be lowered"
             )
     if unlimited:
         lines.append(f"not limited, for lack of a power budget: {sentence_list(unlimited)}")

@@ -159,7 +159,10 @@ def plan_one_join(
     if existing is None or floor_watts not in (None, existing.floor_watts):
         new = Slot(name=slot, floor_watts=floor_for(machine, floor_watts))
         layout = plan_layout(
-            session, context, ChangePrepared(currency=config.domain_id, slots=(new,))
+            session,
+            context,
+            ChangePrepared(currency=config.domain_id, slots=(new,)),
+            is_connected=True,
         )
     elif (machine.lowest_watts or 0) > existing.floor_watts:
         notes.append(

@@ -7,7 +7,7 @@ from typing import Any
 
 from esnode import client
 from esnode.client import AgentEndpoint
-from esnode.migration.step_names import step_text
+from esnode.migration._transfer.step_names import step_text
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._errors import Incomplete, Rejected, TimedOut
 from esnode.sdk._job_search import LocatedJob, locate_job

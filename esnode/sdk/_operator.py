@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from esnode.sdk._site import SitePlan
     from esnode.sdk._slots import CancellationPlan, LayoutPlan
     from esnode.sdk.documents import JobStatus
-    from esnode.workloads.spec import JobSpec
+    from esnode.workloads._model.spec import JobSpec
 
 
 class Operator:

@@ -8,16 +8,16 @@ from cluster.base.structs import replace
 from cluster.identity.operator_records import read_signed_record
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger._fallback import encode_fallback
-from cluster.rack.ledger.commands import GenesisCommand, PowerCommand
+from cluster.rack.ledger.commands import ChangePrepared, GenesisCommand, PowerCommand
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentForbids, AgentRefused, AgentUnreachable
-from esnode.power.admin._fallback import check_floors
 from esnode.power.admin.declared import DeclaredRack
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import find_domain, read_domains
 from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budget
 from esnode.power.site.changes import Budget, _new_floors, budget_of, occupied_layout
 from esnode.power.site.file import Site
+from esnode.sdk._bounds import Planned, compare_bounds
 from esnode.sdk._budgets import next_budget
 from esnode.sdk._context import PowerContext, fetch_context, read_first_power, read_node_power
 from esnode.sdk._errors import EsnodeError, InvalidRequest, Rejected, translated
@@ -175,16 +175,20 @@ class Reconciler:
             raise PowerCommandError("waiting for a node of the budget to report it")
         domain = next(one for one in power["currencies"] if one["currency"] == rack.domain_id)
         waiting_for = {one["id"]: one["waiting_for"] for one in domain.get("pending_changes", ())}
-        return next_slot_command(
+        command = next_slot_command(
             rack, config, known=known, waiting_for=waiting_for, machines=context.machines
         )
+        if isinstance(command, ChangePrepared):
+            planned = Planned(domain_id=rack.domain_id, layout=config.layout.applying(command))
+            compare_bounds(self._session, context, planned)
+        return command
 
     def _sign_fallback(self, context: PowerContext, rack: DeclaredRack, layout: Layout) -> None:
         session, key = self._session, rack.domain_id
         present = config.fallback if (config := context.all_domain_configs.get(key)) else None
         if rack.fallback is None or (wanted := not_raised(rack.fallback, present)) == present:
             return
-        check_floors(wanted, layout)
+        compare_bounds(session, context, Planned(domain_id=key, layout=layout, fallback=wanted))
         limit_watts = rack.peak_watts or rack.budget_watts
         for line in check_feeds(session, context, key, [rack.rack], wanted, limit_watts):
             session.note(f"{rack.rack}: {line}")

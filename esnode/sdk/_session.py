@@ -237,7 +237,7 @@ class Session:
     ) -> Mapping[str, object]:
         import msgspec
 
-        from esnode.migration.forwarding_wire import JobRequest, seal
+        from esnode.migration._queries.forwarding_wire import JobRequest, seal
 
         request = JobRequest(
             via=via,

@@ -4,22 +4,24 @@ Each step is planned again just before it is signed, and a new plan starts from 
 interrupted run is resumed by applying the same file.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from math import inf
 
 from cluster.rack.declarations import Declaration, encode_declaration, leaves_of
 from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
-from cluster.rack.ledger._fallback import encode_fallback
+from cluster.rack.ledger._fallback import Fallback, Origin, encode_fallback
+from cluster.rack.ledger.commands import ChangePrepared, Slot
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import nested_slot_name
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import first_errors, shortened_list
-from esnode.power.admin._fallback import fallback_notes
+from esnode.power.admin._fallback import absence_note, fallback_notes
 from esnode.power.admin.budgets import oversized_notes
-from esnode.power.admin.cuts import within_cut
+from esnode.power.admin.cuts import _fallback_ceiling, within_cut
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.nested_domains import domains_above, racks_in
 from esnode.power.site.changes import (
@@ -34,11 +36,16 @@ from esnode.power.site.changes import (
 from esnode.power.site.file import Site, SiteDomain
 from esnode.power.site.names import name_in_file
 from esnode.sdk import _budgets
-from esnode.sdk._bounds import check_racks_may_leave, minority_refusals
+from esnode.sdk._bounds import (
+    Kind,
+    Planned,
+    compare_bounds,
+    minority_refusals,
+)
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._domain_departure import has_left, plan_departure
 from esnode.sdk._domains import older_racks, plan_domain
-from esnode.sdk._errors import EsnodeError, LogChanged, Rejected, translated
+from esnode.sdk._errors import EsnodeError, LogChanged, translated
 from esnode.sdk._fallback import check_feeds
 from esnode.sdk._log import log_heads
 from esnode.sdk._members import plan_join
@@ -51,6 +58,9 @@ from esnode.sdk._rollout import (
 from esnode.sdk._session import Session
 from esnode.sdk._slots import plan_slot
 from esnode.sdk._text import budget_text
+
+_PRUNING = "--prune"
+_NO_BUDGET = Budget(WATTS_MAX, None)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -124,7 +134,7 @@ class SitePlan(Plan):
         place = f" (step {self.changes.index(change) + 1} of {len(self.changes)})"
         session.report("status", describe(change) + place * (len(self.changes) > 9))
         if change.action is Action.FALLBACK:
-            run.append(f"fallback {name}", encode_fallback(change.domain_id, change.fallback))
+            self._apply_fallback(run, change)
             return
         with session.snapshot():  # a cut must not arrive between this check and the step's plan
             context = fetch_context(session)
@@ -143,6 +153,19 @@ class SitePlan(Plan):
         finally:
             run.records += inner.records
 
+    def _apply_fallback(self, run: Run, change: SiteChange) -> None:
+        key = change.domain_id
+        name = domain_argument(key)
+        context = fetch_context(run.session)
+        present = _fallback_in(context, key)
+        if present not in (_fallback_in(self.context, key), change.fallback):
+            raise LogChanged(f"the fallback of {name} changed since the preview; run this again")
+        if change.fallback is None:
+            planned = Planned(domain_id=key, action=_PRUNING, lifts=(Kind.FALLBACK,))
+            compare_bounds(run.session, context, planned)
+        origin = Origin.UNDO if change.ends_cut else Origin.FILE
+        run.append(f"fallback {name}", encode_fallback(key, change.fallback, origin))
+
     def _within_concurrent_cut(
         self, session: Session, context: PowerContext, change: SiteChange
     ) -> Budget | None:
@@ -159,12 +182,18 @@ class SitePlan(Plan):
             Action.RAISE,
             Action.REMOVE_RACKS,
             Action.REMOVE,
+            Action.END_CUT,
         )
         if is_lifting or present is None:
             raise LogChanged(f"{line}; run this again")
         if after and after.at_most(present) != after:
             session.note(f"{line}, and is not raised above {present.watts:,} W")
         return after and after.at_most(present)
+
+
+def _fallback_in(context: PowerContext, domain_id: PowerDomainId) -> Fallback | None:
+    config = context.all_domain_configs.get(domain_id)
+    return None if config is None else config.fallback
 
 
 def _budget_in(context: PowerContext, domain_id: PowerDomainId) -> Budget | None:
@@ -185,14 +214,15 @@ def _plan_step(
         return plan_slot(session, name, *change.load, is_static=False, node=None, exists=True)
     if change.action is Action.REMOVE_RACKS:
         return plan_departure(session, key, change.racks)
-    if change.action in (Action.DIVIDE, Action.METERS):
+    if change.action in (Action.DIVIDE, Action.METERS, Action.END_CUT):
         return None
     if budget is not None:
         return _plan_budget(session, change, budget)
     if key in context.divided_domains:
         return None
-    if key in context.domain_configs:
-        check_racks_may_leave(context, context.domain_configs[key], f"removing {key}")
+    compare_bounds(
+        session, context, Planned(domain_id=key, action=f"removing {key}", lifts=tuple(Kind))
+    )
     return _budgets.plan_budget_removal(session, name)
 
 
@@ -204,6 +234,7 @@ def _declaration(change: SiteChange) -> Declaration:
         peak_watts=peak_watts,
         parts=change.parts,
         meters=change.meters,
+        ends_cut=change.ends_cut,
     )
 
 
@@ -251,10 +282,9 @@ def plan_site(
     context = fetch_context(session)
     own = session.keys.operator_keys
 
-    def allowed(config: DomainConfig, budget: Budget) -> Budget:
+    def kept(config: DomainConfig, budget: Budget) -> Budget:
         signer = own.operator if own else None
-        kept = within_cut(*budget, config=config, log=context.log.log, signer=signer)
-        return budget if undo_cuts else Budget(*kept)
+        return Budget(*within_cut(*budget, config=config, log=context.log.log, signer=signer))
 
     state = SiteState(
         configs=context.all_domain_configs,
@@ -263,17 +293,18 @@ def plan_site(
         machines=context.machines,
         older_racks=older_racks(context),
         rack_layouts=_rack_layouts(session, context, site),
-        within_cut=allowed,
+        within_cut=lambda config, budget: budget if undo_cuts else kept(config, budget),
+        is_cut=lambda config: kept(config, _NO_BUDGET) != _NO_BUDGET,
+        fallback_ceiling=partial(_fallback_ceiling, log=context.log.log),
+        undo_cuts=undo_cuts,
     )
     changes, warnings = compare_site(site, state, prune=prune)
     changes = [one for one in changes if has_racks or not is_rack_domain(one.domain_id)]
+    plans = _planned_domains(context, site, state, changes)
+    warnings += _compare_all_bounds(session, context, site, plans.values())
     raise_if_any(first_errors(_refusals(session, context, site, changes)))
-    warnings += _fallback_warnings(session, context, site, changes)
+    warnings += _fallback_warnings(session, context, site, changes, plans)
     for change in changes:
-        if config := context.domain_configs.get(change.domain_id):
-            if change.action is Action.REMOVE:
-                check_racks_may_leave(context, config, f"removing {config.domain_id}")
-            _check_cut_stays(context, site, change, allowed)
         if change.layout and change.after and change.action is not Action.LOWER:
             slots, noun = change.layout.slots, domain_kind(change.domain_id)
             notes = oversized_notes(change.after.watts, slots, context.machines, noun)
@@ -289,7 +320,11 @@ def plan_site(
 
 
 def _fallback_warnings(
-    session: Session, context: PowerContext, site: Site, changes: Sequence[SiteChange]
+    session: Session,
+    context: PowerContext,
+    site: Site,
+    changes: Sequence[SiteChange],
+    plans: Mapping[PowerDomainId, Planned],
 ) -> list[str]:
     """Check the feeds of each new fallback, and warn of a raise far above an existing one."""
     warnings, errors = list[str](), list[str]()
@@ -303,6 +338,9 @@ def _fallback_warnings(
                 notes = check_feeds(session, context, key, racks, one.fallback, one.limit_watts)
             except PowerCommandError as error:
                 errors += map(one.problem, error.lines)
+            planned = plans[key]
+            if planned.fallback and planned.layout:
+                notes.append(absence_note(planned.fallback, one.limit_watts, planned.layout))
         elif config and config.fallback and key in raised:
             notes += fallback_notes(config.fallback, one.limit_watts, {})
         warnings += (f"{one.name}: {line}" for line in notes)
@@ -310,26 +348,70 @@ def _fallback_warnings(
     return warnings
 
 
-def _check_cut_stays(
-    context: PowerContext,
-    site: Site,
-    change: SiteChange,
-    allowed: Callable[[DomainConfig, Budget], Budget],
-) -> None:
-    """Refuse to take racks out of a domain that was cut outside the file."""
-    config = context.domain_configs[change.domain_id]
-    if change.action is Action.REMOVE:
-        wanted = Budget(WATTS_MAX, None)
-    elif change.action is Action.REMOVE_RACKS and not has_left(context, config, change.racks):
-        wanted = budget_of(site[change.domain_id])
-    else:
-        return
-    if allowed(config, wanted) != wanted:
-        raise Rejected(
-            f"{name_in_file(change.domain_id)} was cut to {budget_text(*budget_of(config))} "
-            f"outside the file, and racks would escape the cut ({describe(change)}). "
-            "End the cut first, or pass --undo-cuts"
-        )
+def _planned_domains(
+    context: PowerContext, site: Site, state: SiteState, changes: Sequence[SiteChange]
+) -> dict[PowerDomainId, Planned]:
+    """Sum up what the changes do to each domain."""
+    by_domain: dict[PowerDomainId, list[SiteChange]] = defaultdict(list)
+    for change in changes:
+        by_domain[change.domain_id].append(change)
+    return {key: _planned(context, site, state, steps) for key, steps in by_domain.items()}
+
+
+def _planned(
+    context: PowerContext, site: Site, state: SiteState, steps: Sequence[SiteChange]
+) -> Planned:
+    key = steps[0].domain_id
+    config = context.domain_configs.get(key)
+    layout = next((step.layout for step in steps if step.layout), config.layout if config else None)
+    fallback = None
+    action = ""
+    lifts: tuple[Kind, ...] = ()
+    for step in steps:
+        if step.action is Action.FLOOR and layout is not None:
+            slot = Slot(name=step.load[0], floor_watts=step.load[1])
+            layout = layout.applying(ChangePrepared(currency=key, slots=(slot,)))
+        elif step.action is Action.FALLBACK and step.fallback:
+            fallback = step.fallback
+        elif step.action is Action.FALLBACK and not lifts:
+            action = _PRUNING
+            lifts = (Kind.FALLBACK,)
+        elif step.action is Action.REMOVE:
+            action = f"removing {key}"
+            lifts = tuple(Kind)
+        elif (
+            step.action is Action.REMOVE_RACKS
+            and config
+            and not has_left(context, config, step.racks)
+        ):
+            action = f"taking {shortened_list(step.racks)} out of {key}"
+            lifts = tuple(Kind)
+    cuts = []
+    if config and lifts:
+        wanted = budget_of(site[key]) if key in site else _NO_BUDGET
+        if state.within_cut(config, wanted) != wanted:
+            cuts.append(Kind.CUT)
+        if not state.undo_cuts and state.fallback_ceiling(config) < WATTS_MAX:
+            cuts.append(Kind.FALLBACK)
+    return Planned(
+        domain_id=key, action=action, lifts=lifts, layout=layout, fallback=fallback, cuts=cuts
+    )
+
+
+def _compare_all_bounds(
+    session: Session, context: PowerContext, site: Site, plans: Iterable[Planned]
+) -> list[str]:
+    """Return the warnings of all domains, or raise `PowerCommandError` with their refusals."""
+    warnings: list[str] = []
+    errors: list[str] = []
+    for planned in plans:
+        try:
+            warnings += compare_bounds(session, context, planned)
+        except PowerCommandError as error:
+            declared = site.get(planned.domain_id)
+            errors += map(declared.problem, error.lines) if declared else error.lines
+    raise_if_any(first_errors(errors))
+    return warnings
 
 
 def _whole_racks(context: PowerContext, config: DomainConfig) -> tuple[str, ...]:
@@ -462,5 +544,6 @@ def describe(change: SiteChange) -> str:
         Action.REMOVE_RACKS: f"take {racks} out of {name}",
         Action.DIVIDE: f"divide {after} of {name} among its {len(change.parts)} parts",
         Action.RAISE: f"raise {name} from {before} to {after}",
+        Action.END_CUT: f"end any cut of {name} at {after}",
         Action.REMOVE: f"remove the budget of {name}, {before}",
     }[change.action]

@@ -29,6 +29,7 @@ from esnode.power.admin.layout_changes import (
 )
 from esnode.power.admin.nested_domains import domains_above, nested_change
 from esnode.power.admin.node_lookup import check_rack, find_machine
+from esnode.sdk._bounds import Planned, compare_bounds
 from esnode.sdk._context import PowerContext, fetch_context, is_complete_view, read_domain_power
 from esnode.sdk._errors import InvalidRequest, LogChanged, Rejected, TimedOut, parsing_response
 from esnode.sdk._log import log_heads
@@ -190,7 +191,9 @@ def _plan_everywhere(session: Session, context: PowerContext, change: ChangePrep
     )
 
 
-def plan_layout(session: Session, context: PowerContext, change: ChangePrepared) -> LayoutPlan:
+def plan_layout(
+    session: Session, context: PowerContext, change: ChangePrepared, *, is_connected: bool = False
+) -> LayoutPlan:
     """Validate a change. If it is pending already, the plan finishes it."""
     config = context.domain_configs[change.domain_id]
     known = fetch_domain(session, context, config.domain_id)
@@ -198,6 +201,9 @@ def plan_layout(session: Session, context: PowerContext, change: ChangePrepared)
     effect = plan_change(
         config, change, known=known, machines=context.machines, is_nested=is_nested
     )
+    planned = Planned(domain_id=config.domain_id, layout=effect.after, is_connected=is_connected)
+    unmet = compare_bounds(session, context, planned)
+    effect = replace_fields(effect, notes=(*effect.notes, *unmet))
     steps = [
         f"lower the caps of {config.domain_id} for the change: {change_text(change)}",
         "commit the change when every node has acknowledged it",

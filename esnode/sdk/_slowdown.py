@@ -1,13 +1,16 @@
 """Predicts the speed under a planned budget, for previews and for the library."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.commands import GenesisCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint
+from esnode.power.admin._floors import explain_floor
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity.model import Prediction
 from esnode.power.capacity.rack import (
@@ -19,6 +22,8 @@ from esnode.power.capacity.rack import (
 )
 from esnode.power.site.changes import occupied_layout
 from esnode.sdk._demand import NodeReading, read_demand
+
+_FLOOR_LINES_MAX = 3
 
 
 class Setting(NamedTuple):
@@ -70,3 +75,29 @@ def slowdown_ratio(setting: Setting, demands: Demands, is_full: bool) -> float |
         return None
     speed = predict_setting(setting, demands, is_full).speed_ratio
     return None if speed is None else 1 - speed
+
+
+def floor_lines(
+    readings: Mapping[NodeId, NodeReading], config: DomainConfig | None = None
+) -> list[str]:
+    """Explain the floors of the most common kinds of node, in the slots of `config` if given."""
+    slots = {slot.node_id: slot for slot in config.slots} if config else {}
+    kinds: defaultdict[tuple[object, ...], list[NodeId]] = defaultdict(list)
+    for node_id, reading in sorted(readings.items(), key=lambda item: item[1].name):
+        if parts := reading.floor_parts:
+            slot_watts = slots[node_id].floor_watts if node_id in slots else None
+            kinds[
+                round(parts["floor_watts"], -2),
+                parts["reserve_watts"],
+                parts["reserve_source"],
+                slot_watts,
+            ].append(node_id)
+    lines = []
+    for node_ids in sorted(kinds.values(), key=len, reverse=True)[:_FLOOR_LINES_MAX]:
+        slot = slots.get(node_ids[0])
+        place = None
+        if config and slot and is_rack_domain(config.domain_id):
+            place = domain_argument(config.domain_id), slot.name, slot.floor_watts
+        names = [readings[node_id].name for node_id in node_ids]
+        lines.append(explain_floor(names, readings[node_ids[0]].floor_parts or {}, place))
+    return lines

@@ -8,6 +8,7 @@ from cluster.base.structs import dataclass
 from esnode.readings.events import GpuFault
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
 from esnode.readings.snapshot import DegradationFlag, GpuState, HealthState, RatesState
+from esnode.telemetry._memory_repairs import is_repair_precautionary
 
 KINDS = (
     "disk_busy",
@@ -98,13 +99,14 @@ def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[DegradationFlag]:
             detail = "clocks throttled by " + ", ".join(harmful)
             flags.append(DegradationFlag(kind="gpu_throttle", subject=gpu.uuid, detail=detail))
         ecc = []
+        is_urgent = not is_repair_precautionary(gpu)
         if gpu.has_new_ecc_errors:
             ecc.append("new uncorrected memory errors")
-        if gpu.reading.is_remap_pending:
+        if gpu.reading.is_remap_pending and is_urgent:
             ecc.append("row remapping waits for a reset")
         if gpu.reading.is_remap_failed:
             ecc.append("row remapping failed")
-        if gpu.detail and gpu.detail.is_retirement_pending:
+        if gpu.detail and gpu.detail.is_retirement_pending and is_urgent:
             ecc.append("page retirement waits for a reset")
         if gpu.detail and gpu.detail.is_sram_threshold_exceeded:
             ecc.append("SRAM errors exceed the threshold for replacement")

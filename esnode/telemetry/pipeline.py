@@ -10,7 +10,7 @@ from cluster.base.structs import dataclass, replace
 from esnode.readings.power import IpmiReading
 from esnode.readings.sample import Reading, SourceStatus
 from esnode.readings.snapshot import DegradationFlag, Snapshot
-from esnode.telemetry._pending_recovery import with_pending_recovery
+from esnode.telemetry._gpu_problems import with_pending_recovery
 from esnode.telemetry.degradation import Thresholds, diagnose
 from esnode.telemetry.derive.allocations import derive_gpu_jobs
 from esnode.telemetry.derive.app import AppDeriver
@@ -22,7 +22,7 @@ from esnode.telemetry.derive.work import CgroupDeriver
 
 PERSISTENCE_OFF = (
     "whenever no process has this GPU open, the driver forgets its power limit and must "
-    "reinitialize it, which takes seconds: run nvidia-persistenced, or nvidia-smi -pm 1"
+    "reinitialize it, which takes seconds: run `nvidia-smi -pm 1` as root"
 )
 
 

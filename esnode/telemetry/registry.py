@@ -17,6 +17,7 @@ from esnode.drivers.ipmi import ProcessRunner
 from esnode.readings.app import display_url
 from esnode.runtime.clock import monotonic_seconds
 from esnode.telemetry.collectors import ipmi_total
+from esnode.telemetry.collectors._sensor_records import DUMP_DEADLINES
 from esnode.telemetry.collectors.cgroups import CgroupCollector
 from esnode.telemetry.collectors.clock import ClockCollector
 from esnode.telemetry.collectors.cpu import CpuCollector
@@ -195,14 +196,16 @@ def make_plan(
         interval_seconds=min(config.ipmi_interval, ipmi_total.INTERVAL_SECONDS)
         if is_capping
         else config.ipmi_interval,
-        deadline_seconds=(4 if is_capping else 3) * config.ipmi_deadline + KILL_GRACE_SECONDS,
+        deadline_seconds=(DUMP_DEADLINES + (4 if is_capping else 3)) * config.ipmi_deadline
+        + KILL_GRACE_SECONDS,
         is_slow=True,
     )
     _plan_work(plan, config, root)
     gpu = partial(plan, interval_seconds=every)
     gpu("gpu", config.enable_gpu, lambda: _gpu_collector(config, hardware))
     if hardware.is_simulated:
-        gpu("chassis", config.enable_gpu and config.enable_power, lambda: _chassis(hardware))
+        is_metered = config.enable_gpu and config.enable_power and hardware.simulated().has_meter
+        gpu("chassis", is_metered, lambda: _chassis(hardware))
     plan(
         "app",
         config.enable_app,

@@ -8,14 +8,14 @@ from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.power.gate import WorkloadGate
 from esnode.runtime.clock import monotonic_seconds
-from esnode.workloads._cluster_hooks import ClusterHooks
-from esnode.workloads.adapters import Adapter
-from esnode.workloads.decisions import JobScheduler, PreemptionGuardrails
+from esnode.workloads._inventory.gpu_contexts import no_other_work, none_left
+from esnode.workloads._inventory.metering import JobMeter
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._placement.cluster_hooks import ClusterHooks
+from esnode.workloads._placement.decisions import JobScheduler, PreemptionGuardrails
+from esnode.workloads._process.adapters import Adapter
 from esnode.workloads.engine_health import EngineHealth
-from esnode.workloads.gpu_contexts import none_left
-from esnode.workloads.job import Job
-from esnode.workloads.journal import JobJournal
-from esnode.workloads.metering import JobMeter
 
 
 class JobRefused(Exception):
@@ -52,6 +52,9 @@ class WorkloadDependencies:
     """Restores a migrated checkpoint before the job starts; raises `AdapterFailed`."""
     why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]] = none_left
     """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
+    other_work_on_gpus: Callable[[Collection[str]], Awaitable[str]] = no_other_work
+    """Names a process that still works on these GPUs; empty if none does."""
+    why_no_memory_limit: Callable[[], str] = lambda: ""
     health: EngineHealth = field(default_factory=lambda: EngineHealth(clock=monotonic_seconds))
     tell: Callable[[str, Job, str], None] = lambda kind, job, line: None
     """Called for every job event with its kind, the job and a message."""

@@ -9,11 +9,13 @@ from typing import Any
 
 from cluster.base.structs import dataclass
 from esnode.runtime.times import optional_utc_text
-from esnode.workloads.adapters import AttemptStatus
-from esnode.workloads.external import ExternalWorkload
-from esnode.workloads.job import Job, Phase
-from esnode.workloads.metering import ServedModels
-from esnode.workloads.spec_parser import document_of
+from esnode.workloads._inventory.external import ExternalWorkload
+from esnode.workloads._inventory.metering import ServedModels
+from esnode.workloads._model.checkpoint_evidence import CheckpointEvidence, describe_training
+from esnode.workloads._model.container_command import container_command
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.spec_parser import document_of
+from esnode.workloads._process.adapters import AttemptStatus
 
 JOB_SCHEMA = "esnode.job/1"
 JOBS_SCHEMA = "esnode.jobs/1"
@@ -36,6 +38,7 @@ class JobView:
     """The peer that holds the job's spec."""
     unprotected_reason: str = ""
     power_limit_status: str = ""
+    why_no_memory_limit: str = ""
 
 
 def state_word(view: JobView) -> str:
@@ -49,9 +52,13 @@ def state_word(view: JobView) -> str:
         return str(job.phase)
     if view.stage:
         return view.stage  # a replacement is taking over
+    if status is not None and status.end:  # the exit is recorded, and is being confirmed
+        return "stopping"
     if status is None or not status.is_supervised:
         return "starting"
-    return "running" if status.is_running else "restarting"
+    if status.is_running:
+        return "running"
+    return "starting" if status.exit_code is None and status.exit_signal is None else "restarting"
 
 
 def summarize(view: JobView) -> dict[str, Any]:
@@ -115,7 +122,39 @@ def describe_job(view: JobView) -> dict[str, Any]:
         "schema": JOB_SCHEMA,
         **summarize(view),
         "reason": view.job.reason,
+        "checkpoint": _describe_checkpoint(view),
+        "memory_limit_warning": _memory_limit_warning(view),
         "spec": None if spec is None else document_of(spec),
+    }
+
+
+def _memory_limit_warning(view: JobView) -> str | None:
+    spec = view.job.spec
+    if spec is None or not spec.memory_bytes or not view.why_no_memory_limit:
+        return None
+    if container_command(spec.command):
+        return None  # the engine applies the limit
+    return f"memory is reserved, but not limited on this node: {view.why_no_memory_limit}"
+
+
+def _describe_checkpoint(view: JobView) -> dict[str, Any] | None:
+    """The summary can quote the job, so it is not among the public fields."""
+    job = view.job
+    if job.spec is None or job.spec.checkpoint != "app":
+        return None
+    evidence = job.checkpoint or CheckpointEvidence()
+    training = view.seen.training if job.is_live and view.seen is not None else None
+    summary = evidence.summary
+    if job.is_live and job.spec.is_instrumented:
+        summary = describe_training(evidence, training)
+    saved_step = evidence.saved_step
+    if training is not None and training.saved_step is not None:
+        saved_step = training.saved_step
+    return {
+        "summary": summary or None,
+        "saved_step": saved_step,
+        "resumed_step": None if training is None else training.resumed_step,
+        "step": None if training is None else training.step,
     }
 
 

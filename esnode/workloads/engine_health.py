@@ -13,8 +13,8 @@ import trio
 from cluster.base.structs import dataclass
 from esnode.telemetry.collectors.app_http import Scraper
 from esnode.telemetry.collectors.base import CollectFailed
+from esnode.workloads._model.ids import JobId
 from esnode.workloads.document import JobView
-from esnode.workloads.ids import JobId
 
 HEALTH_SECONDS = 2.0
 """Probe timeout."""

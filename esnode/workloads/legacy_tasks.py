@@ -11,6 +11,8 @@ from typing import Any
 
 from cluster.base.structs import replace
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.spec_parser import SpecRefused, spec_of
 from esnode.workloads.scheduler.curves import PEAKS
 from esnode.workloads.scheduler.legacy_devices import (
     KINDS,
@@ -20,8 +22,6 @@ from esnode.workloads.scheduler.legacy_devices import (
     Task,
     submit,
 )
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.spec_parser import SpecRefused, spec_of
 
 DEVICES_MAX = 1000
 PENDING_MAX = 1000

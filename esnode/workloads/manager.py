@@ -17,23 +17,24 @@ import trio
 from cluster.base.durable import StorageError
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.timer import next_aligned_time
-from esnode.workloads.adapters import JobAllocation
-from esnode.workloads.decisions import PreemptionRequest, ScheduledStart
+from esnode.workloads._inventory.current import Inventory
+from esnode.workloads._inventory.external import ExternalWorkloads
+from esnode.workloads._inventory.usage_store import load_usage, persist_usage
+from esnode.workloads._model.ids import JobId, make_job_id
+from esnode.workloads._model.job import HELD, InvalidJobTransition, Job, Owner, Phase
+from esnode.workloads._model.journal import JournalUnusable
+from esnode.workloads._model.records import Starting, StopPurpose, Submitted
+from esnode.workloads._model.retention import run_retention
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.state import JobTable, encode_stored_spec
+from esnode.workloads._model.time_limits import time_limit_reason
+from esnode.workloads._placement.decisions import PreemptionRequest, ScheduledStart
+from esnode.workloads._process.adapters import JobAllocation
+from esnode.workloads._process.runner import JobRunner, RunnerDependencies
 from esnode.workloads.dependencies import JobRefused, WorkloadDependencies
 from esnode.workloads.document import JobView
-from esnode.workloads.external import ExternalWorkloads
-from esnode.workloads.ids import JobId, make_job_id
-from esnode.workloads.job import HELD, InvalidJobTransition, Job, Owner, Phase
-from esnode.workloads.journal import JournalUnusable
 from esnode.workloads.legacy_tasks import Tasks
-from esnode.workloads.records import Starting, StopPurpose, Submitted
-from esnode.workloads.retention import run_retention
-from esnode.workloads.runner import JobRunner, RunnerDependencies
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import JobTable, encode_stored_spec
 from esnode.workloads.stopping import StopRequest, resume_record, stop_record
-from esnode.workloads.time_limits import time_limit_reason
-from esnode.workloads.usage_store import load_usage, persist_usage
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -57,7 +58,8 @@ class WorkloadManager:
         self.turns: Counter[str] = Counter()
         """Job event counts since the agent started."""
         self.waits: dict[JobId, tuple[str, ...]] = {}
-        self.tenders: dict[JobId, JobRunner] = {}
+        self.runners: dict[JobId, JobRunner] = {}
+        self.inventory = Inventory(self._live, self.pids_of)
         self.others = ExternalWorkloads()
         self.snapshot: Snapshot | None = None
         self.tasks = Tasks()
@@ -87,10 +89,10 @@ class WorkloadManager:
             self._nursery = nursery
             for job in self._live():
                 log.info("job_adopted", job=job.id, name=job.name)
-                self._tend(job, None, await load_usage(self.folder_of(job.id)))
+                self._start_runner(job, None, await load_usage(self.folder_of(job.id)))
             self.error = ""
             self.started.set()
-            nursery.start_soon(run_retention, deps.journal, deps.unix_clock, self.tenders)
+            nursery.start_soon(run_retention, deps.journal, deps.unix_clock, self.runners)
             nursery.start_soon(persist_usage, deps.meter, self._live, self.folder_of)
             while True:
                 self._woken = trio.Event()
@@ -102,7 +104,8 @@ class WorkloadManager:
                     reason = f"internal scheduler error: {type(fault).__name__}"
                     self.waits = {job.id: (reason,) for job in self.job_table.held(Phase.QUEUED)}
                     await trio.sleep(READ_AGAIN_SECONDS)
-                passed, self._passed = self._passed, trio.Event()
+                passed = self._passed
+                self._passed = trio.Event()
                 passed.set()
                 await self._wait_for_change()
 
@@ -117,15 +120,15 @@ class WorkloadManager:
 
     async def _begin(self) -> None:
         """Load the journal and kill processes of jobs that this node does not own."""
-        note = await self._insist(self.deps.journal.load)
+        note = await self._retry(self.deps.journal.load)
         if note:
             log.warning("jobs_note", detail=note)
         await trio.to_thread.run_sync(self.deps.adapter.prepare)
         owned = {job.id: job.epoch for job in self.job_table if job.is_held}
-        for line in await self._insist(partial(self.deps.adapter.sweep, owned)):
+        for line in await self._retry(partial(self.deps.adapter.sweep, owned)):
             log.warning("jobs_note", detail=line)
 
-    async def _insist(self, call: Callable[[], T]) -> T:
+    async def _retry(self, call: Callable[[], T]) -> T:
         """Retry a blocking startup step until it succeeds; no job starts meanwhile."""
         while True:
             try:
@@ -139,9 +142,8 @@ class WorkloadManager:
     def tick(self, snapshot: Snapshot) -> None:
         """Update usage accounting from a telemetry snapshot."""
         self.snapshot = snapshot
-        live = self._live()
-        self.deps.meter.take(snapshot, live)
-        self.others.take(snapshot, live)
+        self.deps.meter.take(snapshot, self._live())
+        self.others.update(snapshot, self.inventory.workloads(snapshot))
 
     def wake(self) -> None:
         """Trigger a scheduling pass."""
@@ -156,7 +158,8 @@ class WorkloadManager:
         return tuple(map(self._view, self.job_table))
 
     def _view(self, job: Job) -> JobView:
-        runner, meter = self.tenders.get(job.id), self.deps.meter
+        runner = self.runners.get(job.id)
+        meter = self.deps.meter
         use = meter.use_of(job)
         saving = (runner.waiting_for,) if runner is not None and runner.waiting_for else ()
         backup_node, unprotected_reason = self.deps.backup_of(job)
@@ -173,6 +176,7 @@ class WorkloadManager:
             run_tokens=use.tokens,
             served=meter.served_by(job),
             power_limit_status=self.deps.describe_own_limit(job),
+            why_no_memory_limit=self.deps.why_no_memory_limit(),
         )
 
     def _waits_of(self, job: Job) -> tuple[str, ...]:
@@ -259,7 +263,8 @@ class WorkloadManager:
         try:
             await self.deps.journal.add_made(lambda: [stop_record(self.find(job_id), order, now)])
         except StorageError as failed:
-            runner, job = self.tenders.get(job_id), self.find(job_id)
+            runner = self.runners.get(job_id)
+            job = self.find(job_id)
             record = stop_record(job, order, now)
             if runner is None or not runner.end_unkept(record, str(failed)):
                 raise JobRefused(f"not stopped: {failed}") from None
@@ -268,8 +273,8 @@ class WorkloadManager:
             raise JobRefused(str(contradicted)) from None
         job = self.find(job_id)
         self._notify("stopping" if job.is_live else "ended", job, job.reason)
-        if job.id in self.tenders:
-            self.tenders[job.id].wake()
+        if job.id in self.runners:
+            self.runners[job.id].wake()
         self.wake()
         return job
 
@@ -319,13 +324,14 @@ class WorkloadManager:
             return
         decided = self.deps.scheduler.decide(self.job_table, self.snapshot, now)
         self.waits = dict(decided.waits)
-        for request in decided.rooms:
+        for request in decided.preemptions:
             await self._make_room(request)
         for chosen in decided.starts:
             await self._start(chosen)
 
     async def _make_room(self, request: PreemptionRequest) -> None:
-        deps, waiting = self.deps, self.job_table.get(request.for_job)
+        deps = self.deps
+        waiting = self.job_table.get(request.for_job)
         if waiting is None or waiting.phase is not Phase.QUEUED:
             return
         permit = await deps.room_rules.ask(request, self.job_table, self.pids_of)
@@ -334,7 +340,7 @@ class WorkloadManager:
         if not permit.ticket:
             return
         deps.scheduler.made_room(request, deps.unix_clock())
-        for target in request.makings:
+        for target in request.victims:
             try:
                 await self.stop(
                     target.job, target.purpose, by="esnode",
@@ -348,17 +354,31 @@ class WorkloadManager:
 
     def pids_of(self, job_id: JobId) -> tuple[int, ...]:
         """Return the job's pids from the last poll."""
-        runner = self.tenders.get(job_id)
+        runner = self.runners.get(job_id)
         return () if runner is None or runner.seen is None else runner.seen.pids
 
     def saved_at(self, job_id: JobId) -> float | None:
         """Return the Unix time of a running job's last checkpoint; None if unknown."""
-        runner = self.tenders.get(job_id)
+        runner = self.runners.get(job_id)
         return None if runner is None else runner.saved_unix_seconds
+
+    def unsaved_seconds(self, job: Job) -> float:
+        """Return the run time that stopping the job now would lose, as far as evidence shows."""
+        if not job.is_live or job.spec is None or not job.started_unix_seconds:
+            return 0.0
+        since = job.started_unix_seconds
+        if job.spec.checkpoint == "app":
+            runner = self.runners.get(job.id)
+            seen = None if runner is None else runner.seen
+            has_saved_before = job.checkpoint is not None and job.checkpoint.has_saved_on_request
+            if has_saved_before or (seen is not None and seen.saves_on_request is not False):
+                return 0.0
+            since = max(since, self.saved_at(job.id) or 0.0)
+        return max(0.0, self.deps.unix_clock() - since)
 
     async def _start(self, chosen: ScheduledStart) -> None:
         job = self.job_table.get(chosen.job)
-        if job is None or job.id in self.tenders:
+        if job is None or job.id in self.runners:
             return  # its last run is still being cleaned up: the next pass starts it
         starting = Starting(
             job=job.id,
@@ -377,9 +397,9 @@ class WorkloadManager:
             return
         job = self.find(job.id)
         self._notify("started", job, ", ".join(job.gpus) or "no GPU")
-        self._tend(job, chosen.given, None)
+        self._start_runner(job, chosen.given, None)
 
-    def _tend(
+    def _start_runner(
         self, job: Job, allocation: JobAllocation | None, stored_usage: dict[str, Any] | None
     ) -> None:
         assert self._nursery is not None
@@ -395,18 +415,19 @@ class WorkloadManager:
                 lay_out=deps.lay_out,
                 use_of=deps.meter.use_of,
                 why_left_on_gpus=deps.why_left_on_gpus,
+                other_work_on_gpus=deps.other_work_on_gpus,
             ),
             job.id,
         )
-        self.tenders[job.id] = runner
+        self.runners[job.id] = runner
         deps.meter.begin(job, stored_usage)
         self._nursery.start_soon(self._run_tender, runner, allocation)
 
     async def _run_tender(self, runner: JobRunner, allocation: JobAllocation | None) -> None:
         await runner.run(allocation)
         job = runner.job
-        if self.tenders.get(job.id) is runner:
-            del self.tenders[job.id]
+        if self.runners.get(job.id) is runner:
+            del self.runners[job.id]
         self.deps.meter.end(job)
         self.deps.scheduler.freed(runner.gpus, self.deps.unix_clock())
         self.others.left(runner.gpus)

@@ -4,9 +4,9 @@ Call under the journal's write lock, since the job may have started after the re
 """
 
 from cluster.base.structs import dataclass
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.records import Ended, Result, Resumed, StopPurpose, StopRequested
 from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.job import Job, Phase
-from esnode.workloads.records import Ended, Result, Resumed, StopPurpose, StopRequested
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,7 +49,7 @@ def stop_record(job: Job, order: StopRequest, now_unix_seconds: float) -> Ended 
         and job.stop.purpose is StopPurpose.END
     ):
         raise JobRefused(f"job {job.id} is being stopped by {job.stop.by}")
-    if order.purpose is StopPurpose.MOVE and job.spec is not None and not job.spec.may_run_again:
+    if order.purpose is StopPurpose.MOVE and job.spec is not None and not job.spec.may_move:
         # The job was still queued when the migration was planned.
         raise JobRefused(
             f"job {job.id} has started and would lose its work: it has no checkpoint and "

@@ -8,7 +8,7 @@ from simulations.life.cluster import Cluster, Skip
 from simulations.life.operations import NODES, operation, rack_watts, wait
 from simulations.life.server import Server
 
-_NOTICE_SECONDS = {"lost": 0.0, "silent": 4.0}
+_NOTICE_SECONDS = {"lost": 0.0, "silent": 4.0, "unreachable": 4.0}
 """In addition to the time that any change may take to spread."""
 
 
@@ -38,7 +38,7 @@ def remove_fallback(life: Cluster, node: str) -> None:
     life.sign(server, f"{command} --yes --wait 0s")
 
 
-@operation("feeds", 5, node=NODES, state=("lost", "lost", "silent", "ok", "ok"))
+@operation("feeds", 5, node=NODES, state=("lost", "silent", "unreachable", "ok", "ok"))
 def feed(life: Cluster, node: str, state: str) -> None:
     """Cut or restore the first feed of a node's rack."""
     server = life.server(node)

@@ -18,6 +18,7 @@ from simulations.life.sandbox import patch
 NAMES = ("pdu-a", "pdu-b")
 LOSS_RATIO, TIMEOUT_SECONDS = 0.01, 2.0
 _PARTS = dict(zip(NAMES, (0.45, 0.55), strict=True))
+_WORKING = ("ok", "unreachable")
 _NOISE_RATIO, _STEP_WATTS = 0.005, 10
 
 
@@ -26,19 +27,24 @@ class Feeds:
 
     def __init__(self, draw_watts: Callable[[], float], rng: random.Random) -> None:
         self.states = dict.fromkeys(NAMES, "ok")
-        """Otherwise lost: with a meter that reads zero (`lost`), or is `silent` or `stuck`."""
+        """Otherwise lost: with a meter that reads zero (`lost`), or is `silent` or `stuck`.
+        An `unreachable` meter is silent on a feed that works."""
+        self.refresh_seconds = 1.0
+        self.undeclared_watts = 0.0
         self._draw_watts, self._rng = draw_watts, rng
         self._shown = dict.fromkeys(NAMES, (-inf, 0.0))
         self._phases = {name: rng.random() for name in NAMES}
 
     def read(self, name: str, now: float) -> float | None:
-        """Return what a PDU shows, which it refreshes once a second; None for a timeout."""
-        state, second = self.states[name], int(now + self._phases[name])
-        if state == "silent" or self._rng.random() < LOSS_RATIO:
+        """Return what a PDU shows, which it refreshes periodically; None for a timeout."""
+        state = self.states[name]
+        second = int(now / self.refresh_seconds + self._phases[name])
+        if state in ("silent", "unreachable") or self._rng.random() < LOSS_RATIO:
             return None
-        if state != "stuck" and second > self._shown[name][0]:
-            working = sum(_PARTS[one] for one in NAMES if self.states[one] == "ok")
-            watts = self._draw_watts() * _PARTS[name] / working if state == "ok" else 0.0
+        if state != "stuck" and second != self._shown[name][0]:
+            working = sum(_PARTS[feed] for feed in NAMES if self.states[feed] in _WORKING)
+            total_watts = self._draw_watts() + self.undeclared_watts
+            watts = total_watts * _PARTS[name] / working if state == "ok" else 0.0
             steps = round(watts * self._rng.gauss(1, _NOISE_RATIO) / _STEP_WATTS)
             self._shown[name] = second, steps * _STEP_WATTS
         return self._shown[name][1]

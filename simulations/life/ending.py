@@ -11,12 +11,13 @@ import trio
 from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
 from esnode.power.view import rack_power_of
 from simulations.life import operations
-from simulations.life._feed_operations import drill, restore_feeds
+from simulations.life._feed_operations import drill, remove_fallback, restore_feeds
+from simulations.life._lower_bound import learned_watts
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
 from simulations.life.maintenance_operations import undrain
-from simulations.life.server import REST_WATTS_PER_GPU, Server
+from simulations.life.server import Server
 from simulations.life.site_operations import why_site_is_not_applied, why_site_remains
 
 _CONVERGE_SECONDS = 60.0
@@ -209,6 +210,8 @@ def _complete_layout(life: Cluster, rack: str) -> None:
             operations.wait(life, 3)
             via = next(filter(life.has_slot, life.rack(rack)), server)
             _current(life)
+            with suppress(Skip):  # it may have no room for another floor
+                remove_fallback(life, via.name)
             operations.budget(life, via.name, 0.4, 0, ADMIN, 0)
             operations.give_slot(life, server.name, via.name)
 
@@ -224,7 +227,7 @@ def _end_freeze(life: Cluster) -> None:
     def why_not_static() -> str:
         for server in frozen:
             config = life.config(server.rack)
-            watts = static_limit_watts(life, server, caps[server.name]) - _learned_watts(server)
+            watts = static_limit_watts(life, server, caps[server.name]) - learned_watts(server)
             assert config is not None
             for gpu in server.hardware.gpus:
                 due = min(watts, server.hardware.original_watts(gpu))
@@ -246,14 +249,6 @@ def _end_freeze(life: Cluster) -> None:
             life.fail("freeze", f"when {server.name} becomes busy, {why_not_static()}")
         operations.load(life, server.name, 0.0)
     operations.unfreeze(life, _current(life).name, "cluster")
-
-
-def _learned_watts(server: Server) -> float:
-    """Return what a late or noisy meter has added to the reserve of each GPU."""
-    writer = server.agent and server.agent.power.limits.writer
-    if not writer or server.sensors == "ideal":
-        return 0.0
-    return writer.devices.chassis.rest_watts / len(server.hardware.gpus) - REST_WATTS_PER_GPU
 
 
 def _why_not_grade_a(life: Cluster, racks: list[str]) -> str:

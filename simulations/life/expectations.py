@@ -89,6 +89,10 @@ class Expectations:
     """Such a node is also quarantined in the domains that it joins before the reset."""
     informed_seconds: dict[str, float] = field(default_factory=dict)
     """By server: it must know of everything that happened until then, and have acted on it."""
+    all_informed_seconds: float = -inf
+    """The same for all servers together, so each has also seen the others act."""
+    lifted_site_limits: set[str] = field(default_factory=set)
+    """The servers whose GPUs may exceed the site's own limits."""
     member_since: dict[str, dict[bytes, float]] = field(default_factory=dict)
     """By domain and node ID: when the node's present membership was signed."""
 

@@ -20,12 +20,15 @@ from esnode.drivers.simulated.machine import (
 from esnode.drivers.simulated.parts import PARTS, canonical_spec
 from esnode.drivers.simulated.physics import advance
 from esnode.drivers.simulated.store import Plan, StoreFailed
-from esnode.workloads.adapters import AdapterFailed, AttemptStatus, JobAllocation
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import Job
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.outcome import CheckpointOutcome
+from esnode.workloads._process.adapters import AdapterFailed, AttemptStatus, JobAllocation
 from simulations.power._defects import Defects
 
 MODEL = PARTS["h100"]
+_CHECKPOINT_FOLDER = "ck"
+_SAVED = CheckpointOutcome(caused_exit=False, is_saved=True)
 _PIDS = count(5_000_000)
 """Above the kernel's highest PID, so that no real process can be signalled."""
 
@@ -40,6 +43,9 @@ class Process:
     gpus: tuple[str, ...]
     pid: int
     started_seconds: float
+    checkpoint: Path | None = None
+    """The file that the job saves on request, and resumes from."""
+    saved_text: str = ""
     end: str = ""
     """``exited``, ``stopped``, ``killed``, or ``lost`` with the machine's power."""
 
@@ -66,6 +72,7 @@ class Hardware:
         """The limit that the site's boot script gives GPU 0."""
         self.on_write: Callable[[], None] = lambda: None
         self.on_start: Callable[[Process], None] = lambda process: None
+        self.on_save: Callable[[Process], None] = lambda process: None
         self._earlier_joules = 0.0
 
     @property
@@ -134,6 +141,7 @@ class HardwareAccess:
     def __init__(self, hardware: Hardware) -> None:
         self._hardware = hardware
         self.clocks = hardware.clocks
+        self.folder_of: Callable[[JobId], Path] | None = None
         self.is_killed = False
         """A killed agent still unwinds its tasks, which must have no effect."""
 
@@ -167,6 +175,9 @@ class HardwareAccess:
             name=job.name, epoch=job.epoch, attempt=job.attempt, gpus=given.gpus, pid=next(_PIDS),
             started_seconds=self._hardware.now(),
         )  # fmt: skip
+        if self.folder_of and job.spec and job.spec.checkpoint_path == _CHECKPOINT_FOLDER:
+            process.checkpoint = self.folder_of(job.id) / "work" / _CHECKPOINT_FOLDER / "state"
+            process.checkpoint.parent.mkdir(parents=True, exist_ok=True)
         self._hardware.on_start(process)
         self._hardware.processes[job.id] = process
         self._hardware.update_loads()
@@ -189,6 +200,7 @@ class HardwareAccess:
             exit_code=0 if end == "exited" else None,
             exit_signal={"stopped": 15, "killed": 9}.get(end),
             end=end,
+            checkpoint=_SAVED if end and process.saved_text else None,
         )
 
     def _end(self, job_id: JobId, how: str) -> None:
@@ -231,8 +243,13 @@ class HardwareAccess:
         """Return why there are no cgroups."""
         return "jobs are simulated"
 
-    def checkpoint(self, job: Job) -> None:
-        """Do nothing: the jobs are idempotent and save nothing."""
+    def checkpoint(self, job: Job, *, keep_running: bool = False) -> None:
+        """Let a checkpointing job save at once."""
+        process = self._hardware.processes.get(job.id)
+        if process and process.checkpoint and not (process.end or self.is_killed):
+            process.saved_text = f"saved by {process.pid}"
+            process.checkpoint.write_text(process.saved_text)
+            self._hardware.on_save(process)
 
     def is_saved(self, job: Job) -> bool:
         """Return True."""

@@ -56,6 +56,9 @@ class Invariants:
         """By server: the boot in which its cap became due."""
         self._observed_seconds: dict[str, float] = {}
         self._due_claims: set[tuple[str, float, float, float]] = set()
+        self._checkpoints: dict[str, str] = {}
+        """What each job has last saved."""
+        self._enforced_seconds: dict[str, float] = {}
         self._over_since: dict[str, float] = {}
         self._governed_since: dict[str, tuple[object, float]] = {}
         cluster.on_join = self._watch
@@ -73,6 +76,19 @@ class Invariants:
     def _watch(self, server: Server) -> None:
         server.hardware.on_write = partial(self._check_write, server)
         server.hardware.on_start = partial(self._check_start, server)
+        server.hardware.on_save = self._note_checkpoint
+
+    def _note_checkpoint(self, process: Process) -> None:
+        self._checkpoints[process.name] = process.saved_text
+
+    def _check_checkpoint(self, server: Server, process: Process) -> None:
+        """A job resumes from its last save, unless that may have been destroyed with a server."""
+        saved = self._checkpoints.get(process.name)
+        if not saved or not process.checkpoint or self._cluster.destroyed:
+            return
+        self._cluster.trace(f"job {process.name} resumes from a checkpoint")
+        if not process.checkpoint.exists() or process.checkpoint.read_text() != saved:
+            self._cluster.fail("lost-work", f"{process.name} lacks its checkpoint on {server.name}")
 
     async def _run(self) -> None:
         cluster = self._cluster
@@ -86,6 +102,8 @@ class Invariants:
             if cluster.now - cluster.calm_since_seconds >= SPREAD_SECONDS:
                 for server in powered:
                     self._expected.informed_seconds[server.name] = cluster.now - SPREAD_SECONDS
+                if len(powered) == len(cluster.servers) and not cluster.unrecovered:
+                    self._expected.all_informed_seconds = cluster.now - SPREAD_SECONDS
             for rack in sorted({server.rack for server in powered}):
                 self._check_minute(rack)
             for domain in cluster.domains:
@@ -94,6 +112,7 @@ class Invariants:
             for server in powered:
                 self._check_hardware(server)
                 self._check_grade(server)
+                self._check_observer(server)
 
     def _powered(self, rack: str) -> list[Server]:
         return [server for server in self._cluster.rack(rack) if server.is_powered]
@@ -192,7 +211,8 @@ class Invariants:
 
     def _claims(self, server: Server, gpu: Gpu) -> Iterator[tuple[str, int]]:
         """Yield the limits that a GPU must not exceed, with their holders."""
-        yield "the site", server.hardware.original_watts(gpu)
+        if server.name not in self._expected.lifted_site_limits:
+            yield "the site", server.hardware.original_watts(gpu)
         claims = [
             (f"job {process.name}", watts, process.started_seconds)
             for process in server.hardware.running
@@ -254,12 +274,27 @@ class Invariants:
                 f"{budget.caps_watts:.0f} W",
             )
 
+    def _check_observer(self, server: Server) -> None:
+        """A node that stops enforcing starts no work, unless its budget was removed in between."""
+        if server.agent is None:
+            return
+        gate = server.agent.power.deps.gate
+        if not server.is_observing:
+            if gate.is_open and gate.is_governed and self._cluster.is_current(server):
+                self._enforced_seconds[server.name] = self._cluster.now
+            return
+        since = self._enforced_seconds.get(server.name, -inf) - 1
+        budgets = self._expected.budgets_since(server.rack, since)
+        if gate.is_open and all(budget.watts < inf for budget in budgets):
+            self._cluster.fail("gate", f"{server.name} holds shares without a cap, but starts work")
+
     def _check_start(self, server: Server, process: Process) -> None:
         cluster, job = self._cluster, self._expected.jobs[process.name]
         cluster.trace(f"job {process.name} starts on {server.name}")
         for other in cluster.servers.values():
             if any(one.name == process.name for one in other.hardware.running):
                 cluster.fail("one-copy", f"{process.name} runs on {other.name} and {server.name}")
+        self._check_checkpoint(server, process)
         if not job.ended_on:
             return
         informed = min(map(self._expected.informed, (*cluster.servers, job.ended_on)))

@@ -16,7 +16,7 @@ def drain(life: Cluster, node: str) -> None:
     life.expected.undrained_seconds = inf
 
 
-@operation("maintenance", 6, node=NODES, via=NODES)
+@operation("maintenance", 2, node=NODES, via=NODES)
 def undrain(life: Cluster, node: str, via: str) -> None:
     """Let a drained node run jobs again."""
     expected = life.expected

@@ -5,9 +5,12 @@ from dataclasses import dataclass
 from typing import Any
 
 import trio
+import trio.lowlevel
 
+from cluster.base.structs import replace
+from cluster.rack.migration.source import MigrationSource
 from esnode.power._mode import NOT_SET
-from simulations.life.sandbox import patch
+from simulations.life.sandbox import _do_nothing, patch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,8 +71,8 @@ def _back_up_in_the_same_rack() -> None:
     def rank(ranked_peers: Callable[..., list[Any]], sender: Any) -> list[object]:
         return sorted(ranked_peers(sender), key=lambda peer: peer.rack != sender.peers.own().rack)
 
-    patch("esnode.migration.backup_sender:BackupSender._is_remote", lambda *_: False)
-    _wrap("esnode.migration.backup_sender:BackupSender._ranked_peers", rank)
+    patch("esnode.migration._recovery.backup_sender:BackupSender._is_remote", lambda *_: False)
+    _wrap("esnode.migration._recovery.backup_sender:BackupSender._ranked_peers", rank)
 
 
 def _close_backups_once() -> None:
@@ -81,8 +84,8 @@ def _close_backups_once() -> None:
     async def skip(store: object) -> None:
         await trio.lowlevel.checkpoint()
 
-    _wrap("esnode.migration.backup_sender:BackupSender._due_closings", once)
-    patch("esnode.migration.backup_store:BackupStore._reconcile_appeared", skip)
+    _wrap("esnode.migration._recovery.backup_sender:BackupSender._due_closings", once)
+    patch("esnode.migration._recovery.backup_store:BackupStore._reconcile_appeared", skip)
 
 
 def _open_gate_at_start() -> None:
@@ -98,6 +101,51 @@ def _ignore_limits_on_rows() -> None:
         lambda apply, power, limits, *given, domain_id: apply(
             power, [] if domain_id.startswith("row:") else limits, *given, domain_id=domain_id
         ),
+    )
+
+
+def _never_age_feed_readings() -> None:
+    _wrap(
+        "esnode.power.rack.rack_state:newest_readings",
+        lambda newest, reports: newest((report, 0.0) for report, _ in reports),
+    )
+
+
+def _let_last_budget_win() -> None:
+    _wrap(
+        "cluster.rack.ledger.domain_config:_Budgets._lowest",
+        lambda lowest, budgets, records: lowest(
+            budgets, [max(records, key=lambda signed: signed.record.sequence)]
+        ),
+    )
+
+
+def _need_ledger_and_slot() -> None:
+    _wrap(
+        "esnode.power._mode:_owes_cap",
+        lambda owes_cap, facts: facts.has_ledger and owes_cap(replace(facts, has_ledger=False)),
+    )
+
+
+def _forget_stored_token() -> None:
+    patch(
+        "esnode.migration._transfer.ownership:MigrationSource",
+        lambda plan, **_: MigrationSource(plan),
+    )
+
+
+def _add_stale_readings() -> None:
+    module = "esnode.power.measure.external_meters._history"
+    patch(
+        f"{module}:SamePeriodSum.update",
+        lambda _, polls, now: sum(poll.watts for poll in polls.values()),
+    )
+
+
+def _keep_shares_at_shutdown() -> None:
+    patch(
+        "esnode.power.controller:PowerController.return_shares",
+        _do_nothing,
     )
 
 
@@ -171,6 +219,32 @@ MUTANTS: Mapping[str, Mutant] = {
     "lost-feed-unnoticed": Mutant(
         summary="a fallback stays lifted whatever the meters show",
         inject=_returning("cluster.rack._feeds:FeedWatch.update", ""),
+    ),
+    "feed-reading-never-ages": Mutant(
+        summary="a gossiped reading of a feed stays fresh", inject=_never_age_feed_readings
+    ),
+    "last-budget-wins": Mutant(
+        summary="of concurrent budgets, the last applies", inject=_let_last_budget_win
+    ),
+    "gate-needs-ledger-and-slot": Mutant(
+        summary="a node that returns to shadow mode opens its gate", inject=_need_ledger_and_slot
+    ),
+    "handover-ignores-unheard": Mutant(
+        summary="the site's limits are lifted before every peer was heard",
+        inject=lambda: patch("esnode.power._handover:SILENT_SECONDS", -1.0),
+    ),
+    "token-forgotten": Mutant(
+        summary="a migration resumes without its stored token", inject=_forget_stored_token
+    ),
+    "stale-readings-added": Mutant(
+        summary="a dead meter's last reading counts beside a new one", inject=_add_stale_readings
+    ),
+    "confirmations-forgotten": Mutant(
+        summary="after an outage, an absent node counts at the highest budget ever signed",
+        inject=_returning("esnode.power.rack._confirmations:ConfirmationStore.load", None),
+    ),
+    "shutdown-keeps-shares": Mutant(
+        summary="a node takes its shares with it", inject=_keep_shares_at_shutdown
     ),
     "usage-loss-forgotten": Mutant(
         summary="the report is complete after the usage file was damaged",

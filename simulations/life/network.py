@@ -3,7 +3,7 @@
 import random
 import socket
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import trio
 
@@ -29,6 +29,8 @@ class Network:
         """The hosts on the other side of a partition."""
         self.udp_blocked: set[str] = set()
         """The hosts whose firewall passes only TCP."""
+        self.on_request: Callable[[str], None] = lambda moment: None
+        """Called before each `request` and each `response`, which a new partition then loses."""
 
     def connects(self, one: str, other: str) -> bool:
         """Whether no partition lies between two hosts."""
@@ -101,6 +103,7 @@ class Socket:
     async def ask(self, client: StreamClient, address: Address, request: Request) -> RpcResponse:
         """Run a request in a task of the peer. Across a partition it hangs."""
         host = split_address(address)[0]
+        self._network.on_request("request")
         if not self._network.connects(self._host, host):
             await trio.sleep_forever()
         peer = self._peer(host)
@@ -122,6 +125,7 @@ class Socket:
 
         nursery.start_soon(answer)
         await done.wait()
+        self._network.on_request("response")
         if not answers or self._peer(host) is not peer:
             raise StreamFailed("connection closed during the response")
         if isinstance(answers[0], PeerFault):

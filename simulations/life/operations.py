@@ -13,7 +13,7 @@ from esnode.drivers.simulated.machine import CoolingSet
 from simulations.life import claims
 from simulations.life.cluster import ADMIN, SPARE, Cluster, Outcome, Skip
 from simulations.life.expectations import Job, Limit
-from simulations.life.hardware import MODEL
+from simulations.life.hardware import _CHECKPOINT_FOLDER, MODEL
 from simulations.life.invariants import MARGIN_RATIO, wall_watts
 from simulations.life.server import Server
 
@@ -136,7 +136,7 @@ def alerts(life: Cluster, node: str) -> None:
 @operation("join", 2)
 def add_server(life: Cluster) -> None:
     """Add a server to the cluster, without a slot."""
-    if SPARE in (*life.servers, *life.destroyed) or len(life.servers) > 2:
+    if SPARE in (*life.servers, *life.destroyed):
         raise Skip
     life.add(SPARE, "r01")
 
@@ -405,12 +405,14 @@ def explain(life: Cluster, node: str) -> None:
 
 @operation("jobs", 5, node=NODES, job=_JOBS, watts=(0, 350, 600))
 def submit(life: Cluster, node: str, job: str, watts: int) -> None:
-    """Submit an idempotent job on one GPU, perhaps with its own limit."""
+    """Submit a job on one GPU, perhaps with its own limit. Jobs c and d save checkpoints."""
     server = life.running(node)
     if job in life.expected.jobs:
         raise Skip
     life.expected.jobs[job] = expected = Job(limit_watts=watts or None)
     options = f"--name {job} --gpus 1 --preemptible" + (f" --power-limit {watts}W" if watts else "")
+    if job in ("c", "d"):
+        options += f" --checkpoint {_CHECKPOINT_FOLDER}"
     expected.is_excused = life.run(server, f"job submit {options} -- true").exit_code != 0
 
 

@@ -9,19 +9,28 @@ import signal
 import sys
 import tempfile
 import traceback
-from contextlib import suppress
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import cache
 from importlib import import_module
 from pathlib import Path
 
 from simulations.driver import describe_exception
+from simulations.life._lower_bound import is_exempt
+from simulations.life._preconditions import with_preconditions
 from simulations.life.cluster import Cluster, Skip, Violation
 from simulations.life.ending import end_life
 from simulations.life.invariants import Invariants
 from simulations.life.mutants import MUTANTS
 from simulations.life.operations import OPERATIONS
-from simulations.life.steps import Step, arguments_of, draw_pauses, draw_steps
+from simulations.life.steps import (
+    Step,
+    _due_steps,
+    _opening_steps,
+    arguments_of,
+    draw_pauses,
+    draw_steps,
+)
 
 _MEMORY_FOLDER = "/dev/shm"
 _CPU_SECONDS_PER_SECOND = 1.0
@@ -128,7 +137,7 @@ def _live(plan: Plan, folder: Path) -> Result:
     applied: list[Step] = []
     skipped: list[Step] = []
 
-    def apply(step: Step) -> None:
+    def apply(step: Step) -> bool:
         applied.append(step)
         heading[:] = [f"{life.now:7.1f}  > {' '.join(step)}"]
         try:
@@ -138,23 +147,20 @@ def _live(plan: Plan, folder: Path) -> Result:
             if plan.steps is not None:
                 skipped.append(step)
             heading.clear()
-            raise
+            return False
         trace()
         if life.violations:
             raise life.violations[0]
+        return True
 
     result = Result()
     try:
         life.form()
         result = Result(servers=tuple(server.describe() for server in life.servers.values()))
-        pauses = draw_pauses(plan.seed)
-        for step in draw_steps(plan.seed, plan.feature) if plan.steps is None else plan.steps:
-            with suppress(Skip):
-                apply(step)
-                if plan.steps is None and (pause := next(pauses)):
-                    apply(pause)
-            if plan.steps is None and life.now >= plan.seconds:
-                break
+        if plan.steps is None:
+            _draw_life(life, plan, apply)
+        for step in plan.steps or ():
+            apply(step)
         life.trace("the faults end")
         end_life(life)
     except Violation as violation:
@@ -167,6 +173,35 @@ def _live(plan: Plan, folder: Path) -> Result:
         text = describe_exception(cause if isinstance(cause, Exception) else error)
         result = replace(result, invariant="no-error", violation=f"no-error: {text}")
     return replace(result, steps=tuple(applied), skipped=tuple(skipped), virtual_seconds=life.now)
+
+
+def _draw_life(life: Cluster, plan: Plan, apply: Callable[[Step], bool]) -> None:
+    """Apply the seed's opening, then random operations with those that are due in between."""
+    pauses = draw_pauses(plan.seed)
+
+    def attempt(step: Step, *, repairs: bool = False) -> bool:
+        is_applied = False
+        for needed in with_preconditions(life, step, repairs=repairs):
+            is_applied = apply(needed)
+        if is_applied and (pause := next(pauses)):
+            apply(pause)
+        return is_applied
+
+    for step in _opening_steps(plan.seed):
+        attempt(step)
+    due = _due_steps(plan.seed)
+    for step in draw_steps(plan.seed, plan.feature):
+        if life.now < plan.seconds:
+            attempt(step)
+        elif not due:
+            break
+        if due and life.now >= plan.seconds / 2:
+            overdue = due.pop()
+            if not attempt(overdue):
+                attempt(overdue, repairs=True)
+    for rack, name in {server.rack: name for name, server in life.servers.items()}.items():
+        if not is_exempt(life, rack):
+            apply(("saturate", name))
 
 
 def shrink(plan: Plan, failed: Result) -> Result:

@@ -18,6 +18,7 @@ from cluster.node.host import ClusterHost
 from cluster.rack.model import NodeState
 from esnode.config import load
 from esnode.daemon.node import FIRST_TICK_SECONDS, Node
+from esnode.power._departure import Stop
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import monotonic_seconds
 from esnode.telemetry.scheduler import CollectorScheduler
@@ -61,6 +62,7 @@ class Agent(Node):
             clock=monotonic_seconds, crew=InlineWorkerPool(), before_beat_seconds=FIRST_TICK_SECONDS
         )
         super().__init__(loaded, reload=lambda: loaded, environment={}, collection=collection)
+        self.access.folder_of = self.work.folder_of
         if server.meter_tables:
             self._meters.configure(server.meter_tables)
         if server.old_version:
@@ -71,11 +73,10 @@ class Agent(Node):
     ) -> None:
         task_status.started()
 
-    async def terminate(self) -> None:
-        """Handle SIGTERM."""
+    async def terminate(self, stop: Stop = Stop.AGENT) -> None:
+        """Handle SIGTERM, or the signal of a system shutdown."""
         CURRENT.set(self)
-        await self.insights.stop_notices.announce()
-        self.stop()
+        await self._stop_on_request(stop)
 
     def _own_state(self, snapshot: Snapshot) -> NodeState:
         state, version = super()._own_state(snapshot), self.server.old_version
@@ -177,11 +178,11 @@ class Server:
         self.loop.start(run)
         self.loop.call(started.wait)
 
-    def stop(self) -> None:
+    def stop(self, stop: Stop = Stop.AGENT) -> None:
         """Stop the agent as SIGTERM does."""
         agent = self.agent
         if agent is not None:
-            agent.tasks.start_soon(agent.terminate)
+            agent.tasks.start_soon(agent.terminate, stop)
             self.loop.call(self._exited.wait)
             self.agent = None
             if demand := agent.insights.demand:

@@ -2,10 +2,12 @@
 
 import random
 from collections.abc import Iterable, Iterator
+from zlib import crc32
 
 from simulations.life import (  # noqa: F401  # they register
     _defect_operations,
     _feed_operations,
+    _incidents,
     _operator_operations,
 )
 from simulations.life.operations import OPERATIONS
@@ -25,6 +27,31 @@ _OPENING = ("add-key", "budget", "apply-site", "fallback")
 """Most lives try these first, because many other operations need them."""
 _OPENING_RATIO = 0.8
 _PAUSES_SECONDS = (0, 0, 0, 1, 1, 3, 3, 10)
+_TURN_SEEDS = 20
+"""Each operation is due once in this many consecutive seeds, whatever their features."""
+_OPENING_TURNS = (
+    "handover", "crash-migration", "lose-reader", "fork-budget", "switch-mode", "blackout",
+    "lose-pdu", "crash-migration", "shutdown", "",
+)  # fmt: skip
+"""Seeds take turns to begin with these, because earlier faults would hide what they check."""
+
+
+def _due_steps(seed: int) -> list[Step]:
+    """Return the operations whose turn it is, so that none is rare."""
+    rng = random.Random(f"{seed}/turns")
+    names = [name for name in OPERATIONS if (seed + crc32(name.encode())) % _TURN_SEEDS == 0]
+    rng.shuffle(names)
+    return [_draw_step(name, rng) for name in names if name not in ("wait", *_OPENING_TURNS)]
+
+
+def _opening_steps(seed: int) -> list[Step]:
+    """Return what a life begins with."""
+    name = _OPENING_TURNS[seed % len(_OPENING_TURNS)]
+    return [_draw_step(name, random.Random(f"{seed}/opening")), ("wait", "1")] if name else []
+
+
+def _draw_step(name: str, rng: random.Random) -> Step:
+    return (name, *(str(rng.choice(values)) for values in OPERATIONS[name].choices.values()))
 
 
 def draw_steps(seed: int, feature: str | None = None) -> Iterator[Step]:
@@ -41,7 +68,7 @@ def draw_steps(seed: int, feature: str | None = None) -> Iterator[Step]:
     opening = [name for name in _OPENING if name in names and rng.random() < _OPENING_RATIO]
     while True:
         name = opening.pop(0) if opening else rng.choices(names, weights)[0]
-        yield (name, *(str(rng.choice(values)) for values in OPERATIONS[name].choices.values()))
+        yield _draw_step(name, rng)
 
 
 def draw_pauses(seed: int) -> Iterator[Step | None]:

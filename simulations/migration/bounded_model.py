@@ -12,9 +12,9 @@ from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.base.structs import dataclass, replace
 from cluster.rack.migration.messages import Reply, encode_message
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import HELD, Job, Phase
-from esnode.workloads.spec import JobSpec
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import HELD, Job, Phase
+from esnode.workloads._model.spec import JobSpec
 from simulations.migration.node import MigrationNode
 from simulations.migration.types import AdmissionHooks, SentMessage
 from simulations.model_checker import Event

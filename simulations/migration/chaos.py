@@ -8,10 +8,10 @@ from cluster.base.signatures import KeyedHashKeyring
 from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address
 from cluster.rack.migration.messages import Reply
-from esnode.workloads.ids import JobId, make_job_id
-from esnode.workloads.job import Phase
-from esnode.workloads.records import Reclaimed, ReclaimedByPeer, Released
-from esnode.workloads.spec import JobSpec
+from esnode.workloads._model.ids import JobId, make_job_id
+from esnode.workloads._model.job import Phase
+from esnode.workloads._model.records import Reclaimed, ReclaimedByPeer, Released
+from esnode.workloads._model.spec import JobSpec
 from simulations.migration.checker import MigrationChecker
 from simulations.migration.node import MigrationNode
 from simulations.migration.types import AdmissionHooks, SentMessage

@@ -7,11 +7,11 @@ from cluster.base.structs import replace
 from cluster.rack.migration.commands import Reclaim
 from cluster.rack.migration.destination import InboundResponse
 from cluster.rack.migration.effects import MigrationStep, OutboundRecordKind, WritePersisted
-from esnode.migration.ownership import end_record
-from esnode.migration.reclaim import PeerJobRecord
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import Phase
-from esnode.workloads.records import HandedOver
+from esnode.migration._recovery.reclaim import PeerJobRecord
+from esnode.migration._transfer.ownership import end_record
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Phase
+from esnode.workloads._model.records import HandedOver
 from simulations.migration.node import MigrationNode
 from simulations.migration.recovery_node import RecoveryNode
 from simulations.migration.types import SentMessage, SimulatedMigration

@@ -33,8 +33,8 @@ from cluster.rack.migration.effects import (
 from cluster.rack.migration.messages import Question, Reply, Superseded
 from cluster.rack.migration.ownership import sign_ownership_token
 from cluster.rack.migration.source import MigrationSource
-from esnode.migration.job_wire import encode_job
-from esnode.migration.ownership import (
+from esnode.migration._transfer.job_wire import encode_job
+from esnode.migration._transfer.ownership import (
     departure_of,
     end_record,
     handed_record,
@@ -42,10 +42,10 @@ from esnode.migration.ownership import (
     ownership_token_for,
     record_of,
 )
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import InvalidJobTransition, Job, Phase
-from esnode.workloads.outcome import AttemptEnd, attempt_end_record
-from esnode.workloads.records import (
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
+from esnode.workloads._model.outcome import AttemptEnd, attempt_end_record
+from esnode.workloads._model.records import (
     AnyRecord,
     HandedOver,
     ReclaimedByPeer,
@@ -53,8 +53,8 @@ from esnode.workloads.records import (
     StopPurpose,
     Submitted,
 )
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import JobTable, encode_stored_spec
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.state import JobTable, encode_stored_spec
 from esnode.workloads.stopping import StopRequest, stop_record
 from simulations.migration.types import (
     AdmissionHooks,

@@ -9,9 +9,9 @@ from functools import partial
 from typing import cast
 
 from cluster.rack.migration.source import SETTLE_SECONDS
-from esnode.migration.backups import JobBackup
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import HELD, Phase
+from esnode.migration._recovery.backups import JobBackup
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import HELD, Phase
 from simulations.checkers import Violation
 from simulations.migration.chaos import FaultRates, MigrationChaos, MigrationHost
 from simulations.migration.recovery_node import RecoveryNode, recovery_plan

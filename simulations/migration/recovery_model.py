@@ -8,8 +8,8 @@ import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import cast
 
-from esnode.migration.reclaim import may_take
-from esnode.workloads.job import Phase
+from esnode.migration._recovery.reclaim import may_take
+from esnode.workloads._model.job import Phase
 from simulations.migration.bounded_model import JOB, MigrationModel, MigrationModelState, Plan
 from simulations.migration.recovery_node import RecoveryNode, recovery_plan
 from simulations.model_checker import Event

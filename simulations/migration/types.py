@@ -10,8 +10,8 @@ from cluster.rack.migration.effects import Checkpoint
 from cluster.rack.migration.messages import Question, Reply
 from cluster.rack.migration.ownership import DIGEST_BYTES, SignedOwnershipToken
 from cluster.rack.migration.source import MigrationSource
-from esnode.workloads.job import Job
-from esnode.workloads.records import AnyRecord
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.records import AnyRecord
 
 
 def digest_of_work_done(steps: int) -> bytes:

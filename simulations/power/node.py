@@ -399,8 +399,8 @@ class PowerNode:
 
     def _do(self, effect: Effect) -> None:
         match effect:
-            case PersistEntry():
-                write = Write(currency=effect.currency, number=effect.number, entry=effect.entry)
+            case PersistEntry(currency=domain_id):
+                write = Write(currency=domain_id, number=effect.number, entry=effect.entry)
                 self.disk.append(write, self._on_persisted)
                 self._may_die(effect.entry)
             case SendMessage(to=receivers, currency=domain_id, message=message, copies=copies):

@@ -15,7 +15,6 @@ from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, GpuSensors, Sensors, SimulatedMeter
 from esnode.inputs.reserve import AUTO, Reserve
 from esnode.policy.serving_plan import plan_reserves
-from esnode.policy.workloads import list_workloads
 from esnode.power.enforce.cap_link import CapLink
 from esnode.power.measure.uncapped_bound import EFFICIENCY
 from esnode.power.plan.device_limits import PowerDevices
@@ -23,6 +22,7 @@ from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuReading
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
+from esnode.workloads._inventory.workloads import list_workloads
 from simulations.power.gpu_node import CappingNode, VirtualWriter, virtual_sleep
 from simulations.world import World
 

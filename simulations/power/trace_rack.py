@@ -16,8 +16,10 @@ from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Sensors
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.governor import DECIDE_SECONDS
+from esnode.power.measure._reserve import default_reserve_watts
 from esnode.power.measure.supply import round_up
-from esnode.power.measure.uncapped_bound import EFFICIENCY, REST_BASE_WATTS, REST_PER_GPU_WATTS
+from esnode.power.measure.uncapped_bound import EFFICIENCY
+from esnode.readings.limits import LimitRange
 from simulations.power.machine import Machine
 from simulations.power.node import Datagram, RowGossip
 from simulations.power.operator import FLOOR_WATTS, SimulatedOperator, rack_limit
@@ -32,7 +34,13 @@ _START_SECONDS = 8.0
 
 def node_watts(gpus: int, limit_watts: float) -> float:
     """Return the cap of a node whose GPUs all have this limit, with default settings."""
-    return EFFICIENCY.wall_watts(REST_BASE_WATTS + gpus * (REST_PER_GPU_WATTS + limit_watts))
+    gpu = LimitRange(
+        device="",
+        kind="gpu",
+        minimum_watts=H100.limit_min_watts,
+        maximum_watts=H100.limit_max_watts,
+    )
+    return EFFICIENCY.wall_watts(default_reserve_watts([gpu] * gpus) + gpus * limit_watts)
 
 
 class TraceRack:

@@ -12,11 +12,12 @@ FOREIGN_TEXT = (
     "esnode/cli/bundle/", "esnode/cli/checks.py", "esnode/cli/xid.py", "esnode/connection/ssh.py",
     "esnode/drivers/ipmi", "esnode/inputs/", "esnode/overview/logs.py", "esnode/policy/parser.py",
     "esnode/runtime/signals.py", "esnode/schedulers/slurm/", "esnode/telemetry/collectors/",
-    "esnode/telemetry/events/", "esnode/workloads/cgroups.py", "esnode/recordings/",
+    "esnode/telemetry/events/", "esnode/workloads/_process/cgroups.py", "esnode/recordings/",
+    "esnode/readings/_gpu_models.py",
 )  # fmt: skip
 """These parse the output of the kernel, of libraries and of other programs."""
 FORMATS = {
-    ("esnode/workloads/output.py", "--- esnode: end of epoch"),  # a stored format
+    ("esnode/workloads/_process/output.py", "--- esnode: end of epoch"),  # a stored format
     ("esnode/cli/job/migrate.py", "given up"),  # a value of the JSON key `stage`
 }
 _TESTS = ("startswith", "endswith", "find", "index", "match", "search", "fullmatch", "compile")

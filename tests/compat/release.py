@@ -18,7 +18,13 @@ import pytest
 
 from tests.support.harness.agents import REPOSITORY, clean_environment
 
-COMMITS = {"0.1.0": "40c4344", "0.2.0": "4fc012e6", "0.3.0": "b19ba911", "0.4.0": "948c2cb2"}
+COMMITS = {
+    "0.1.0": "40c4344",
+    "0.2.0": "4fc012e6",
+    "0.3.0": "b19ba911",
+    "0.4.0": "948c2cb2",
+    "0.5.0": "704fb97e",
+}
 
 
 @dataclass(frozen=True)

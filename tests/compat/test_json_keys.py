@@ -10,6 +10,7 @@ from tests.compat.interfaces import FROZEN, read_frozen
 from tests.compat.json_keys import documents, key_paths
 from tests.compat.openapi import checked_status, operations, violations
 from tests.compat.racks import eventually
+from tests.compat.release import COMMITS
 
 pytestmark = pytest.mark.xdist_group("json_keys")
 
@@ -19,6 +20,11 @@ def test_key_paths_generalize_lists_and_data_keys():
     assert set(key_paths(document)) == {
         "$.gpus", "$.gpus[].a", "$.gpus[].b", "$.by_node", "$.by_node.*", "$.by_node.*.c",
     }  # fmt: skip
+
+
+def test_every_release_since_0_2_0_has_frozen_keys():
+    for version in list(COMMITS)[1:]:
+        assert read_frozen(f"{version}-json")
 
 
 @pytest.fixture(scope="module")

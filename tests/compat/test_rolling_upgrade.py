@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.compat.racks import JOB_FIELDS, ONE, THREE, TWO, UpgradingRack, eventually
-from tests.compat.release import install
+from tests.compat.release import COMMITS, install
 from tests.support.harness.agents import run_esnode, running_agent, wait_until
 from tests.support.harness.power_racks import NAMES
 
@@ -63,6 +63,14 @@ def upgrade_and_compare(rack, name, release):
     rack.run("audit", "verify", on=name)
 
 
+OLDEST, *MIDDLE, NEWEST = COMMITS
+
+
+@pytest.mark.parametrize(
+    "each_release",
+    [OLDEST, *(pytest.param(version, marks=pytest.mark.slow) for version in MIDDLE), NEWEST],
+    indirect=True,
+)
 def test_a_rolling_upgrade_loses_nothing(tmp_path, each_release):
     release = each_release
     with ExitStack() as stack:
@@ -119,7 +127,7 @@ trio.run(StateFile(folder / "migrations.json", dict).save, {"7": migration})
 """
 
 
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0"])
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
 def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_factory, version):
     """Slurm is unreachable, so the agent knows only what it has stored."""
     release = install(tmp_path_factory.mktemp("release"), version)

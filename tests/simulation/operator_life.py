@@ -67,7 +67,7 @@ class BusySite(Site):
 @contextmanager
 def without(*checks):
     """Sign as an older command does, which lacks these checks."""
-    originals = {check: patch(check, lambda *_: None) for check in checks}
+    originals = {check: patch(check, lambda *_: []) for check in checks}
     yield
     for check, original in originals.items():
         patch(check, original)
@@ -106,7 +106,10 @@ def limit_keeps_its_racks():
     assert "would lift temporary limit" in site.apply(options="--prune", exit_code=1)
     site.keep({})
     site.declare(a=(2000, "r01"), b=(1100, "r02"))
-    with without("esnode.sdk._domain_departure:check_racks_may_leave"):
+    with (
+        without("esnode.sdk._domain_departure:compare_bounds"),
+        without("esnode.sdk._site:compare_bounds"),
+    ):
         site.apply()
     report = site.run("n1", f"power limit report {added[0]}")
     assert (report.exit_code, "a rack left" in report.output) == (1, True)

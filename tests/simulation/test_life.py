@@ -5,6 +5,8 @@ import re
 import shlex
 import subprocess
 import sys
+from collections import Counter
+from functools import cache
 from itertools import islice
 
 import pytest
@@ -12,7 +14,7 @@ import pytest
 from simulations.__main__ import main
 from simulations.life.mutants import MUTANTS
 from simulations.life.operations import OPERATIONS, Operation
-from simulations.life.steps import draw_steps
+from simulations.life.steps import _due_steps, _opening_steps, draw_steps
 from tests.support.harness.slow_cases import slow_cases
 
 # The seed decides which servers there are.
@@ -106,6 +108,17 @@ FAULTS = {
     ),
 }
 
+OPENING_FAULTS = {
+    "handover-ignores-unheard": (10, "claim"),
+    "token-forgotten": (1, "lost-job"),
+    "feed-reading-never-ages": (2, "bound"),
+    "last-budget-wins": (3, "unasked-raise"),
+    "gate-needs-ledger-and-slot": (4, "gate"),
+    "confirmations-forgotten": (5, "lower-bound"),
+    "stale-readings-added": (6, "lower-bound"),
+    "shutdown-keeps-shares": (8, "lower-bound"),
+}
+"""Drawn lives find these, without any given step."""
 
 SLOW_FAULTS = [
     "lost-feed-unnoticed",
@@ -132,11 +145,24 @@ def transcript(seed, steps):
     return done.stderr
 
 
+@cache
+def drawn_lives(first):
+    done = life("--seed", first, "--seeds", 4, "--no-shrink", "--json")
+    return [json.loads(line) for line in done.stdout.splitlines()]
+
+
 @pytest.mark.parametrize("first", [1, *slow_cases(range(5, 61, 4))])
 def test_drawn_lives_keep_every_invariant(first):
-    done = life("--seed", first, "--seeds", 4, "--no-shrink")
+    assert [report["violation"] for report in drawn_lives(first)] == [None] * 4
 
-    assert done.stdout.endswith("4 of 4 seeds are clean\n"), done.stdout
+
+@pytest.mark.slow
+def test_no_operation_is_rare_in_the_drawn_lives():
+    reports = (report for first in range(1, 41, 4) for report in drawn_lives(first))
+
+    counts = Counter(step.split()[0] for report in reports for step in report["steps"])
+
+    assert [name for name in OPERATIONS if counts[name] < 2] == []
 
 
 @pytest.mark.slow
@@ -156,7 +182,25 @@ def test_same_seed_gives_the_same_commands_and_limits():
 
 
 def test_every_mutant_has_a_known_failure():
-    assert FAULTS.keys() == MUTANTS.keys()
+    assert FAULTS.keys() | OPENING_FAULTS.keys() == MUTANTS.keys()
+
+
+@pytest.mark.parametrize("mutant", slow_cases(OPENING_FAULTS))
+def test_drawn_life_detects_mutant(mutant):
+    seed, invariant = OPENING_FAULTS[mutant]
+
+    done = life("--seed", seed, "--mutant", mutant, "--no-shrink", "--json")
+
+    assert json.loads(done.stdout)["invariant"] == invariant
+
+
+@pytest.mark.parametrize("first", [1, 860_401])
+def test_every_operation_is_due_within_20_seeds(first):
+    seeds = range(first, first + 20)
+
+    due = {step[0] for seed in seeds for step in (*_opening_steps(seed), *_due_steps(seed))}
+
+    assert due == OPERATIONS.keys()
 
 
 @pytest.mark.parametrize("mutant", MUTANT_CASES)
@@ -414,6 +458,12 @@ def test_bad_option_is_a_usage_error(words, message, capsys):
 
 def test_mean_limit_does_not_hide_an_unmet_limit_on_the_caps():
     steps = f"{BUDGET}; mean-limit n1 0.1 admin; wait 30; isolate n2; confirmed-limit n1 0.1"
+
+    assert report(TWO_NODES, steps)["violation"] is None
+
+
+def test_rack_gains_a_static_load_while_another_rack_leaves_its_row():
+    steps = f"{SITE}; edit-site n1 apart 0.3 30 nothing row:b 1"
 
     assert report(TWO_NODES, steps)["violation"] is None
 

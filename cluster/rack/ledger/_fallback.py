@@ -7,6 +7,7 @@ The record is separate from the budget, so an emergency cut never removes a fall
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
+from enum import StrEnum
 from typing import NamedTuple
 
 from cluster.base.codec import decode_document, encode_document
@@ -31,10 +32,42 @@ class Fallback(NamedTuple):
         return f"{self.watts:,} W for feeds {', '.join(self.feeds)}"
 
 
-def encode_fallback(domain_id: PowerDomainId, fallback: Fallback | None) -> OpaqueCommand:
+class Origin(StrEnum):
+    """Who set a bound. Only a reduction by hand is a cut, which a site file does not undo."""
+
+    HAND = "hand"
+    FILE = "file"
+    UNDO = "undo"
+    """A site file that was applied with `--undo-cuts`."""
+
+
+def encode_fallback(
+    domain_id: PowerDomainId, fallback: Fallback | None, origin: Origin = Origin.HAND
+) -> OpaqueCommand:
     """Return the statement that sets a domain's fallback, or removes it."""
-    body = encode_document((domain_id, *(fallback or (None, ()))))
+    later = () if origin is Origin.HAND else (origin.value,)
+    body = encode_document((domain_id, *(fallback or (None, ())), *later))
     return OpaqueCommand(kind=FALLBACK_KIND, body=body)
+
+
+def fallback_history(
+    records: Iterable[SignedRecord], domain_id: PowerDomainId
+) -> list[tuple[int, Origin]]:
+    """Return the watts of a domain's fallbacks since it last had none."""
+    history: list[tuple[int, Origin]] = []
+    for signed in records:
+        statement = signed.record.statement
+        if not isinstance(statement, OpaqueCommand) or statement.kind != FALLBACK_KIND:
+            continue
+        with suppress(Malformed):
+            key, fallback = decode_fallback(statement.body)
+            if key == domain_id and fallback is None:
+                history.clear()
+            elif key == domain_id and fallback is not None:
+                later = decode_document(statement.body)[3:4]
+                origins = (origin for origin in Origin if origin.value in later)
+                history.append((fallback.watts, next(origins, Origin.HAND)))
+    return history
 
 
 def decode_fallback(body: bytes) -> tuple[PowerDomainId, Fallback | None]:

@@ -14,6 +14,7 @@ class Cause(StrEnum):
     HEAT = "overheating"
     GATE = "power-gate"
     DRIVER = "driver-mismatch"
+    FABRIC = "fabric-not-ready"
     BRAKE = "power-brake"
     SHORTAGE = "power-shortage"
     POLICY = "policy"

@@ -1,6 +1,7 @@
 """The GPUs' part of the status document."""
 
 from esnode.api.status.gpu_detail import absences_of, describe_detail
+from esnode.readings._clock_causes import core_clock_hertz
 from esnode.readings.gpu import GpuInventory, GpuReading
 from esnode.readings.host import Absence
 from esnode.readings.schemas.status import AbsentValue, GpuDriver, GpuStatus
@@ -77,7 +78,7 @@ def describe_gpu(state: GpuState, inventory: GpuInventory | None) -> GpuStatus:
         "memory_total_bytes": reading.memory_total_bytes,
         "memory_used_bytes": reading.memory_used_bytes,
         "fan_percent": _percent(max(reading.fan_speed_ratios, default=None)),
-        "clock_sm_mhz": _megahertz(reading.clock_sm_hertz),
+        "clock_sm_mhz": _megahertz(core_clock_hertz(reading)),
         "clock_mem_mhz": _megahertz(reading.clock_memory_hertz),
         "thermal_throttle": _has_reason(reading, "sw_thermal_slowdown", "hw_thermal_slowdown"),
         "power_throttle": _has_reason(reading, "sw_power_cap", "hw_power_brake_slowdown"),

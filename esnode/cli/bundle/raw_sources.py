@@ -50,7 +50,7 @@ def read_raw_sources(config: Config) -> dict[str, object]:
     if config.enable_gpu and config.hardware == "auto":
         sources["raw/nvidia-smi.txt"] = partial(_run, NVIDIA_SMI)
     if config.enable_ipmi:
-        commands = (DCMI_COMMAND, SENSORS_COMMAND, SUPPLIES_COMMAND)
+        commands = (DCMI_COMMAND, SUPPLIES_COMMAND, SENSORS_COMMAND)
         sources["raw/ipmitool.txt"] = partial(_run, *(("ipmitool", *words) for words in commands))
     return {
         name: f"unavailable: {result}\n" if isinstance(result, Exception) else result

@@ -158,7 +158,7 @@ def list_(
     """
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     operator_log = session.read_log()
-    own = session.folder.operator_keys
+    own = session.keys.operator_keys
     rows: list[dict[str, Any]] = [
         {
             "name": identity.name,

@@ -33,6 +33,8 @@ class GpuPowerSpec:
     """Time for the draw to follow a new limit."""
     chassis_watts: float
     """Non-GPU power per GPU."""
+    host_watts: float = 0.0
+    """Non-GPU power that does not depend on the number of GPUs."""
 
 
 BOARDS: Mapping[str, GpuPowerSpec] = {
@@ -41,6 +43,13 @@ BOARDS: Mapping[str, GpuPowerSpec] = {
     "b200": GpuPowerSpec(maximum_watts=1000, settle_seconds=1.2, chassis_watts=450.0),
     "a100": GpuPowerSpec(maximum_watts=400, settle_seconds=1.2, chassis_watts=260.0),
     "l40s": GpuPowerSpec(maximum_watts=350, settle_seconds=1.2, chassis_watts=180.0),
+    "gb200": GpuPowerSpec(maximum_watts=1200, settle_seconds=1.2, chassis_watts=250.0),
+    **{
+        key: GpuPowerSpec(
+            maximum_watts=watts, settle_seconds=1.2, chassis_watts=20.0, host_watts=260.0
+        )
+        for key, watts in (("rtx3090", 350), ("rtx4090", 450), ("rtx5090", 575))
+    },
 }
 
 
@@ -75,7 +84,8 @@ class MachineHistory:
     @property
     def chassis_watts(self) -> float:
         """Maximum non-GPU draw."""
-        return sum(gpu.spec.chassis_watts for gpu in self.gpus.values())
+        host_watts = max((gpu.spec.host_watts for gpu in self.gpus.values()), default=0.0)
+        return host_watts + sum(gpu.spec.chassis_watts for gpu in self.gpus.values())
 
     def read(self) -> int:
         """Read new history lines and return the number of limit changes.

@@ -305,7 +305,9 @@ def rest_watts(hardware: str) -> int:
     """Return the maximum non-GPU draw of a hardware spec."""
     from esnode.drivers.simulated.parts import parse_spec
 
-    return math.ceil(sum(model.chassis_share_watts for model in parse_spec(hardware)))
+    models = parse_spec(hardware)
+    host_watts = max(model.host_watts for model in models)
+    return math.ceil(host_watts + sum(model.chassis_share_watts for model in models))
 
 
 def wait_for(

@@ -12,7 +12,7 @@ from esnode.cli.demo.load import MACHINE_FILE
 from esnode.cli.job.client import JOB_SCHEMA, JOBS_SCHEMA, PATH
 from esnode.client import AgentRefused, AgentUnreachable, request_document
 from esnode.runtime.clock import unix_seconds
-from esnode.workloads.ids import make_job_id
+from esnode.workloads._model.ids import make_job_id
 
 HEAT_AFTER_SECONDS = 40.0
 """Automatic migration requires 30 s of stable membership."""

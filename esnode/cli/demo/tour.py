@@ -29,7 +29,7 @@ from esnode.display.table import TableStyle
 from esnode.drivers.simulated.machine import CoolingSet
 from esnode.drivers.simulated.store import Store, StoreFailed
 from esnode.runtime.clock import boottime_seconds, monotonic_seconds, unix_seconds
-from esnode.workloads.ids import make_job_id
+from esnode.workloads._model.ids import make_job_id
 
 if TYPE_CHECKING:
     from esnode.readings.schemas.cluster import ClusterWarning

@@ -16,7 +16,7 @@ from esnode.cli.shared.params import SIZE
 from esnode.cli.shared.text import one_line
 from esnode.sdk._job_search import JobNode
 from esnode.sdk._jobs import fetch_trace, location_hint
-from esnode.workloads.output import split_epochs
+from esnode.workloads._process.output import split_epochs
 
 SCHEMA = "esnode.job_logs/"
 FOLLOW_SECONDS = 0.3

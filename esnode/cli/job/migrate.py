@@ -17,7 +17,7 @@ from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
 from esnode.cli.shared.plans import final_document
 from esnode.cli.shared.text import UNKNOWN, duration, echo, size, table
-from esnode.migration.step_names import step_text
+from esnode.migration._transfer.step_names import step_text
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.sdk._progress import Progress
 

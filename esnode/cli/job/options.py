@@ -1,8 +1,8 @@
-"""Applies the options of ``esnode job submit``, and the caller's directory and PATH, to a spec.
+"""Applies the options of ``esnode job submit``, and the caller's context, to a spec.
 
-Only a command that runs a script from the current directory is tied to that directory. Any other
-command gets a private directory, so it can be placed on nodes without a shared file system.
-A job for a remote agent takes nothing from this machine's files or PATH.
+Only a command that uses the current directory is tied to that directory. Any other command gets a
+private directory, so it can be placed on nodes without a shared file system. A job for a remote
+agent takes nothing from this machine's files or environment.
 """
 
 import os
@@ -13,31 +13,21 @@ from typing import Any
 
 import click
 
+from esnode.cli.job._caller_directory import absent_script, local_references
+from esnode.cli.job._caller_environment import caller_environment
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
 from esnode.cli.shared.remote import is_remote
 from esnode.inputs._ranges import expand_names
-from esnode.workloads.launch import PATH
-from esnode.workloads.runnable import local_scripts, missing_script
+from esnode.workloads._model.container_command import container_command
+from esnode.workloads._process.containers.arguments import wants_gpus
 
 
 def command_document(command: Sequence[str], options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the spec document of a command given after ``--``."""
     program = command[0]
     name = re.sub(r"[^a-z0-9._-]+", "-", os.path.basename(program).partition(" ")[0].lower())
-    document: dict[str, Any] = {"name": name[:63].strip("._-") or "job", "command": list(command)}
-    if options.get("workdir") is not None or _is_for_remote_agent():
-        return document
-    default, own = shutil.which(program, path=PATH), shutil.which(program)
-    if local_scripts(command, "."):
-        document |= {"workdir": os.getcwd(), "environment": {"PATH": _caller_path()}}
-    elif own and not default:
-        document["environment"] = {"PATH": _caller_path()}
-    elif own and default:
-        has_path = any(text.partition("=")[0] == "PATH" for text in options.get("env", ()))
-        if not has_path and not os.path.samefile(os.path.dirname(own), os.path.dirname(default)):
-            note(f"note: the job runs {default}; add `--env PATH` to run {own}.")
-    return document
+    return {"name": name[:63].strip("._-") or "job", "command": list(command)}
 
 
 def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
@@ -49,39 +39,103 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
     if options["priority"] is not None:
         document["priority"] = options["priority"]
     _apply_limits(document, options)
-    environment = document.setdefault("environment", {})
-    environment.update(map(_variable, options.get("env", ())))
-    workdir, saves_to = options.get("workdir"), options.get("checkpoint")
     is_local = not _is_for_remote_agent()
-    if workdir is not None and not is_local:
-        if not os.path.isabs(workdir):
-            advice = "with a remote agent, give an absolute path on the node"
-            fail(f"--workdir: {workdir!r} is relative; {advice}", code=EXIT_USAGE)
-        document["workdir"] = os.path.normpath(workdir)
-    elif workdir is not None:
-        document["workdir"] = os.path.abspath(os.path.expanduser(workdir))
-        if not workdir or not os.path.isdir(document["workdir"]):
-            fail(f"--workdir: {workdir!r} is not a directory. Create it first.", code=EXIT_USAGE)
-        environment.setdefault("PATH", _caller_path())
+    _apply_environment(document, options, is_local=is_local)
+    workdir, saves_to = options.get("workdir"), options.get("checkpoint")
     checkpoint = document.setdefault("checkpoint", {})
+    if workdir is None and "workdir" not in document:
+        own_folder = saves_to or (checkpoint.get("class") == "app" and checkpoint.get("path", "."))
+        used = local_references(document["command"], own_folder=own_folder or None)
+        if used and is_local:
+            workdir = os.curdir
+        elif used and not options.get("is_forced"):
+            advice = "copy it to the node and add `--workdir DIR`, or submit anyway with --force"
+            fail(f"the remote job would not see {used[0]!r}; {advice}", code=EXIT_USAGE)
+    if workdir is not None:
+        document["workdir"] = _workdir(workdir, is_local=is_local)
     if saves_to is not None:
-        if os.path.isabs(saves_to) and "workdir" in document:
-            saves_to = os.path.relpath(saves_to, document["workdir"])
+        saves_to = _checkpoint_path(saves_to, document.get("workdir"))
         checkpoint |= {"class": "app", "path": saves_to}
         checkpoint.setdefault("ready", os.path.join(saves_to, "checkpoint_ready"))
     saves = checkpoint.get("class") == "app"
-    if saves and "workdir" in document and (workdir or saves_to):
+    is_private = "workdir" not in document and not os.path.isabs(saves_to or "")
+    if saves and not is_private and (workdir or saves_to):
         checkpoint["shared"] = True
+    if options.get("instrument"):
+        document["instrument"] = True
     if options["preemptible"]:
         document["preemptible"] = True
         if not saves and not document.get("idempotent"):
             document["idempotent"] = True
             note("note: without --checkpoint, the job starts over when preempted or migrated.")
-    if "workdir" not in document:
-        _note_local_files(document["command"], is_local=is_local)
-    folder = document.get("workdir", ".")
-    if is_local and (script := missing_script(document["command"], folder)):
-        note(f"note: {script!r} does not exist in {os.path.abspath(folder)}; the job may fail.")
+    if not options.get("is_forced"):
+        _refuse_certain_failures(document, is_local=is_local)
+
+
+def _apply_environment(
+    document: dict[str, Any], options: Mapping[str, Any], *, is_local: bool
+) -> None:
+    given = document.get("environment", {}) | dict(map(_variable, options.get("env", ())))
+    passed, secrets = caller_environment(document["command"]) if is_local else ({}, [])
+    document["environment"] = passed | given
+    if missed := [name for name in secrets if name not in given]:
+        note(
+            f"note: secrets are not passed to the job: {', '.join(missed)}. "
+            f"If it needs one, add `--env {missed[0]}`."
+        )
+
+
+def _workdir(path: str, *, is_local: bool) -> str:
+    if not is_local:
+        if not os.path.isabs(path):
+            advice = "with a remote agent, give an absolute path on the node"
+            fail(f"--workdir: {path!r} is relative; {advice}", code=EXIT_USAGE)
+        return os.path.normpath(path)
+    absolute = os.path.abspath(os.path.expanduser(path))
+    if not path or not os.path.isdir(absolute):
+        fail(f"--workdir: {path!r} is not a directory. Create it first.", code=EXIT_USAGE)
+    return absolute
+
+
+def _refuse_certain_failures(document: dict[str, Any], *, is_local: bool) -> None:
+    command, folder = document["command"], document.get("workdir", os.curdir)
+    container = container_command(command)
+    if container and wants_gpus(container) and not document.get("devices", {}).get("gpu"):
+        advice = "Add --gpus N before --; the container then gets exactly those GPUs"
+        fail(f"The container asks for GPUs, but the job has none. {advice}.", code=EXIT_USAGE)
+    if not is_local:
+        return
+    if reason := _why_not_a_program(command[0], folder):
+        fail(reason, code=EXIT_USAGE)
+    if os.path.basename(command[0]) == "sudo" and os.geteuid() != 0:
+        advice = "Remove sudo from the command, or submit the job as root"
+        fail(f"A job cannot gain privileges. {advice}.", code=EXIT_USAGE)
+    if os.path.isdir(folder) and (script := absent_script(command, folder)):
+        advice = "If it will exist when the job starts, submit with --force"
+        fail(f"{script!r} does not exist in {os.path.abspath(folder)}. {advice}.", code=EXIT_USAGE)
+
+
+def _why_not_a_program(word: str, folder: str) -> str:
+    """Recognize what only a shell can run."""
+    path = os.path.join(folder, word)
+    if "/" in word and os.path.isfile(path):
+        return "" if os.access(path, os.X_OK) else f"{word!r} is not executable. Run `chmod +x`."
+    if name := re.match(r"(\w+)=", word):
+        return (
+            f"A job starts without a shell. Set {name[1]} with `--env {name[1]}=VALUE` before --."
+        )
+    if " " in word and not shutil.which(word):
+        return "A job starts without a shell. For a shell command, write `-- sh -c 'COMMAND'`."
+    return ""
+
+
+def _checkpoint_path(path: str, workdir: str | None) -> str:
+    """Return a path below `workdir` as relative, which older agents need; any other as absolute."""
+    if workdir is None or not path:
+        return path
+    absolute = os.path.normpath(os.path.join(workdir, path))
+    relative = os.path.relpath(absolute, workdir)
+    return absolute if relative.split(os.sep)[0] == os.pardir else relative
 
 
 def _apply_limits(document: dict[str, Any], options: Mapping[str, Any]) -> None:
@@ -103,23 +157,6 @@ def _apply_limits(document: dict[str, Any], options: Mapping[str, Any]) -> None:
 def _is_for_remote_agent() -> bool:
     ctx = click.get_current_context(silent=True)
     return ctx is not None and is_remote(ctx)
-
-
-def _note_local_files(command: Sequence[str], *, is_local: bool) -> None:
-    paths = (word.rpartition("=")[2] for word in command[1:])
-    local = [path for path in paths if not os.path.isabs(path) and os.path.exists(path)]
-    if local := local or local_scripts(command, "."):
-        advice = (
-            "add `--workdir .` to run it here"
-            if is_local
-            else "copy it to the node, and add `--workdir DIR`"
-        )
-        note(f"note: the job runs in a private directory and will not see {local[0]!r}; {advice}.")
-
-
-def _caller_path() -> str:
-    folders = filter(None, (os.environ.get("PATH") or PATH).split(":"))
-    return ":".join(dict.fromkeys(map(os.path.abspath, folders)))
 
 
 def _variable(text: str) -> tuple[str, str]:

@@ -24,7 +24,7 @@ def output(file: Path, *, is_replacing: bool) -> None:
 
     Exit codes: 0 written, 1 rejected or failed, 2 not inside a job.
     """
-    from esnode.workloads.fencing import Fenced, Run, append, replace
+    from esnode.workloads._process.fencing import Fenced, Run, append, replace
     from esnode.workloads.supervisor.processes import epoch_of
 
     job, epoch = os.environ.get("ESNODE_JOB_ID", ""), os.environ.get("ESNODE_JOB_EPOCH", "")

@@ -53,7 +53,9 @@ def find_runs(endpoint: "AgentEndpoint", text: str) -> list[Row]:
 def run_line(run: Row) -> str:
     """Describe one run of a job."""
     kind = "Pod" if run["scheduler"] == "kubernetes" else "Slurm job"
-    facts = [run["state"], f"power priority {run['priority']}"]
+    facts = [run["state"]]
+    if run["priority"] is not None:
+        facts.append(f"power priority {run['priority']}")
     if run["energy_joules"] is not None:
         facts.append(f"GPU energy {joules_text(run['energy_joules'])}")
     if run["capped_seconds"] is not None:
@@ -86,6 +88,12 @@ def migrate_run(
     job, nodes = runs[0]["id"], [run.get("node", "") for run in runs if run["phase"] != "ended"]
     if not nodes:
         fail(f"Job {job} is not running. See `esnode why {job}`.", code=EXIT_DEGRADED)
+    if all(run["priority"] is None for run in runs):  # only telemetry knows the job
+        fail(
+            f"Job {job} cannot migrate: its node's agent is not connected to the scheduler. Set "
+            f'`scheduler = "{runs[0]["scheduler"]}"` there, and check `esnode scheduler`.',
+            code=EXIT_DEGRADED,
+        )
     if nodes[0] and (cluster := _fetch(endpoint, "/v1/cluster", "esnode.cluster_status/")):
         own = cluster["asked"]["id"]
         endpoint = endpoint_for_node(ctx, endpoint, via=own, to=own if own in nodes else nodes[0])

@@ -109,8 +109,8 @@ def resume(
 ) -> None:
     """Queue stopped or failed jobs again, on any node.
 
-    A job keeps its id, logs and working directory, and continues from its checkpoint. Jobs are
-    deleted 7 days after they end.
+    A job keeps its id, logs and working directory, and continues from its checkpoint. A job that
+    checkpoints can be resumed even if it has succeeded. Jobs are deleted 7 days after they end.
 
     \b
       esnode job resume train

@@ -23,14 +23,14 @@ from esnode.sdk._jobs import WATCH_ELSEWHERE_SECONDS, wait_until_ended
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
-    from esnode.workloads.spec import JobSpec
+    from esnode.workloads._model.spec import JobSpec
 
 STANDARD_INPUT = "-"
 
 
 def _refuse_unsupported(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
     if value is not None and (option.name, value) != ("nodes", "1"):
-        from esnode.workloads.spec import SINGLE_NODE_ONLY
+        from esnode.workloads._model.spec import SINGLE_NODE_ONLY
 
         choose = " To choose a node, use --node NAME." if option.name == "nodes" else ""
         fail(f"--{option.name} is not supported. {SINGLE_NODE_ONLY}{choose}", code=EXIT_USAGE)
@@ -66,9 +66,7 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
 @_unsupported("--nodes", "-N")
 @_unsupported("--array", "-a")
 @_unsupported("--dependency", "-d")
-@click.option(
-    "--force", "is_forced", is_flag=True, help="Queue the job even if no node can run it."
-)
+@click.option("--force", "is_forced", is_flag=True, help="Queue the job even if it cannot run now.")
 @click.option(
     "--preemptible",
     is_flag=True,
@@ -79,8 +77,8 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     "--chdir",
     "workdir",
     metavar="DIR",
-    help="Run in DIR, with your PATH. Default: the current directory if COMMAND runs a script "
-    "from it, else a private directory.",
+    help="Run in DIR. Default: the current directory if COMMAND uses a file in it, else a private "
+    "directory.",
 )
 @click.option(
     "--env",
@@ -92,7 +90,13 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
 @click.option(
     "--checkpoint",
     metavar="DIR",
-    help="The job saves to, and resumes from, this directory below its working directory.",
+    help="The job saves to, and resumes from, this directory.",
+)
+@click.option(
+    "--instrument",
+    is_flag=True,
+    help="With --checkpoint: make an unmodified Hugging Face Trainer or Lightning script save "
+    "when it is stopped, and resume there.",
 )
 @click.option(
     "--wait",
@@ -124,9 +128,10 @@ def submit(
     \b
       esnode job submit train.yaml
       esnode job submit --gpus 2 --name sweep -- python sweep.py --fast
-      esnode job submit --gpus 1 --checkpoint ckpt --env SEED=7 -- python train.py
+      esnode job submit --gpus 1 --instrument --checkpoint out -- python train.py
     """
     words = _after_dashes(file, command)
+    given["is_forced"] = is_forced
     spec = _spec_of_command(words, given) if words else _spec_of_file(file, given)
     operator = open_operator(ctx, {"socket_path": socket_path})
     plan = operator.plan_job(spec, force=is_forced)
@@ -135,6 +140,8 @@ def submit(
     for line in () if as_json else plan.warnings:
         echo(f"{'note' if line in plan.notes else 'warning'}: {one_line(line)}", err=True)
     job_id = str(document["id"])
+    if document.get("memory_limit_warning"):
+        echo(f"warning: {one_line(document['memory_limit_warning'])}", err=True)
     if document.get("unprotected_reason") and not as_json:
         reason = one_line(document["unprotected_reason"])
         echo(f"note: the job is unprotected, and is lost if its node dies: {reason}", err=True)
@@ -167,7 +174,7 @@ def lint(files: tuple[str, ...], *, is_explained: bool) -> None:
 
     Prints one line per error. Exit codes: 0 all files are valid, 1 a file is invalid.
     """
-    from esnode.workloads.spec_parser import SpecRefused, read_spec, spec_notes
+    from esnode.workloads._model.spec_parser import SpecRefused, read_spec, spec_notes
 
     is_bad = False
     for file in files:
@@ -188,8 +195,8 @@ def lint(files: tuple[str, ...], *, is_explained: bool) -> None:
 
 
 def _explained(spec: "JobSpec") -> str:
-    from esnode.workloads.spec import KEYS
-    from esnode.workloads.spec_parser import plain_value
+    from esnode.workloads._model.spec import KEYS
+    from esnode.workloads._model.spec_parser import plain_value
 
     rows = []
     for key in KEYS.values():
@@ -216,7 +223,7 @@ def _spec_of_command(words: tuple[str, ...], given: dict[str, Any]) -> "JobSpec"
 
 
 def _spec_of_file(file: str | None, given: dict[str, Any]) -> "JobSpec":
-    from esnode.workloads.spec_parser import SpecRefused, document_of, read_spec
+    from esnode.workloads._model.spec_parser import SpecRefused, document_of, read_spec
 
     if file is None:
         fail("no job given: pass a FILE, or a command after --", code=EXIT_USAGE)
@@ -226,13 +233,17 @@ def _spec_of_file(file: str | None, given: dict[str, Any]) -> "JobSpec":
     try:
         document = document_of(read_spec(_text_of(file)))
     except SpecRefused as refused:
+        if file.endswith((".sh", ".sbatch", ".slurm", ".py")):
+            program = "python" if file.endswith(".py") else "bash"
+            advice = f"to run the script, use `esnode job submit -- {program} {file}`"
+            fail(f"{file}: not a job file; {advice}", code=EXIT_USAGE)
         fail(*(f"{file}: {line}" for line in refused.lines), code=EXIT_USAGE)
     return _build_spec(document, given, file)
 
 
 def _build_spec(document: dict[str, Any], given: dict[str, Any], where: str) -> "JobSpec":
     from esnode.cli.job.options import apply_options
-    from esnode.workloads.spec_parser import SpecRefused, spec_of
+    from esnode.workloads._model.spec_parser import SpecRefused, spec_of
 
     apply_options(document, given)
     try:
@@ -242,7 +253,7 @@ def _build_spec(document: dict[str, Any], given: dict[str, Any], where: str) -> 
 
 
 def _text_of(file: str) -> str:
-    from esnode.workloads.spec_parser import TEXT_BYTES_MAX, SpecRefused
+    from esnode.workloads._model.spec_parser import TEXT_BYTES_MAX, SpecRefused
 
     try:
         return read_file(file, TEXT_BYTES_MAX)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from esnode.cli.job._secrets import without_secrets
 from esnode.cli.job.client import LIVE_STATES, fetch_job, fetch_jobs
 from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.shared.interrupts import until_interrupted
@@ -68,7 +69,7 @@ _OTHER_COLUMNS = (
 @click.pass_context
 @exits_on_error
 def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_json: bool) -> None:
-    """List the queued and running jobs of this node.
+    """List the queued, running and interrupted jobs of this node.
 
     `esnode jobs` lists the jobs of all nodes.
 
@@ -89,7 +90,7 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
 
 
 def _list_table(document: dict[str, Any], *, is_all: bool) -> str:
-    jobs = [job for job in document["jobs"] if is_all or _is_open(job)]
+    jobs = [job for job in document["jobs"] if is_all or _needs_attention(job)]
     if not jobs:
         others = len(document["jobs"])
         return f"no jobs; {others} finished or migrated (--all)" if others else "no jobs"
@@ -198,6 +199,10 @@ def _top(endpoint: "AgentEndpoint", *, is_live: bool) -> None:
         time.sleep(TOP_SECONDS)
 
 
+def _needs_attention(job: dict[str, Any]) -> bool:
+    return _is_open(job) or job["state"] == "interrupted"
+
+
 def _is_open(job: dict[str, Any]) -> bool:
     return job["phase"] in ("queued", "running", "stopping", "handed")
 
@@ -237,10 +242,17 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
         ("restarts", UNKNOWN if job["restarts"] is None else str(job["restarts"])),
         ("output", size(job["output_bytes"])),
     ]
+    if spec := job.get("spec"):
+        private = f"STATE_DIR/jobs/{job['id']}/work (private, deleted with the job)"
+        facts.append(("directory", spec.get("workdir") or private))
     if job.get("power_limit_status"):
         facts.append(("limit", job["power_limit_status"]))
+    if job.get("memory_limit_warning"):
+        facts.append(("warning", job["memory_limit_warning"]))
+    if summary := (job.get("checkpoint") or {}).get("summary"):
+        facts.append(("checkpoint", summary))
     if job.get("progress_lost"):
-        facts.append(("checkpoint", f"{job['progress_lost']} ({job['progress_lost_at']})"))
+        facts.append(("loss", f"{job['progress_lost']} ({job['progress_lost_at']})"))
     if job.get("backup_node"):
         facts.append(("backup", f"on {job['backup_node']}"))
     elif job.get("unprotected_reason"):
@@ -256,7 +268,7 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
     facts += [("waiting", line) for line in job["waits"]]
     if job["trouble"]:
         facts.append(("problem", job["trouble"]))
-    facts.append(("spec", json.dumps(job["spec"])))
+    facts.append(("spec", json.dumps(without_secrets(job["spec"]))))
     return facts
 
 

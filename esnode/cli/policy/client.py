@@ -72,7 +72,7 @@ class Scope:
     operator: "OperatorSession | None"
 
     def __str__(self) -> str:
-        return f"cluster {self.operator.folder.authority.name}" if self.operator else "this node"
+        return f"cluster {self.operator.keys.authority.name}" if self.operator else "this node"
 
     def revisions(self, name: str) -> list[dict[str, Any]]:
         """Return the profile's revisions in this scope, oldest first."""

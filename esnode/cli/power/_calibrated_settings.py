@@ -21,7 +21,8 @@ def settings_of(
         if result.get("is_capped"):  # its steps were smaller than later ones will be
             settle = max(settle, settle_seconds)
         settings["power_settle"] = f"{settle}s"
-    if rest is not None and (rest > reserve_watts or not result.get("is_rest_understated")):
+    may_lower = result.get("has_levelled_off") and not result.get("is_rest_understated")
+    if rest is not None and (rest > reserve_watts or may_lower):
         settings["power_rest_watts"] = rest
     if curve:
         settings["power_speed_curve"] = ",".join(f"{x:g}:{y:g}" for x, y in curve)

@@ -40,6 +40,9 @@ def with_other_bounds(
     bounds: dict[str, Iterable[str]] = {
         "the freeze of": (rack for rack in racks if freeze_of(freezes, rack)),
         "temporary limit": {one.id for key in configs for one, _ in pending_limits(context, key)},
+        "the fallback of": {
+            name_in_file(config.domain_id) for config in configs if config.fallback
+        },
         "the budget of": () if endpoint else others,
     }
     lines = [prediction]

@@ -33,8 +33,9 @@ def shipped_load() -> tuple[str, ...]:
         if subprocess.run([python, "-c", probe], capture_output=True, check=False).returncode == 0:
             return python, _torch_load.__file__
     raise click.UsageError(
-        "the built-in load needs PyTorch, which python3 lacks; activate an environment that has "
-        "it, or give your own load after --",
+        "the built-in load needs PyTorch, which python3 lacks. Activate an environment that has "
+        'it; with sudo, keep it with `sudo env "PATH=$PATH" esnode ...`. Or give your own load '
+        "after --",
     )
 
 

@@ -54,8 +54,19 @@ _SELF_TEST_PLAN = (
     "the working directory."
 )
 _RESERVE_KEPT = (
-    "power_rest_watts was not stored: that needs a node meter and an uncapped run with the fans at "
-    "full speed. A node without that setting is reported as not calibrated."
+    "power_rest_watts was not stored: that needs a node meter, and uncapped full load until the "
+    "fans have levelled off. A node without that setting is reported as not calibrated."
+)
+_FULL_LOAD_PLAN = (
+    "Unless the run is capped, full load follows for 5 to 20 minutes, until the fans level off."
+)
+_NO_METER_PLAN = (
+    "Nothing measures the whole node, so the floor and power_rest_watts cannot be measured. "
+    "Enable IPMI, or configure a node meter such as a smart plug."
+)
+_BUILT_IN_LOAD = (
+    "The built-in load leaves NVLink, network cards and drives idle. If your jobs load them, "
+    "raise --margin or give such a job after --."
 )
 _CPUS_UNCOUNTED = (
     "This node's CPUs have no power limit, and the default reserve has no separate part for them. "
@@ -105,15 +116,16 @@ def calibrate(
     GPU limits down and up, never above the node's cap, and checks that they are obeyed. Ctrl-C
     stops the load and restores the limits.
 
-    The self-test takes about ten minutes. Without COMMAND, it runs a built-in PyTorch load.
+    The reserve is lowered only after at least five minutes of full load, which a --hold below 20s
+    omits. The self-test takes about 15 minutes. Without COMMAND, it runs a built-in PyTorch load.
 
     \b
     esnode power calibrate -- gpu_burn 3600
     esnode power calibrate --self-test --report self-test.json
-    esnode power calibrate --hold 2m --apply -- python train.py
+    esnode power calibrate --apply -- python train.py
 
-    Exit codes: 0 everything was measured and holds, 1 otherwise, 2 usage error, 3 agent
-    unreachable, 4 permission denied.
+    Exit codes: 0 success, 1 a check failed or, without --self-test, a figure is unknown, 2 usage
+    error, 3 agent unreachable, 4 permission denied.
     """
     from esnode.cli.power._self_test_load import shipped_load
     from esnode.client import request_document
@@ -145,13 +157,15 @@ def calibrate(
     order = options | ({"self_test": True} if self_test else {})
     run = request_document(agent, f"{PATH}/start", schema=RUN_SCHEMA, order=order)
     run, error = _supervise(agent, run, command, options["hold_seconds"])
-    checks, curve = _evaluate(run, report) if self_test else ([], ())
+    checks, curve = _evaluate(run, report, is_own_load) if self_test else ([], ())
     if checks and not as_json:
         echo("\n".join(_check_lines(checks)) + "\n")
     if error:
         fail(f"calibration stopped: {error}", code=EXIT_DEGRADED)
     result = run["result"]
     result["warnings"] += [_CPUS_UNCOUNTED] if plan.get("are_cpus_uncounted") else []
+    if not is_own_load and result["measured"]["rest_watts"] is not None:
+        result["warnings"].append(_BUILT_IN_LOAD)
     # The built-in load's curve says nothing about the site's jobs.
     settings = settings_of(
         result,
@@ -168,7 +182,8 @@ def calibrate(
         echo("\n".join((summary, *snippet_lines(texts))))
     if file:
         _store(file, settings)
-    if None in result["measured"].values() or any(one["result"] != "holds" for one in checks):
+    is_incomplete = not self_test and None in result["measured"].values()
+    if is_incomplete or any(check["result"] == "fails" for check in checks):
         sys.exit(EXIT_DEGRADED)
 
 
@@ -206,7 +221,9 @@ def _store(file: Path, settings: Settings) -> None:
         note(fitted(_RESERVE_KEPT, indent=0))
 
 
-def _evaluate(run: dict[str, Any], report: Path | None) -> tuple[list["Check"], "Points"]:
+def _evaluate(
+    run: dict[str, Any], report: Path | None, is_own_load: bool
+) -> tuple[list["Check"], "Points"]:
     """Return the self-test's checks and speed curve, and write its report."""
     import msgspec
 
@@ -215,6 +232,7 @@ def _evaluate(run: dict[str, Any], report: Path | None) -> tuple[list["Check"], 
     from esnode.control.calibration.analysis import Result
 
     readings = msgspec.convert(run["readings"], Readings)
+    readings.is_load_built_in = not is_own_load
     result = msgspec.convert(run["result"], Result) if run["result"] else None
     checks = evaluate(readings, result)
     if report:
@@ -258,6 +276,13 @@ def _parse_options(hold: str, margin: str) -> dict[str, float]:
 
 
 def _describe_plan(plan: dict[str, Any], command: tuple[str, ...], hold_seconds: float) -> str:
+    from esnode.control.calibration._full_load import HOLD_SECONDS_MIN as FULL_HOLD_SECONDS
+
+    meter = "A slow node meter can add two steps of about a minute."
+    if plan.get("has_node_meter") is False:
+        meter = _NO_METER_PLAN
+    elif plan.get("has_node_meter") and hold_seconds >= FULL_HOLD_SECONDS:
+        meter += f"\n{_FULL_LOAD_PLAN}"
     bound = (
         f"No rack budget caps this node, so it may draw up to {plan['highest_watts']:,} W."
         if plan["cap_watts"] is None
@@ -267,7 +292,7 @@ def _describe_plan(plan: dict[str, Any], command: tuple[str, ...], hold_seconds:
         f"Load: {shlex.join(command)}\n"
         f"The limits of {plan['gpus_count']} GPU(s) change in {plan['steps_count']} steps of "
         f"{hold_seconds:g} s, and are then restored.\n"
-        f"A slow node meter can add two steps of about a minute.\n{bound}"
+        f"{meter}\n{bound}"
     )
 
 

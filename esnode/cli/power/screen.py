@@ -51,6 +51,8 @@ def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = Fals
         blocks += [_devices(document["devices"], look), _settle(document.get("cap") or {})]
     if not document["currencies"] and document["state"] not in UNSURE_STATES:
         blocks.append(_no_budget(document["rack"]))
+        if watts := (document.get("cap") or {}).get("node_limit_watts"):
+            blocks.append(f"! power_limit_watts = {watts} has no effect without a budget.")
     blocks.append(_alarms(document, look))
     return at_width("\n\n".join(block for block in blocks if block), look.width)
 
@@ -185,10 +187,16 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
         )
     if observed and any(slot["state"] == "enforcing" for slot in slots):
         lines.append(f" note      {_MIXED}")
+    if domain.get("stranded_watts") and (away := domain.get("absent_nodes")):
+        lines.append(
+            f" note      the blocked watts are held by {cell_text(shortened_list(away))}; start "
+            "the agent, or run `esnode cluster recover NODE --powered-off` for a node that is gone"
+        )
     if held := [cell_text(slot["node"]) for slot in slots if slot.get("is_site_limited")]:
         lines.append(
             f" note      only the site's own GPU limits hold back {shortened_list(held)}; set "
-            "power_raise_limits = true there, and restart the agent"
+            "power_raise_limits = true there, and restart the agent. If it is set, run "
+            "`esnode release`, then `esnode release --resume`"
         )
     return "\n".join(lines)
 

@@ -24,7 +24,14 @@ from esnode.power.capacity.rack import (
 )
 from esnode.power.site.changes import occupied_layout
 from esnode.sdk._demand import NodeReading
-from esnode.sdk._slowdown import Setting, known_demands, predict_setting, read_slots, setting_of
+from esnode.sdk._slowdown import (
+    Setting,
+    floor_lines,
+    known_demands,
+    predict_setting,
+    read_slots,
+    setting_of,
+)
 
 _IDLE = ("idle", UNKNOWN)
 
@@ -50,7 +57,7 @@ def budget_slowdown(
     layout = occupied_layout(config)
     before = setting_of(config)
     after = Setting(layout, plan.new_watts, plan.command.peak_watts)
-    return _describe(socket, machines, None if config.is_removed else before, after)
+    return _describe(socket, machines, None if config.is_removed else before, after, config)
 
 
 def change_slowdown(
@@ -130,6 +137,7 @@ def _describe(
     machines: Sequence[InventoryNode],
     before: Setting | None,
     after: Setting,
+    config: DomainConfig | None = None,
 ) -> str:
     readings = read_slots(socket, machines, after.layout)
     present = known_demands(readings)
@@ -151,11 +159,19 @@ def _describe(
         lines.append(
             f"Average demand is assumed for {unread} unreadable of {len(slot_node_ids)} nodes."
         )
+    lines += floor_lines(readings, config)
+    if names := [node.name for node in readings.values() if node.is_persistence_off]:
+        lines.append(
+            f"! Persistence mode is off on {sentence_list(names)}, so the GPUs can lose their "
+            "limits, and the budget does not count as enforced. Run `nvidia-smi -pm 1` as root."
+        )
     if names := [one.name for one in readings.values() if one.is_calibrated is False]:
         lines.append(
             f"! Not calibrated: {sentence_list(names)}. Without power_rest_watts, the reserve for "
-            "fans and CPUs is a default that full load can exceed. Run `esnode power calibrate` "
-            "uncapped on each kind of node, set its result on every node, and restart the agents."
+            "fans and CPUs is a default: full load can exceed it, or it can slow the GPUs "
+            "needlessly. With a node meter, run `esnode power calibrate` uncapped on each kind of "
+            "node; without one, add up the parts' ratings. Set the result on every node, and "
+            "restart the agents."
         )
     return "\n".join((*lines, *_site_limit_warning(after, readings), *_diskless_warning(readings)))
 

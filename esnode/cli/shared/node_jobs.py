@@ -26,7 +26,11 @@ def note_abandoned_jobs(endpoint: "AgentEndpoint", node_id: str, name: str) -> N
         if error.status != 404:  # an agent that runs no jobs
             note(f"warning: the jobs of {name} are unknown: {error}")
         return
-    jobs = [job for job in listing["jobs"] if job["node"] == node_id and not job.get("scheduler")]
+    jobs = [
+        job
+        for job in listing["jobs"]
+        if job["node"] == node_id and not job.get("scheduler") and job.get("phase") != "ended"
+    ]
     if not jobs:
         return
     note(f"warning: this command abandons the jobs of {name}:")

@@ -42,6 +42,7 @@ from esnode.drivers.simulated.machine import (
     Rebooted,
 )
 from esnode.drivers.simulated.parts import CURVES, PARTS
+from esnode.drivers.simulated.physics import _lowest_limit_watts
 from esnode.drivers.simulated.store import Store
 
 FAULT_WORDS = ("xid", "ecc", *(kind for kind in FAULT_KINDS if not kind.startswith(("xid", "ecc"))))
@@ -91,6 +92,7 @@ FAULT_EXAMPLES = (
   supply-failed                     one of the machine's power supplies fails
   needs-reset                       the driver asks for a reset of the GPU
   power-brake                       the hardware power brake halves the GPU's clock
+  persistence-off                   the GPU reports that persistence mode is off
   clear                             end every lasting fault
 
 """
@@ -239,7 +241,7 @@ def _limit_command(context: click.Context, gpu: str, watts: int, path: Path | No
     """
 
     def limit(chosen: Gpu) -> LimitSet:
-        lowest, highest = PARTS[chosen.part].limit_min_watts, PARTS[chosen.part].limit_max_watts
+        lowest, highest = _lowest_limit_watts(chosen), PARTS[chosen.part].limit_max_watts
         if not lowest <= watts <= highest:
             raise click.UsageError(f"WATTS must be from {lowest:g} to {highest:g}")
         return LimitSet(gpu=chosen.uuid, watts=watts)

@@ -30,7 +30,7 @@ from esnode.display.jobs import (
     job_state,
     missing_jobs,
 )
-from esnode.migration.step_names import step_text
+from esnode.migration._transfer.step_names import step_text
 
 MIGRATION_NODES_MAX = 16
 """Each node knows only its outbound migrations, so each costs a request."""

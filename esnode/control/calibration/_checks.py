@@ -2,12 +2,15 @@
 
 from collections.abc import Callable, Sequence
 from itertools import accumulate, pairwise
-from statistics import fmean, median, stdev
+from math import sqrt
+from statistics import fmean, median, pstdev, stdev
 from typing import Literal, TypedDict
 
 from esnode.control.calibration._readings import DISK, EXIT, Phase, Reading, Readings
 from esnode.control.calibration.analysis import Result
+from esnode.power.measure.compliance import _STANDARD_ERRORS, _is_near_minimum
 from esnode.power.measure.demand.serving_reserve import _CLOCK_EXPONENT
+from esnode.power.measure.node_meter_check import _STUCK_RATIO
 from esnode.power.measure.settling import ERROR_RATIO
 from esnode.readings._speed_curves import DEFAULT, Points
 from esnode.readings.interpolation import interpolate
@@ -16,7 +19,15 @@ POLL_SECONDS_MAX = 0.1
 GPU_POLL_SECONDS_MAX = 0.05
 BMC_SECONDS_MAX = 2.0
 MODULE_FALL_RATIO_MIN = 0.8
+MODULE_FALL_RATIO_MAX = 3.0
+"""A module has at most two GPUs."""
 CLOCK_DEMAND_RATIO_MIN = 0.85
+CLOCK_DEMAND_RATIO_MAX = 2.5
+"""The agent overestimates on purpose: by a factor of two for a B300 at 43% of its draw."""
+BUDGET_RATIO_MIN = 0.5
+"""Budgets rarely leave a busy GPU less than this part of its uncapped draw."""
+SENSOR_SECONDS = 0.1
+"""NVIDIA's power sensor has a new value this often."""
 STALL_SECONDS_MAX = 1.5
 COST_RATIO_MAX = 0.01
 SPEED_ERROR_MAX = 0.1
@@ -99,6 +110,8 @@ def _overhead(readings: Readings, result: Result | None) -> Finding:
     text = f"step time {fmean(polls):+.1%} with polls, {fmean(writes):+.1%} with {count} writes"
     if error > max(COST_RATIO_MAX, fmean(worse)):
         return None, f"{text}, but it varies by {error:.1%}; use a steadier load"
+    if min(fmean(polls), fmean(writes)) < -max(COST_RATIO_MAX, error):
+        return None, f"{text}; polls cannot speed a job up, so use a steadier load"
     return fmean(worse) <= COST_RATIO_MAX and (True if count else None), text
 
 
@@ -106,7 +119,8 @@ def _settling(readings: Readings, result: Result | None) -> Finding:
     if result is None:
         return STOPPED
     if over := [gpu for gpu in result.gpus if gpu.verdict == "exceeded"]:
-        return False, f"a GPU drew {over[0].low_draw_watts} W at {over[0].lowest_limit_watts} W"
+        text = f"a GPU drew {over[0].low_draw_watts} W at {over[0].lowest_limit_watts} W"
+        return False, f"{text}, so its settle time is unknown"
     if (down := result.measured.settle_seconds) is None:
         return None, "the GPUs did not take their lowest limit"
     up = []
@@ -115,8 +129,9 @@ def _settling(readings: Readings, result: Result | None) -> Finding:
             draw, limit = phase.draw_watts(gpu), phase.limit_watts(gpu)
             allowed = limit * (1 + ERROR_RATIO)
             if phase.level_ratio == 0 and phase.mode == "memory":
-                if draw > allowed:
+                if not _is_near_minimum(limit, draw):
                     return False, f"a GPU drew {draw:.0f} W at {limit} W under memory-bound load"
+                allowed = max(allowed, draw * (1 + ERROR_RATIO))
                 down = max(down, next(s.at_seconds for s in samples if s.draw_watts <= allowed))
             elif phase.level_ratio > before.level_ratio:
                 up.append(next(s.at_seconds for s in samples if s.draw_watts >= 0.95 * draw))
@@ -143,7 +158,25 @@ def _pulses(readings: Readings, result: Result | None) -> Finding:
     summed = [max(_highest_ratio(p.gpus, w) for p in phases) for w in windows]
     one, together = (", ".join(f"{ratio:.0%}" for ratio in row) for row in (each, summed))
     text = f"highest instant, 1 s and 10 s draw: {one} of the limit; all GPUs: {together}"
-    return each[1] <= 1 + ERROR_RATIO, text
+    if each[0] < BUDGET_RATIO_MIN:
+        return None, f"{text}; the pulses did not load the GPUs"
+    return not any(_is_excess_proven(gpu) for phase in phases for gpu in phase.gpus), text
+
+
+def _is_excess_proven(samples: Sequence[Reading]) -> bool:
+    """Whether a mean exceeds the limit by more than the readings' scatter explains.
+
+    The agent ignores such ripple too: a sensor that samples part of the time aliases with pulses.
+    """
+    settled = samples[len(samples) // 4 :]
+    deviation = pstdev(sample.draw_watts / sample.limit_watts for sample in settled)
+    span = settled[-1].at_seconds - settled[0].at_seconds
+    for seconds in (1, 10):
+        count = max(1.0, min(seconds, span) / SENSOR_SECONDS)
+        error = _STANDARD_ERRORS * deviation / sqrt(count)
+        if _highest_ratio([samples], seconds) - error > 1 + ERROR_RATIO:
+            return True
+    return False
 
 
 def _throttling(readings: Readings, result: Result | None) -> Finding:
@@ -179,6 +212,8 @@ def measured_curve(readings: Readings, result: Result) -> Points:
     if result.is_capped or len(points := _points(readings.named("curve", "steady"))) < 2:
         return ()
     powers, speeds = zip(*points, strict=True)
+    if powers[0] <= BUDGET_RATIO_MIN and speeds[0] >= 1 - ERROR_RATIO:
+        return ()  # the steps do not wait for the GPUs
     return (*zip(powers, accumulate(speeds, max), strict=True), (1.0, 1.0))
 
 
@@ -188,14 +223,19 @@ def _speed(readings: Readings, result: Result | None) -> Finding:
     if not any(phase.step for phase in readings.phases):
         return NO_STEPS
     if not (points := measured_curve(readings, result)):
-        return None, "needs an uncapped run, and a step time at each limit"
+        return None, "needs an uncapped run, and step times that follow the limit"
     model = readings.speed_curve or DEFAULT
-    memory = _points(readings.named("curve", "memory"))
-    points += tuple(one for one in memory if one[1] < interpolate(model, one[0]))  # may be faster
-    power, speed = max(points, key=lambda one: abs(one[1] - interpolate(model, one[0])))
+    points += _points(readings.named("curve", "memory"))
+    if not (used := [point for point in points if BUDGET_RATIO_MIN <= point[0] < 1]):
+        return None, "no limit was between half of the uncapped draw and all of it"
+    power, speed = min(used, key=lambda point: point[1] - interpolate(model, point[0]))
     assumed = interpolate(model, power)
     text = f"at {power:.0%} of the uncapped draw, speed is {speed:.0%}; assumed {assumed:.0%}"
-    return abs(speed - assumed) <= SPEED_ERROR_MAX, text
+    if speed >= assumed - SPEED_ERROR_MAX:
+        return True, text
+    if readings.is_load_built_in:
+        return None, f"{text}. Matrix products are the worst case; give a typical job after --"
+    return False, text
 
 
 def _clocks(readings: Readings, result: Result | None) -> Finding:
@@ -203,6 +243,7 @@ def _clocks(readings: Readings, result: Result | None) -> Finding:
     if result is None or not (curve := readings.named("curve", "steady")):
         return STOPPED
     ratios: list[float] = []
+    used: list[float] = []
     for gpu, fastest in enumerate(readings.clock_max_megahertz):
         demand = curve[0].draw_watts(gpu)
         points = sorted(
@@ -216,13 +257,20 @@ def _clocks(readings: Readings, result: Result | None) -> Finding:
         (low, slow), (high, fast) = points[0], points[-1]
         if high > 1.2 * low and fast <= slow:
             return False, f"a GPU ran at {slow:,.0f} MHz at {low} W, and {fast:,.0f} at {high} W"
-        ratios += (w / min(1, clock / fastest) ** _CLOCK_EXPONENT / demand for w, clock in points)
+        for watts, clock in points:
+            ratios.append(watts / min(1, clock / fastest) ** _CLOCK_EXPONENT / demand)
+            if watts >= BUDGET_RATIO_MIN * demand:
+                used.append(ratios[-1])
     if not ratios:
         return None, "the agent recorded no maximum clock"
-    text = f"clocks imply {min(ratios):.0%} to {max(ratios):.0%} of the draw at the highest limit"
     if min(ratios) < CLOCK_DEMAND_RATIO_MIN:
-        return False, text
-    return (None, f"{text}, but the run was capped") if result.is_capped else (True, text)
+        return False, f"clocks imply only {min(ratios):.0%} of the draw at the highest limit"
+    if result.is_capped:
+        return None, "the run was capped, so the uncapped draw is unknown"
+    if not used:
+        return None, "no throttling limit was above half of the uncapped draw"
+    text = f"clocks imply {min(used):.0%} to {max(used):.0%} of the draw at the highest limit"
+    return max(used) <= CLOCK_DEMAND_RATIO_MAX, text
 
 
 def _module(readings: Readings, result: Result | None) -> Finding:
@@ -236,24 +284,52 @@ def _module(readings: Readings, result: Result | None) -> Finding:
             return None, "a module gave no new reading; gpu_detail_interval must be at most 10 s"
         if (limit := top.module_limit_watts) and top.module_draw_watts > limit * (1 + ERROR_RATIO):
             return False, f"a module drew {top.module_draw_watts:,.0f} W at a limit of {limit:,} W"
+        if top.module_draw_watts < high.draw_watts(gpu) * (1 - ERROR_RATIO):
+            return False, f"a module drew {top.module_draw_watts:,.0f} W, less than its GPU"
         if (fall := high.draw_watts(gpu) - low.draw_watts(gpu)) < 0.1 * high.draw_watts(gpu):
             return None, "a GPU's draw did not fall at its lowest limit"
         falls.append((top.module_draw_watts - bottom.module_draw_watts, fall))
     module, fall = min(falls, key=lambda one: one[0] / one[1])
     text = f"a module's draw fell by {module:,.0f} W when its GPU's fell by {fall:,.0f} W"
+    if module > MODULE_FALL_RATIO_MAX * fall:
+        return None, f"{text}, so its other load changed too"
     return module >= MODULE_FALL_RATIO_MIN * fall, text
+
+
+def _meter(readings: Readings, result: Result | None) -> Finding:
+    if result is None:
+        return STOPPED
+    if not (meter := readings.meter):
+        return None, "nothing measures the whole node"
+    shown = [reading.node_watts for reading in meter]
+    gpus = [reading.gpus_watts for reading in meter]
+    change = max(shown) - min(shown)
+    swing = max(gpus) - min(gpus)
+    text = f"the meter moved by {change:,.0f} W, and the GPUs' draw by {swing:,.0f} W"
+    if change < _STUCK_RATIO * swing:
+        if meter[-1].at_seconds - meter[0].at_seconds < METER_DELAY_SECONDS_MAX:
+            return None, f"{text}, in under a minute; use a longer --hold"
+        return False, text
+    if fmean(shown) < fmean(gpus):
+        return False, f"the meter showed {fmean(shown):,.0f} W for GPUs of {fmean(gpus):,.0f} W"
+    delay = result.node_meter["delay_seconds"] if result.node_meter else None
+    if delay is not None and delay > METER_DELAY_SECONDS_MAX:
+        return False, f"the node meter is {delay:.0f} s behind the GPUs"
+    return True, text
 
 
 def _reserve(readings: Readings, result: Result | None) -> Finding:
     if result is None:
         return STOPPED
-    delay = result.node_meter["delay_seconds"] if result.node_meter else None
-    if delay is not None and delay > METER_DELAY_SECONDS_MAX:
-        return False, f"the node meter is {delay:.0f} s behind the GPUs"
     if (rest := result.measured.rest_watts) is None:
         return None, "there was no usable reading of the whole node"
+    if rest > readings.reserve_watts and result.metered_rest_watts is not None:
+        if not result.metered_rest_watts:  # an upper bound proves no excess
+            return None, "the node meter is too slow for these steps; use a longer --hold"
+        rest = result.metered_rest_watts
     text = f"non-GPU draw is {rest:,} W, and the reserve {readings.reserve_watts:,} W"
-    if rest <= readings.reserve_watts and result.is_rest_understated:
+    is_final = result.has_levelled_off and not result.is_rest_understated
+    if rest <= readings.reserve_watts and not is_final:
         return None, f"{text}, but the fans may not have reached full speed"
     return rest <= readings.reserve_watts, text
 
@@ -298,7 +374,8 @@ CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]]
     "settling": (
         _settling,
         "The lowest limit is reached within power_settle",
-        "Use the measured power_settle and floor. Add any draw above the limit to the floor.",
+        "Set power_settle to the measured time. If that is unknown, repeat with a longer --hold, "
+        "and check the GPU's power sensor and firmware.",
     ),
     "pulses": (
         _pulses,
@@ -312,8 +389,8 @@ CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]]
     ),
     "speed": (
         _speed,
-        "Speed is within 10 points of the assumed curve",
-        "Run the self-test with a typical job as its load, and set its power_speed_curve.",
+        "Speed is at most 10 points below the assumed curve",
+        "Predictions are too high for this load. If it is typical, set its power_speed_curve.",
     ),
     "clocks": (
         _clocks,
@@ -325,10 +402,15 @@ CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]]
         "A superchip keeps its module limit, and its draw falls with the GPU's",
         "Add the difference, for each module, to power_rest_watts and the floor.",
     ),
+    "meter": (
+        _meter,
+        "The node meter follows the whole node's draw within 60 s",
+        "Reset the BMC, or configure a meter that covers every supply. Until then, set no peak.",
+    ),
     "reserve": (
         _reserve,
-        "The reserve covers the non-GPU draw, on a timely meter",
-        "Use the measured power_rest_watts and floor. Set no peak with a meter over 60 s late.",
+        "The reserve covers the non-GPU draw",
+        "Use the measured power_rest_watts and floor.",
     ),
     "disk": (
         _disk,

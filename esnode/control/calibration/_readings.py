@@ -22,6 +22,14 @@ class Reading(NamedTuple):
     module_limit_watts: int | None = None
 
 
+class MeterReading(NamedTuple):
+    """The node meter, and what the GPUs drew when it was read."""
+
+    at_seconds: float
+    node_watts: float
+    gpus_watts: float
+
+
 class Phase(Struct, kw_only=True):
     """A period with one load mode and one limit."""
 
@@ -60,6 +68,8 @@ class Readings(Struct, kw_only=True):
     """The reserve for non-GPU draw at the start."""
     speed_curve: tuple[tuple[float, float], ...] = ()
     """The configured `power_speed_curve`."""
+    is_load_built_in: bool = False
+    """Set by the command, which runs the load."""
     models: list[str] = []
     driver_version: str | None = None
     is_bmc_failing: bool = False
@@ -71,6 +81,7 @@ class Readings(Struct, kw_only=True):
     """The seconds of each read of the BMC's total."""
     clock_max_megahertz: list[float | None] = []
     has_modules: bool = False
+    meter: list[MeterReading] = []
     phases: list[Phase] = []
 
     def named(self, name: str, mode: str = "") -> list[Phase]:

@@ -9,11 +9,12 @@ from typing import Any
 import trio
 
 from esnode.control.calibration import CalibrationError
-from esnode.control.calibration._readings import DISK, EXIT, Phase, Reading, Readings
+from esnode.control.calibration._readings import DISK, EXIT, MeterReading, Phase, Reading, Readings
 from esnode.control.calibration.experiment import SAMPLE_SECONDS, WRITE_SECONDS, Experiment
 from esnode.readings.limits import EnforcedLimit
 
 LEVELS = (1.0, 0.0, 0.25, 0.5, 0.75)
+_LEVELS_WITHOUT_STEPS = (1.0, 0.0, 0.5)
 PULSES = ("pulse-5", "pulse-50", "pulse-500")
 POLL_SECONDS = 0.1
 """At least the rate of an agent under a budget."""
@@ -61,6 +62,7 @@ class SelfTest(Experiment):
         self._top: dict[str, int] = {}
         self._unanswered_since: float | None = None
         self._bmc: object = None
+        self._metered_since = 0.0
 
     def record_load(self, mode: str, step_seconds: Sequence[float]) -> None:
         """Record the mode that the load last confirmed, if any, and its new step times."""
@@ -75,7 +77,7 @@ class SelfTest(Experiment):
         self.mode = "steady"
         for mode in ("steady", "memory") if has_modes else ("steady",):
             if not has_modes or await self._switch(mode):
-                for level in LEVELS if self._has_steps else LEVELS[:2]:
+                for level in LEVELS if self._has_steps else _LEVELS_WITHOUT_STEPS:
                     await self._phase("curve", level, seconds / 2)
         if has_modes:
             await self._switch("steady")
@@ -187,8 +189,23 @@ class SelfTest(Experiment):
         if len(polls) < SAMPLES_MAX or seconds > POLL_SECONDS:
             polls.append(round(seconds, 4))
         self.readings.has_modules |= any(one.module for one in limits)
+        self._record_meter(limits)
         if (snapshot := self._snapshot()) and (bmc := snapshot.ipmi) and bmc is not self._bmc:
             self._bmc = bmc
             if bmc.total_call_seconds is not None:
                 self.readings.bmc_polls.append(round(bmc.total_call_seconds, 3))
         return limits
+
+    def _record_meter(self, limits: Sequence[EnforcedLimit]) -> None:
+        """Record the meter once a second, even if telemetry distrusts its reading."""
+        snapshot = self._snapshot()
+        meter = snapshot and (snapshot.power.lagging or snapshot.power.node)
+        draws = [draw for limit in limits if (draw := self._draw(limit)) is not None]
+        if not meter or meter.is_estimated or len(draws) < len(self._lowest):
+            return
+        readings = self.readings.meter
+        if not readings:
+            self._metered_since = self._clock()
+        at = round(self._clock() - self._metered_since)
+        if len(readings) < SAMPLES_MAX and not (readings and readings[-1].at_seconds == at):
+            readings.append(MeterReading(at, round(meter.power_watts), round(sum(draws))))

@@ -7,6 +7,7 @@ about five times a second: the mean time of one step, without the pauses between
 import argparse
 import importlib
 import os
+import random
 import sys
 import threading
 import time
@@ -15,6 +16,8 @@ from typing import Any
 
 MODES = ("steady", "full", "memory", "pin", "pulse-5", "pulse-50", "pulse-500")
 REPORT_SECONDS = 0.2
+QUEUED = 8
+"""Operations per step. One product takes 0.5 ms on a B300, too short to keep eight GPUs busy."""
 PINNED_BYTES_MAX = 16 * 2**30
 
 
@@ -41,14 +44,15 @@ class Load:
 
     def _step(self, mode: str) -> float:
         started = time.perf_counter()
-        for source, target in self._buffers if mode == "memory" else self._matrices:
+        count = 1 if mode == "pulse-5" else QUEUED
+        for source, target in count * (self._buffers if mode == "memory" else self._matrices):
             if mode == "memory":
                 target.copy_(source)
             else:
                 self._torch.mm(source, source, out=target)
         for gpu in self._gpus:
             self._torch.cuda.synchronize(gpu)
-        return time.perf_counter() - started
+        return (time.perf_counter() - started) / count
 
     def run(self, mode: str) -> float:
         """Work for a moment, and return the mean step time."""
@@ -60,12 +64,13 @@ class Load:
         pulse = int(mode.removeprefix("pulse-")) / 1000 if mode.startswith("pulse-") else 0.0
         steps, end = list[float](), time.perf_counter() + REPORT_SECONDS
         while not steps or time.perf_counter() < end:
-            pause_at = time.perf_counter() + pulse
+            # A fixed period would alias with the GPU's sensor, which samples every 100 ms.
+            pause_at = time.perf_counter() + pulse * random.uniform(0.5, 1.5)
             steps.append(self._step(mode))
             while time.perf_counter() < pause_at:
                 steps.append(self._step(mode))
             if pulse:
-                time.sleep(pulse)
+                time.sleep(pulse * random.uniform(0.5, 1.5))
         return sum(steps) / len(steps)
 
 

@@ -10,6 +10,8 @@ from statistics import fmean
 from typing import Literal
 
 from cluster.base.structs import dataclass
+from esnode.control.calibration._full_load import HOLD_SECONDS_MIN, FullLoad
+from esnode.power.measure.compliance import _allows, _floor_share_watts, _is_near_minimum
 from esnode.power.measure.settling import ERROR_RATIO
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.plan.split import NodePart, floor_watts
@@ -24,6 +26,18 @@ _LATE_METER = (
     "The node meter lags behind the GPUs or is stuck, so floor and power_rest_watts are unknown. "
     "Use a --hold of several minutes."
 )
+_PARTIAL_METER = (
+    "The node meter shows hardly more than the GPUs draw, so floor and power_rest_watts are "
+    "unknown. Check that it covers every power supply, and check power_supply_efficiency."
+)
+_QUICK_RUN = (
+    "The GPUs were not held at full load, so the fans may run faster than measured. To lower the "
+    f"reserve, use a --hold of at least {HOLD_SECONDS_MIN:g}s."
+)
+_REST_RATIO_MIN = 0.03
+"""A smaller non-GPU draw, relative to the GPUs' draw, is implausible."""
+_RESPONSE_RATIO_MIN = 1.1
+"""A GPU that misses its lowest limit must draw this much more at its highest."""
 
 Verdict = Literal["obeyed", "exceeded", "rejected", "unknown"]
 
@@ -51,6 +65,8 @@ class Step:
     """Steady meter readings, less supply losses and the draw of devices that have a limit."""
     hot_gpus: set[str] = field(default_factory=set)
     """The GPUs that reported thermal throttling."""
+    is_rest_fitted: bool = False
+    """The meter was too slow for the step, so `rest_watts` is the upper bound of a fitted line."""
 
     def steady_watts(self, gpu: str, since_seconds: float = -math.inf) -> list[float]:
         """Return a GPU's steady readings."""
@@ -95,18 +111,31 @@ class Result:
     """A limit below the default held the load back even in the high steps."""
     is_rest_understated: bool = False
     """The fans may not have reached the speed of full load."""
+    has_levelled_off: bool = False
+    """The non-GPU draw was flat after minutes of full load. Agents before 0.6.0 never set it."""
+    metered_rest_watts: int | None = None
+    """If the steps gave only an upper bound: the draw at full load, or 0 without full load."""
 
 
 def analyze(
-    steps: Sequence[Step], parts: Sequence[NodePart], efficiency: Efficiency, margin_ratio: float
+    steps: Sequence[Step],
+    parts: Sequence[NodePart],
+    efficiency: Efficiency,
+    margin_ratio: float,
+    full_load: FullLoad | None = None,
 ) -> Result:
     """Return the result for the devices in `parts`."""
     gpus = [_analyze_gpu(steps, gpu, watts) for gpu, watts in lowest_limits(parts).items()]
-    highest, under_load = _rest_watts(steps)
-    meter_problem = _meter_problem(highest, under_load)
+    highest, _ = _rest_watts(steps)
+    meter_problem = _meter_problem(steps)
+    if full_load and full_load.rest_watts:
+        highest = max(highest, full_load.rest_watts)
+    gpus_watts = sum(gpu.high_draw_watts or 0 for gpu in gpus)
+    if not meter_problem and highest < _REST_RATIO_MIN * gpus_watts:
+        meter_problem = _PARTIAL_METER
     rest = None if meter_problem else highest
     settle = _worst([gpu.settle_seconds for gpu in gpus])
-    excess = sum(max(0, (gpu.low_draw_watts or 0) - gpu.lowest_limit_watts) for gpu in gpus)
+    excess = sum(map(_excess_watts, gpus))
 
     def scaled(factor: float) -> Parameters:
         watts = None if rest is None else math.ceil(rest * factor)
@@ -121,11 +150,9 @@ def analyze(
         )
 
     capped = list(_cap_warnings(steps, parts))
-    doubts = [
-        *capped,
-        *_heat_warnings(steps),
-        *([] if meter_problem else _fan_warnings(under_load)),
-    ]
+    doubts = [*capped, *_heat_warnings(steps, full_load)]
+    if not (meter_problem or capped):
+        doubts += filter(None, [full_load.problem if full_load else _QUICK_RUN])
     return Result(
         gpus=gpus,
         measured=scaled(1.0),
@@ -133,12 +160,22 @@ def analyze(
         warnings=[*doubts, *filter(None, [meter_problem])],
         is_capped=bool(capped),
         is_rest_understated=bool(doubts),
+        has_levelled_off=bool(full_load and full_load.has_levelled_off),
+        metered_rest_watts=math.ceil((full_load and full_load.rest_watts) or 0)
+        if any(step.is_rest_fitted for step in steps)
+        else None,
     )
+
+
+def _excess_watts(gpu: GpuResult) -> int:
+    """Return what a GPU adds to the floor by drawing more than its lowest limit."""
+    lowest = gpu.lowest_limit_watts
+    return _floor_share_watts(lowest, gpu.low_draw_watts or 0) - lowest
 
 
 def is_meter_late(steps: Sequence[Step]) -> bool:
     """Whether the node meter lagged behind these steps."""
-    return _meter_problem(*_rest_watts(steps)) == _LATE_METER
+    return _meter_problem(steps) == _LATE_METER
 
 
 def _rest_watts(steps: Sequence[Step]) -> tuple[float, list[float]]:
@@ -158,9 +195,15 @@ def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResul
         return GpuResult(uuid=gpu, verdict="unknown", lowest_limit_watts=lowest_watts)
     low = [step for step in steps if step.is_low]
     high = [step for step in steps if not step.is_low]
+    low_watts = max(fmean(step.steady_watts(gpu)) for step in low)
+    high_watts = max(fmean(step.steady_watts(gpu)) for step in high)
+    reachable = float(lowest_watts)
+    responds = high_watts >= _RESPONSE_RATIO_MIN * low_watts
+    if not _allows(lowest_watts, low_watts) and _is_near_minimum(lowest_watts, low_watts):
+        reachable = low_watts if responds else reachable
     ratios = []
     for step in steps:
-        limit = lowest_watts if step.is_low else max(s.limit_watts for s in step.samples[gpu])
+        limit = reachable if step.is_low else max(s.limit_watts for s in step.samples[gpu])
         ratios.append([watts / limit for watts in step.steady_watts(gpu)])
     verdict: Verdict = "obeyed"
     if not all(gpu in step.written_seconds for step in low):
@@ -171,9 +214,9 @@ def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResul
         uuid=gpu,
         verdict=verdict,
         lowest_limit_watts=lowest_watts,
-        low_draw_watts=round(max(fmean(step.steady_watts(gpu)) for step in low)),
-        high_draw_watts=round(max(fmean(step.steady_watts(gpu)) for step in high)),
-        settle_seconds=_worst([_settle_seconds(step, gpu, lowest_watts) for step in low])
+        low_draw_watts=round(low_watts),
+        high_draw_watts=round(high_watts),
+        settle_seconds=_worst([_settle_seconds(step, gpu, reachable) for step in low])
         if verdict == "obeyed"
         else None,
         overshoot_ratio=None
@@ -182,7 +225,7 @@ def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResul
     )
 
 
-def _settle_seconds(step: Step, gpu: str, limit_watts: int) -> float | None:
+def _settle_seconds(step: Step, gpu: str, limit_watts: float) -> float | None:
     allowed, samples = limit_watts * (1.0 + ERROR_RATIO), step.samples[gpu]
     for index, sample in enumerate(samples):
         if sample.limit_watts > limit_watts or sample.draw_watts > allowed:
@@ -213,28 +256,26 @@ def _cap_warnings(steps: Sequence[Step], parts: Sequence[NodePart]) -> Iterator[
             return
 
 
-def _heat_warnings(steps: Sequence[Step]) -> Iterator[str]:
-    if hot := {gpu for step in steps for gpu in step.hot_gpus}:
+def _heat_warnings(steps: Sequence[Step], full_load: FullLoad | None) -> Iterator[str]:
+    hot = {gpu for step in steps for gpu in step.hot_gpus}
+    if hot := hot | (full_load.hot_gpus if full_load else set()):
         yield (
             f"{len(hot)} GPU(s) were thermally throttled, so the figures may be too low. "
             "Check the cooling, then calibrate again."
         )
 
 
-def _meter_problem(rest_watts: float, under_load: Sequence[float]) -> str:
+def _meter_problem(steps: Sequence[Step]) -> str:
     """Return why the meter's readings give no non-GPU draw; empty if they do."""
+    rest_watts, under_load = _rest_watts(steps)
     if rest_watts <= 0:
         return (
             "Non-GPU draw is unknown: there was no usable reading of the whole node's power. "
             "Enable IPMI or configure a node meter; a slow meter needs a longer --hold. "
             "Under a budget, the node's cap must also be steady."
         )
-    return _LATE_METER if rest_watts > max(under_load) * (1.0 + REST_SPREAD_RATIO) else ""
-
-
-def _fan_warnings(under_load: Sequence[float]) -> Iterator[str]:
-    if len(under_load) > 1 and under_load[-1] > under_load[-2] * (1.0 + ERROR_RATIO):
-        yield (
-            "Non-GPU draw was still rising, so floor and power_rest_watts may be too low. "
-            "Use a longer --hold, so that the fans reach their final speed."
-        )
+    draws = [sum(fmean(step.steady_watts(gpu) or [0.0]) for gpu in step.samples) for step in steps]
+    allowed = REST_SPREAD_RATIO * max(under_load)
+    if (swing := max(draws) - min(draws)) > ERROR_RATIO * max(draws):
+        allowed = min(allowed, swing / 2)  # a stuck meter shows the whole swing as other load
+    return _LATE_METER if rest_watts > max(under_load) + allowed else ""

@@ -6,10 +6,17 @@ from statistics import fmean
 import trio
 
 from esnode.control.calibration import CalibrationError
-from esnode.control.calibration.analysis import Sample, Step, is_meter_late, lowest_limits
+from esnode.control.calibration._full_load import (
+    FULL_RATIO,
+    HOLD_SECONDS_MIN,
+    WINDOW_SECONDS,
+    FullLoad,
+)
+from esnode.control.calibration.analysis import Result, Sample, Step, is_meter_late, lowest_limits
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.plan.draw_feedback import NodeDrawTracker
 from esnode.readings.limits import EnforcedLimit
+from esnode.readings.power import METER_AGE_SECONDS_MAX
 from esnode.readings.schemas.power import NodeMeterStatus
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.thermal_severity import SLOWDOWN_BITS
@@ -18,6 +25,8 @@ STEPS = 6
 _LONG_HOLD_SECONDS = 53.0
 """Half of it outlasts a typical BMC's delay, and it is no multiple of a usual refresh period."""
 SAMPLE_SECONDS = 0.025
+_FULL_LOAD_POLL_SECONDS = 0.47
+"""No multiple of a sensor's period."""
 WRITE_SECONDS = 5.0
 """How long a step waits for the GPUs to accept a limit."""
 LOAD_SECONDS = 180.0
@@ -50,6 +59,7 @@ class Experiment:
         self._snapshot = snapshot
         self._clock = clock
         self._hold_seconds = hold_seconds
+        self._is_quick = hold_seconds < HOLD_SECONDS_MIN
         self.parts, self.efficiency = writer.devices.parts(), writer.devices.efficiency
         self._lowest = lowest_limits(self.parts)
         self._highest = {
@@ -78,6 +88,44 @@ class Experiment:
         steps += await self._run_steps(2, "the node meter lags; long step")
         return True
 
+    async def hold_full_load(self, result: Result) -> FullLoad | None:
+        """Load the GPUs until the non-GPU draw is flat; None if that would show nothing."""
+        if self._is_quick or result.is_capped or result.measured.rest_watts is None:
+            return None
+        self.progress = "full load until the non-GPU draw levels off: 5 to 20 minutes"
+        full_load = FullLoad()
+        while not full_load.is_over:
+            await self._watch_window(full_load)
+        return full_load
+
+    async def _watch_window(self, full_load: FullLoad) -> None:
+        draws: dict[str, list[float]] = {gpu: [] for gpu in self._lowest}
+        others: list[float] = []
+        end = self._clock() + WINDOW_SECONDS
+        while self._clock() < end:
+            for limit in await self._read():
+                if (draw := self._draw(limit)) is not None:
+                    draws[limit.device].append(draw)
+            snapshot = self._snapshot()
+            full_load.hot_gpus |= _hot_gpus(snapshot)
+            meter = snapshot.power.node if snapshot else None
+            if meter and not meter.is_estimated and meter.age_seconds <= METER_AGE_SECONDS_MAX:
+                others.append(self._without_cpus(meter.power_watts))
+            await trio.sleep(_FULL_LOAD_POLL_SECONDS)
+        means = {gpu: fmean(watts or [0.0]) for gpu, watts in draws.items()}
+        ranges = (part.range for part in self.parts if part.range.device in means)
+        is_full = all(
+            means[gpu.device] >= FULL_RATIO * (gpu.default_watts or gpu.maximum_watts)
+            for gpu in ranges
+        )
+        full_load.add(fmean(others) - sum(means.values()) if others else None, is_full=is_full)
+
+    def _without_cpus(self, meter_watts: float) -> float:
+        """Return the supplies' load, less the CPUs that have a limit and a known draw."""
+        devices = self._writer.devices
+        cpus = [part.range.device for part in self.parts if part.range.kind == "cpu"]
+        return devices.efficiency.load_watts(meter_watts) - (devices.draws.total_watts(cpus) or 0.0)
+
     async def _run_steps(self, count: int, name: str) -> list[Step]:
         steps = []
         for number in range(1, count + 1):
@@ -101,6 +149,7 @@ class Experiment:
         for step in steps:
             draws = [step.steady_watts(gpu) for gpu in self._lowest]
             step.rest_watts = []
+            step.is_rest_fitted = True
             if all(draws):
                 limited = sum(map(fmean, draws)) + (devices.draws.total_watts(cpus) or 0.0)
                 watts = sum(tracker.meter.estimator.fit.predict(limited, now))  # errs upwards
@@ -183,16 +232,13 @@ class Experiment:
             self._steady = {}
 
     def _sample_meter(self, step: Step, snapshot: Snapshot) -> None:
-        meter, devices = snapshot.power.node, self._writer.devices
+        meter = snapshot.power.node
         if meter is None or meter.is_estimated:
             return
         since = self._changed_seconds + self._hold_seconds / 2
-        cpus = [part.range.device for part in self.parts if part.range.kind == "cpu"]
         if len(self._steady) == len(self._lowest) and self._clock() - meter.age_seconds >= since:
-            # An unknown CPU draw is not subtracted, which errs on the safe side.
             gpus_watts = sum(total / count for total, count in self._steady.values())
-            limited = gpus_watts + (devices.draws.total_watts(cpus) or 0.0)
-            step.rest_watts.append(devices.efficiency.load_watts(meter.power_watts) - limited)
+            step.rest_watts.append(self._without_cpus(meter.power_watts) - gpus_watts)
 
     async def _read(self) -> list[EnforcedLimit]:
         return [limit for limit in await self._writer.read() if limit.device in self._lowest]

@@ -24,7 +24,7 @@ from esnode.power.controller import PowerController
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.plan.arbiter import ClaimSource
 from esnode.runtime.state_file import StateFile
-from esnode.workloads.job import LIVE
+from esnode.workloads._model.job import LIVE
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:  # imported on first use, because most agents never calibrate
@@ -93,6 +93,13 @@ class Calibrator:
             self._requested = trio.Event()
             assert self._run is not None
             await self._calibrate(self._run)
+
+    @property
+    def has_node_meter(self) -> bool:
+        """Whether anything measures the whole node's draw."""
+        snapshot = self._work.snapshot
+        meter = snapshot and (snapshot.power.lagging or snapshot.power.node)
+        return bool(meter and not meter.is_estimated)
 
     def check(self) -> CapWriter:
         """Return the cap writer if a calibration can start; otherwise raise `CalibrationError`."""
@@ -167,9 +174,12 @@ class Calibrator:
             meter = experiment.allow_for_meter_delay(steps, tracker)
             if await experiment.repeat_for_late_meter(steps):
                 meter = experiment.allow_for_meter_delay(steps, tracker)
-            result = await trio.to_thread.run_sync(
+            judge = partial(
                 analyze, steps, experiment.parts, experiment.efficiency, run.margin_ratio
             )
+            result = await trio.to_thread.run_sync(judge)
+            if full_load := await experiment.hold_full_load(result):
+                result = await trio.to_thread.run_sync(judge, full_load)
             if run.self_test:
                 await run.self_test.run_phases(result.measured.settle_seconds)
             run.result = replace(result, node_meter=meter)
@@ -237,7 +247,7 @@ class Calibrator:
         if (reason := self._limits.node_error()) or not isinstance(power.hardware, CapWriter):
             yield reason
             return
-        if power.deps.is_let_go():
+        if power.deps.is_released():
             yield "the GPUs are released; run `esnode release --resume`"
         if self._executor.rules.pause_of(EVERYTHING):
             yield PAUSED
@@ -259,9 +269,7 @@ class Calibrator:
         for gpu in snapshot.gpus:
             if gpu.reading is None:
                 yield f"{gpu.uuid} cannot be read: {gpu.reason}"
-            elif (gpu.reading.utilization_ratio or 0.0) > BUSY_RATIO or any(
-                process.kind == "compute" for process in gpu.reading.processes or ()
-            ):
+            elif (gpu.reading.utilization_ratio or 0.0) > BUSY_RATIO or gpu.reading.work_processes:
                 yield f"GPU {gpu.index} is in use; stop its workload, then retry"
 
     def _limited_gpus(self) -> Iterator[str]:

@@ -31,11 +31,11 @@ from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import ActionResult, Evidence, Execute, Proposal, Ticket
 from esnode.runtime.state_file import NewerStateFile
 from esnode.runtime.timer import sleep_aligned
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.records import StopPurpose
+from esnode.workloads._process.process_checks import why_job_protected
 from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.job import Job, Phase
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.process_checks import why_protected
-from esnode.workloads.records import StopPurpose
 
 log = structlog.get_logger("esnode.heat")
 
@@ -322,7 +322,7 @@ class CoolingController:
 
     async def _stop_refusal(self, job: Job) -> str:
         return self._hot_job(job).why_it_stays or await trio.to_thread.run_sync(
-            why_protected, self._work.pids_of(job.id), job.owner.uid
+            why_job_protected, job, self._work.pids_of(job.id)
         )
 
     async def _drain(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
@@ -333,7 +333,7 @@ class CoolingController:
         last_reasons: dict[str, str] = {}
 
         async def ask(job: Job) -> None:
-            runner = self._work.tenders.get(job.id)
+            runner = self._work.runners.get(job.id)
             if runner is None or not self._hot_job(job).can_save:
                 last_reasons[job.name] = "does not support checkpoints"
             else:
@@ -355,7 +355,7 @@ class CoolingController:
             line = (
                 f"GPU {decision.gpu} is {decision.word} but "
                 f"{hot.shown} is not stopped: {reason}; "
-                "the job may still migrate, otherwise check the GPU"
+                f"`esnode why {hot.name}` shows whether it can move instead; if not, check the GPU"
             )
             self._warn_once(episode, line)
             return

@@ -17,6 +17,7 @@ from esnode.drivers._limits_only import read_limits_only, read_range_only
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.clocks import set_clock_limit
 from esnode.drivers.limits.base import LOWEST_RATIO, FoundDevices
+from esnode.readings._gpu_models import is_workstation_card
 from esnode.readings.gpu import GpuIdentity
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, LimitRange, round_up
@@ -69,6 +70,7 @@ class GpuLimits:
             minimum_watts=math.ceil(low),
             maximum_watts=math.ceil(high),
             default_watts=round_up(reading.power_limit_default_watts),
+            is_workstation_card=is_workstation_card(reading.identity.name),
         )
 
     def enforced(self, device: str) -> EnforcedLimit:

@@ -42,8 +42,15 @@ from esnode.drivers.simulated.machine import (
     SweepSet,
     Xid,
 )
-from esnode.drivers.simulated.parts import CURVES, PARTS, GpuModel, board_variation, parse_spec
-from esnode.drivers.simulated.physics import advance, idle_celsius, operate
+from esnode.drivers.simulated.parts import (
+    _EARLIER_LOWEST_WATTS,
+    CURVES,
+    PARTS,
+    GpuModel,
+    board_variation,
+    parse_spec,
+)
+from esnode.drivers.simulated.physics import _lowest_limit_watts, advance, idle_celsius, operate
 from esnode.drivers.simulated.slices import check_split
 
 INLET_DEFAULT_CELSIUS = 30.0
@@ -98,6 +105,7 @@ def _new_gpu(uuid: str, index: int, model: GpuModel, inlet_celsius: float) -> Gp
         limit_in_force_watts=model.limit_default_watts,
         temperature_celsius=idle_celsius(model, uuid, inlet_celsius),
         power_average_watts=board_variation(model.key, uuid).idle_watts,
+        lowest_limit_watts=model.limit_min_watts if model.key in _EARLIER_LOWEST_WATTS else UNSET,
     )
 
 
@@ -202,9 +210,10 @@ def check_limit(gpu: Gpu, watts: int) -> None:
     model = PARTS[gpu.part]
     if REFUSE_LIMIT in gpu.faults:
         raise ChangeRefused(f"GPU {gpu.index} refuses power limits (simulated fault)")
-    if not model.limit_min_watts <= watts <= model.limit_max_watts:
+    lowest_watts = _lowest_limit_watts(gpu)
+    if not lowest_watts <= watts <= model.limit_max_watts:
         raise ChangeRefused(
-            f"GPU {gpu.index} ({model.name}) takes {model.limit_min_watts} to"
+            f"GPU {gpu.index} ({model.name}) takes {lowest_watts} to"
             f" {model.limit_max_watts} W, not {watts} W"
         )
 
@@ -292,6 +301,7 @@ def _restart(gpu: Gpu, machine: Machine, event: Rebooted, *, keeps_limit: bool) 
     is_cold = event.is_host_reboot or gpu.is_shut_down
     fresh = replace(
         fresh,
+        lowest_limit_watts=gpu.lowest_limit_watts,
         temperature_celsius=fresh.temperature_celsius if is_cold else gpu.temperature_celsius,
         cooling_ratio=gpu.cooling_ratio,
         faults=tuple(

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 from esnode.drivers.simulated.machine import Gpu, Machine
-from esnode.drivers.simulated.parts import CURVES, PARTS, GpuModel
+from esnode.drivers.simulated.parts import _MODULE_CPU_WATTS, CURVES, PARTS, GpuModel
 from esnode.drivers.simulated.physics import (
     link_bytes_per_second,
     memory_used_bytes,
@@ -15,6 +15,7 @@ from esnode.drivers.simulated.physics import (
     performance_ratio,
 )
 from esnode.drivers.simulated.slices import Slice, slices_of
+from esnode.readings._gpu_models import GPUS_PER_MODULE
 from esnode.readings.gpu import EccCount
 from esnode.readings.gpu_detail import (
     ACTIVE,
@@ -70,6 +71,9 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
         fabric=GpuFabric(state="completed", status="success", clique_id=0, problems=())
         if is_joined
         else None,
+        scope_power_watts=(("module", _module_draw_watts(gpu, machine)),)
+        if model.module_watts
+        else (),
         is_retirement_pending=False,
         is_sram_threshold_exceeded=False,
         remap_banks=(("max", BANKS), ("high", 0), ("partial", 0), ("low", 0), ("none", 0)),
@@ -78,6 +82,14 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
         if has_instances and gpu.mig_profiles
         else None,
         absent=absent if model.links else (*absent, NO_LINKS),
+    )
+
+
+def _module_draw_watts(gpu: Gpu, machine: Machine) -> float:
+    module = gpu.index // GPUS_PER_MODULE
+    gpus = (other for other in machine.gpus if other.index // GPUS_PER_MODULE == module)
+    return _MODULE_CPU_WATTS + sum(
+        operate(other, machine.inlet_celsius).draw_watts for other in gpus
     )
 
 

@@ -27,7 +27,7 @@ from esnode.drivers.simulated.machine import (
     Machine,
     Xid,
 )
-from esnode.drivers.simulated.parts import canonical_spec
+from esnode.drivers.simulated.parts import PARTS, canonical_spec, parse_spec
 from esnode.drivers.simulated.physics import (
     advance_gpu,
     chassis_power_watts,
@@ -137,6 +137,11 @@ class SimulatedGpus:
         """Descriptions of repairs made to the machine's files."""
         return self._store.repairs
 
+    @property
+    def has_meter(self) -> bool:
+        """Whether anything measures the whole machine. A workstation has no BMC."""
+        return not all(model.is_workstation_card for model in parse_spec(self._spec))
+
     def discover(self) -> GpuInventory:
         """List the GPUs, building the machine at the first call if its file is absent.
 
@@ -187,6 +192,8 @@ class SimulatedGpus:
             DriverUnavailable: the machine's file cannot be used.
         """
         state, machine = self._answering(gpu)
+        if PARTS[state.part].module_watts:  # the module's other GPU counts too
+            machine = self._now()
         return read_detail(state, machine, has_instances=has_instances)
 
     def read_power_limit(self, gpu: GpuIdentity) -> EnforcedLimit:

@@ -17,6 +17,7 @@ METER_LOST = "meter-lost"
 _SUPPLY_FAILED = "supply-failed"
 _NEEDS_RESET = "needs-reset"
 _POWER_BRAKE = "power-brake"
+_PERSISTENCE_OFF = "persistence-off"
 XID = "xid"
 ECC_CORRECTED = "ecc-corrected"
 ECC_UNCORRECTED = "ecc-uncorrected"
@@ -33,6 +34,7 @@ STANDING_FAULTS = (
     _SUPPLY_FAILED,
     _NEEDS_RESET,
     _POWER_BRAKE,
+    _PERSISTENCE_OFF,
 )
 """Faults that last until they are cleared."""
 
@@ -134,6 +136,8 @@ class Gpu:
     clock_limit_megahertz: int | UnsetType = UNSET
     sweep: tuple[SweepPoint, ...] | UnsetType = UNSET
     """Replaces the curve of the load's kind. Ordered by limit."""
+    lowest_limit_watts: int | UnsetType = UNSET
+    """Set for a model whose lowest limit was another in earlier releases."""
 
     @property
     def is_lost(self) -> bool:

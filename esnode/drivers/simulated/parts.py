@@ -1,10 +1,15 @@
-"""Catalog of simulated GPU models. Figures without a source are marked as fitted."""
+"""Catalog of simulated GPU models. Figures without a source are marked as fitted.
+
+Names and power limits come from `esnode.readings._gpu_models`.
+"""
 
 import hashlib
 import re
 from functools import lru_cache
+from typing import Any
 
 from cluster.base.structs import dataclass, replace
+from esnode.readings._gpu_models import MODELS
 
 MEBIBYTE = 1024 * 1024
 MEGAHERTZ = 1_000_000.0
@@ -119,19 +124,44 @@ class GpuModel:
     is_mig_supported: bool
     chassis_share_watts: float
     """This GPU's share of everything else in the machine: CPUs, memory, fans, network cards."""
+    fans_watts: float = 0.0
+    """The part of that share which the chassis fans draw at full heat, and less in a cooler GPU."""
+    host_watts: float = 0.0
+    """What a workstation draws once, however many cards it has."""
+    module_watts: int | None = None
+    """The limit of the superchip that holds two such GPUs."""
+
+    @property
+    def is_workstation_card(self) -> bool:
+        """Such a card has fans and a display server, and its machine has no power meter."""
+        return self.host_watts > 0
+
+
+def _variant(base: GpuModel, key: str, **differences: Any) -> GpuModel:
+    power = MODELS[key]
+    return replace(
+        base,
+        key=key,
+        name=power.name,
+        limit_default_watts=power.default_watts,
+        limit_min_watts=power.lowest_watts,
+        limit_max_watts=power.default_watts,
+        module_watts=power.module_watts,
+        **differences,
+    )
 
 
 H100 = GpuModel(
     key="h100",
-    name="NVIDIA H100 80GB HBM3",
+    name=MODELS["h100"].name,
     architecture="hopper",
     pci_device_id="0x233010de",
     memory_total_bytes=81559 * MEBIBYTE,
     memory_reserved_bytes=479 * MEBIBYTE,
     bar1_total_bytes=131072 * MEBIBYTE,
-    limit_default_watts=700,
-    limit_min_watts=200,
-    limit_max_watts=700,
+    limit_default_watts=MODELS["h100"].default_watts,
+    limit_min_watts=MODELS["h100"].lowest_watts,
+    limit_max_watts=MODELS["h100"].default_watts,
     idle_watts=69.6,
     clock_idle_hertz=345 * MEGAHERTZ,
     clock_max_hertz=1980 * MEGAHERTZ,
@@ -162,10 +192,9 @@ after some 30 s at 634 W). Settle: an initial estimate, not calibrated.
 Chassis share: a DGX H100 draws 8.4 kW in training of which its GPUs draw some 5.4 kW (IEEE Access
 2025), through power supplies of `SUPPLY_EFFICIENCY_RATIO`."""
 
-H200 = replace(
+H200 = _variant(
     H100,
-    key="h200",
-    name="NVIDIA H200",
+    "h200",
     pci_device_id="0x233510de",
     memory_total_bytes=143771 * MEBIBYTE,
     memory_reserved_bytes=640 * MEBIBYTE,
@@ -173,23 +202,20 @@ H200 = replace(
     idle_watts=75.0,
     clock_memory_idle_hertz=3201 * MEGAHERTZ,
     clock_memory_hertz=3201 * MEGAHERTZ,
+    fans_watts=110.0,
 )
 """Source: an H100 with larger memory, same 200 to 700 W range; idle from the 64 to 80 W that
 700 W parts show. Memory sizes and clocks are as commonly listed, not from a capture of our own."""
 
-B200 = replace(
+B200 = _variant(
     H100,
-    key="b200",
-    name="NVIDIA B200",
+    "b200",
     architecture="blackwell",
     pci_device_id="0x290110de",
     memory_total_bytes=183359 * MEBIBYTE,
     memory_reserved_bytes=717 * MEBIBYTE,
     bar1_total_bytes=262144 * MEBIBYTE,
-    limit_default_watts=1000,
-    limit_min_watts=500,
-    limit_max_watts=1000,
-    idle_watts=140.0,
+    idle_watts=197.0,
     clock_idle_hertz=120 * MEGAHERTZ,
     clock_max_hertz=1965 * MEGAHERTZ,
     clock_memory_idle_hertz=3996 * MEGAHERTZ,
@@ -199,22 +225,21 @@ B200 = replace(
     link_version="5.0",
     multiprocessors=148,
     chassis_share_watts=450.0,
+    fans_watts=180.0,
 )
 """Source: 1000 W rating (DGX B200 guide, 14.3 kW for eight); memory clock of 3996 MHz (pytorch/ao
-pull request 4002). The 500 W minimum is that of its Blackwell successor: taken as the cautious
-value, since a floor that is too high only makes budgets harder to meet. The rest fitted by us."""
+pull request 4002). Some boards idle above their lowest limit, as captured. The rest is fitted."""
 
-A100 = replace(
+_EARLIER_LOWEST_WATTS = {"b200": 500}
+"""Machines that a release before 0.6.0 created keep the lowest limit that they had."""
+
+A100 = _variant(
     H100,
-    key="a100",
-    name="NVIDIA A100-SXM4-80GB",
+    "a100",
     architecture="ampere",
     pci_device_id="0x20b210de",
     memory_total_bytes=81920 * MEBIBYTE,
     memory_reserved_bytes=571 * MEBIBYTE,
-    limit_default_watts=400,
-    limit_min_watts=100,
-    limit_max_watts=400,
     idle_watts=55.0,
     clock_idle_hertz=210 * MEGAHERTZ,
     clock_max_hertz=1410 * MEGAHERTZ,
@@ -233,23 +258,20 @@ A100 = replace(
     multiprocessors=108,
     has_activity=False,
     chassis_share_watts=260.0,
+    fans_watts=80.0,
 )
 """Source: 100 to 400 W and 1410 MHz as nvidia-smi lists them for the SXM4 part (nvidia-docker
 issue 1648); chassis from the 6.5 kW DGX A100. Memory, temperatures and thermal constants are taken
 by us without a capture of the 80 GB part."""
 
-L40S = replace(
+L40S = _variant(
     H100,
-    key="l40s",
-    name="NVIDIA L40S",
+    "l40s",
     architecture="ada",
     pci_device_id="0x26b910de",
     memory_total_bytes=46068 * MEBIBYTE,
     memory_reserved_bytes=569 * MEBIBYTE,
     bar1_total_bytes=65536 * MEBIBYTE,
-    limit_default_watts=350,
-    limit_min_watts=100,
-    limit_max_watts=350,
     idle_watts=35.0,
     clock_idle_hertz=210 * MEGAHERTZ,
     clock_max_hertz=2520 * MEGAHERTZ,
@@ -269,12 +291,70 @@ L40S = replace(
     has_activity=False,
     is_mig_supported=False,
     chassis_share_watts=180.0,
+    fans_watts=50.0,
 )
 """Source: memory layout of the 46068 MiB Ada boards (open-gpu-kernel-modules issue 874); the data
 sheet's 350 W and 2520 MHz; GDDR6 without a memory sensor. The 100 W minimum, temperatures and
 thermal constants are taken by us without a capture of the part."""
 
-PARTS = {model.key: model for model in (H100, H200, B200, A100, L40S)}
+_GB200 = _variant(
+    B200,
+    "gb200",
+    pci_device_id="0x294110de",
+    idle_watts=164.0,
+    thermal_resistance_celsius_per_watt=0.035,
+    chassis_share_watts=250.0,
+    fans_watts=20.0,
+)
+"""A liquid-cooled B200; four make a tray. The chassis share, with the Grace CPU, is assumed."""
+
+_MODULE_CPU_WATTS = 100.0
+"""The assumed draw of a Grace CPU, which keeps a module within its limit."""
+
+_RTX4090 = _variant(
+    L40S,
+    "rtx4090",
+    pci_device_id="0x268410de",
+    memory_total_bytes=24564 * MEBIBYTE,
+    memory_reserved_bytes=480 * MEBIBYTE,
+    bar1_total_bytes=32768 * MEBIBYTE,
+    idle_watts=22.0,
+    clock_memory_hertz=10501 * MEGAHERTZ,
+    thermal_resistance_celsius_per_watt=0.1,
+    max_operating_celsius=88.0,
+    multiprocessors=128,
+    chassis_share_watts=20.0,
+    fans_watts=0.0,
+    host_watts=260.0,
+)
+"""With two cards, the rest of the machine draws the 300 W that one Threadripper workstation did.
+Memory and clocks are as commonly listed, and the thermal constants are fitted."""
+_RTX3090 = _variant(
+    _RTX4090,
+    "rtx3090",
+    architecture="ampere",
+    pci_device_id="0x220410de",
+    clock_max_hertz=2100 * MEGAHERTZ,
+    clock_memory_hertz=9751 * MEGAHERTZ,
+    thermal_resistance_celsius_per_watt=0.13,
+    multiprocessors=82,
+)
+_RTX5090 = _variant(
+    _RTX4090,
+    "rtx5090",
+    architecture="blackwell",
+    pci_device_id="0x2b8510de",
+    memory_total_bytes=32607 * MEBIBYTE,
+    clock_memory_hertz=14001 * MEGAHERTZ,
+    thermal_resistance_celsius_per_watt=0.08,
+    pcie_link_generation=5,
+    multiprocessors=170,
+)
+
+PARTS = {
+    model.key: model
+    for model in (H100, H200, B200, A100, L40S, _GB200, _RTX3090, _RTX4090, _RTX5090)
+}
 
 SUPPLY_EFFICIENCY_RATIO = 0.94
 """Near the peak efficiency of an 80 PLUS Titanium supply."""

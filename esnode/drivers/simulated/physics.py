@@ -19,6 +19,7 @@ from msgspec import UNSET
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.simulated.machine import _POWER_BRAKE, HIGH_FLOOR, LOST, Gpu, Machine
 from esnode.drivers.simulated.parts import (
+    _EARLIER_LOWEST_WATTS,
     COMPUTE,
     CURVES,
     MEGAHERTZ,
@@ -61,6 +62,12 @@ def board(gpu: Gpu) -> tuple[GpuModel, BoardVariation]:
     return PARTS[gpu.part], board_variation(gpu.part, gpu.uuid)
 
 
+def _lowest_limit_watts(gpu: Gpu) -> int:
+    if gpu.lowest_limit_watts is not UNSET:
+        return gpu.lowest_limit_watts
+    return _EARLIER_LOWEST_WATTS.get(gpu.part, PARTS[gpu.part].limit_min_watts)
+
+
 def full_demand_watts(gpu: Gpu, kind: str) -> float:
     """Return the unthrottled draw of this workload type at full load."""
     model, variation = board(gpu)
@@ -97,8 +104,8 @@ def _limited_watts(gpu: Gpu, demanded: float) -> float:
         draws = [(point.limit_ratio, point.draw_ratio) for point in gpu.sweep]
         draw_ratio = interpolate(draws, gpu.limit_in_force_watts / model.limit_max_watts)
         demanded = min(demanded, max(variation.idle_watts, draw_ratio * model.limit_max_watts))
-    floor = _HIGH_FLOOR_RATIO * model.limit_min_watts if HIGH_FLOOR in gpu.faults else 0.0
-    return min(demanded, max(floor, float(gpu.limit_in_force_watts)))
+    floor = _HIGH_FLOOR_RATIO * _lowest_limit_watts(gpu) if HIGH_FLOOR in gpu.faults else 0.0
+    return min(demanded, max(floor, variation.idle_watts, float(gpu.limit_in_force_watts)))
 
 
 def operate(gpu: Gpu, inlet_celsius: float) -> OperatingPoint:
@@ -278,8 +285,17 @@ def memory_used_bytes(gpu: Gpu) -> int:
 
 def chassis_power_watts(machine: Machine) -> float:
     """Return wall power: GPUs, other components and power supply losses."""
-    watts = 0.0
+    watts = max((PARTS[gpu.part].host_watts for gpu in machine.gpus), default=0.0)
     for gpu in machine.gpus:
         watts += operate(gpu, machine.inlet_celsius).draw_watts
         watts += PARTS[gpu.part].chassis_share_watts
+        watts -= PARTS[gpu.part].fans_watts * (1 - _fan_ratio(gpu, machine.inlet_celsius) ** 3)
     return watts / SUPPLY_EFFICIENCY_RATIO
+
+
+def _fan_ratio(gpu: Gpu, inlet_celsius: float) -> float:
+    """Return the speed of the fans that cool a GPU. They follow its heat, so they lag its draw."""
+    model, variation = board(gpu)
+    full_watts = model.limit_max_watts * variation.demand_ratio
+    full_rise_celsius = full_watts * variation.thermal_resistance_celsius_per_watt
+    return min(1.0, max(0.0, gpu.temperature_celsius - inlet_celsius) / full_rise_celsius)

@@ -8,16 +8,19 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from cluster.base.structs import replace
-from esnode.drivers.simulated.machine import _NEEDS_RESET, Gpu, Machine
+from esnode.drivers.simulated.machine import _NEEDS_RESET, _PERSISTENCE_OFF, Gpu, Machine
 from esnode.drivers.simulated.parts import CURVES, PARTS, GpuModel
 from esnode.drivers.simulated.physics import (
     OperatingPoint,
+    _fan_ratio,
+    _lowest_limit_watts,
     clock_sm_hertz,
     memory_used_bytes,
     operate,
     throttle_reasons,
     utilization_ratio,
 )
+from esnode.readings._gpu_models import GPUS_PER_MODULE
 from esnode.readings.gpu import SW_POWER_CAP, EccCount, GpuIdentity, GpuProcess, GpuReading
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, round_up
@@ -28,6 +31,10 @@ MEMORY_LOAD_CELSIUS = 6.0
 
 _ACTION_GPU_RESET = 1
 VBIOS_VERSION = "96.00.00.00.01"
+
+_FAN_RATIO_MIN = 0.3
+_DISPLAY_SERVER = GpuProcess(pid=4_200_000, kind="graphics", name="Xorg", memory_used_bytes=4 << 20)
+"""Its PID is above the kernel's highest, so that no real process can be signalled."""
 
 NO_FAN = Absence(what="fan_speed_ratios", reason="this model has no fans")
 NO_MEMORY_SENSOR = Absence(
@@ -109,12 +116,15 @@ def read_limit(gpu: Gpu, *, inlet_celsius: float) -> EnforcedLimit:
     operation = operate(gpu, inlet_celsius)
     *_, instant_watts = _sensors(gpu, operation)
     is_throttled = SW_POWER_CAP in throttle_reasons(gpu, operation)
+    module_watts = PARTS[gpu.part].module_watts
     return EnforcedLimit(
         device=gpu.uuid,
         enforced_watts=round_up(float(gpu.limit_in_force_watts)),
         requested_watts=gpu.limit_requested_watts,
         draw_watts=round_up(instant_watts),
         is_held_back=is_throttled,
+        module=f"module-{gpu.index // GPUS_PER_MODULE}" if module_watts else "",
+        module_watts=module_watts,
         clock_megahertz=round(clock_sm_hertz(gpu, operation) / 1e6) if is_throttled else None,
     )
 
@@ -151,6 +161,8 @@ def read_out(
         power_instant_watts=instant,
         power_limit_requested_watts=float(gpu.limit_requested_watts),
         power_limit_enforced_watts=float(gpu.limit_in_force_watts),
+        power_limit_min_watts=float(_lowest_limit_watts(gpu)),
+        is_persistence_enabled=_PERSISTENCE_OFF not in gpu.faults,
         energy_joules_total=round(gpu.energy_joules, 3),
         clock_sm_hertz=clock,
         clock_memory_hertz=model.clock_memory_idle_hertz if is_idle else model.clock_memory_hertz,
@@ -166,6 +178,12 @@ def read_out(
         ecc=_ecc_counts(gpu),
         processes=_processes(gpu, memory_used, read_process_name),
     )
+    if model.is_workstation_card:
+        reading = replace(
+            reading,
+            fan_speed_ratios=(round(max(_FAN_RATIO_MIN, _fan_ratio(gpu, inlet_celsius)), 2),),
+            processes=(*(reading.processes or ()), _DISPLAY_SERVER),
+        )
     return _as_split(reading) if gpu.mig_profiles else reading
 
 
@@ -201,7 +219,7 @@ def _memory_celsius(model: GpuModel, celsius: float, memory_busy_ratio: float) -
 
 
 def _absent(model: GpuModel) -> tuple[Absence, ...]:
-    absent = [NO_FAN]
+    absent = [] if model.is_workstation_card else [NO_FAN]
     if model.memory_temperature_offset_celsius is None:
         absent.append(NO_MEMORY_SENSOR)
     if not model.is_mig_supported:

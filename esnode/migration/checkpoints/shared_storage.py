@@ -1,5 +1,7 @@
 """Verifies checkpoints on shared storage; only the manifest is transferred.
 
+Used only if one of the two agents is older than 0.6.0.
+
 The source syncs all files before hashing. The destination reopens and reads them, because a
 matching mount name or id proves nothing and NFS only guarantees close-to-open consistency.
 

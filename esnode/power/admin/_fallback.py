@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from cluster.rack._feeds import INTERVAL_SECONDS_MAX, evidence_seconds, feed_problem
+from cluster.rack._feeds import BREAKER_RATIO, INTERVAL_SECONDS_MAX, evidence_seconds, feed_problem
 from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
@@ -12,8 +12,6 @@ from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.quantities import BadQuantity, read_watts
 from esnode.readings.schemas._fallback import FeedMeter
 
-BREAKER_RATIO = 1.25
-"""A breaker's full rating, over its continuous one."""
 _REACT_SECONDS = 5.0
 """From a poll that reads zero until the limits have fallen."""
 _COVER_SECONDS = 6.0
@@ -47,13 +45,18 @@ def read_fallback(watts: object, feeds: object, limit_watts: int) -> Fallback | 
     return Fallback(value, tuple(names))
 
 
-def check_floors(fallback: Fallback, layout: Layout) -> None:
-    """Refuse a fallback that the caps could never meet."""
-    if fallback.watts < layout.lowest_budget_watts:
-        raise PowerCommandError(
-            f"a fallback of {fallback.watts:,} W cannot hold the floors, static loads and margin, "
-            f"which need {layout.lowest_budget_watts:,} W; lower the floors, or use fewer nodes"
-        )
+def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
+    """Say how many nodes can be absent, each with an equal share, while the fallback is met."""
+    count = sum(not slot.is_static for slot in layout.slots)
+    ratio = layout.shared_watts(fallback.watts) / max(1, layout.shared_watts(limit_watts))
+    tolerated = min(count, int(count * ratio))
+    consequence = "an alert says that a lost feed would leave the caps above the fallback"
+    if limit_watts > BREAKER_RATIO * fallback.watts:
+        consequence = "the other nodes drop to their floors, even while every feed works"
+    return (
+        f"the fallback tolerates {tolerated} of {count} nodes being absent with an equal share; "
+        f"beyond that, {consequence}"
+    )
 
 
 def check_meters(fallback: Fallback, meters: Mapping[str, FeedMeter], role: str) -> None:

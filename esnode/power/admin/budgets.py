@@ -18,7 +18,7 @@ from cluster.rack.ledger.commands import MILLION, BudgetSet, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rows import PowerDemand
 from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, PowerDomainId
-from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.node_lookup import rack_of
 from esnode.power.admin.quantities import percent_text, watts_text
@@ -136,7 +136,7 @@ def plan_budget(
         if replace(charter.layout, pending={}).lowest_budget_watts < lowest:
             cancel = f"esnode power slot cancel {domain_argument(charter.domain_id)}"
             advice = f". That includes a pending change; `{cancel}` drops it"
-        raise PowerCommandError(
+        raise _FloorsDoNotFit(
             f"a budget of {watts_text(watts)} is too low: floors and static loads of "
             f"{charter.domain_id} total {watts_text(floors)}; with {margin} margin the minimum is "
             f"{watts_text(lowest)}{advice}"

@@ -17,3 +17,7 @@ def raise_if_any(lines: Sequence[str], *, is_usage: bool = False) -> None:
     """Raise `PowerCommandError` with these reasons, if there are any."""
     if lines:
         raise PowerCommandError(*lines, is_usage=is_usage)
+
+
+class _FloorsDoNotFit(PowerCommandError):
+    """A budget is too low for its floors. The caller can add what the nodes say about them."""

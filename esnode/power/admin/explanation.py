@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
+from cluster.rack.domain_ids import is_rack_domain
+from esnode.power.admin._floors import explain_floor
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import Document, find, integer_of, number_of
 from esnode.power.admin.quantities import percent_text, watts_text
@@ -45,7 +47,8 @@ _HOLDERS = {
     "bmc": "the BMC or other firmware. A higher budget would not raise the limit",
     "module": "the limit of its superchip module, which the GPUs share with the CPU",
     "site": "the site: another program, such as nvidia-smi, set the limit. Change it there, "
-    "or stop that program and set `power_raise_limits = true`",
+    "or stop that program and set `power_raise_limits = true`. If that is set, run "
+    "`esnode release`, then `esnode release --resume`",
     "vendor": "the vendor's default. With `power_raise_limits = true`, a budget may exceed it",
     "thermal": "thermal control; see `esnode control status`",
     "policy": "a policy; see `esnode policy status`",
@@ -196,6 +199,8 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
     ):
         if watts := integer_of(cap, key):
             sentences.append(f"{watts_text(watts)} {words}.")
+    if parts := cap.get("floor_parts"):
+        sentences.append(explain_floor([name], parts, _own_slot(document)))
     if needed := integer_of(cap, "needed_floor_watts"):
         sentences.append(
             "The reserve for fans and CPUs may be too small for GPUs above 700 W. Run `esnode "
@@ -212,6 +217,15 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
     if not document["gate"]["is_open"]:
         sentences.append(f"No jobs can start on the node: {document['gate']['reason']}.")
     return sentences
+
+
+def _own_slot(document: Document) -> tuple[str, str, int] | None:
+    """Return the queried node's rack, slot and floor."""
+    for domain in document["currencies"]:
+        slot = _find_slot(domain, document["node"])
+        if slot and is_rack_domain(domain["currency"]) and slot["state"] != "static":
+            return document["rack"], slot["slot"], integer_of(slot, "floor_watts") or 0
+    return None
 
 
 def _explain_devices(document: Document) -> list[str]:

@@ -22,7 +22,7 @@ from cluster.rack.ledger.commands import (
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.power.admin.budgets import oversized_notes
-from esnode.power.admin.errors import PowerCommandError, raise_if_any
+from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit, raise_if_any
 from esnode.power.admin.genesis_file import RackSpec, SlotSpec
 from esnode.power.admin.inventory import MEMBER_STATES, InventoryNode
 from esnode.power.admin.node_lookup import check_rack, find_machine, rack_of
@@ -93,7 +93,8 @@ def plan_genesis(
     node_by_slot = _resolve_nodes(wish, machines, racks, lines)
     holders = [slot for slot in wish.slots if slot.name in node_by_slot and not slot.is_static]
     lines += _share_problems(wish.slots)
-    lines += _floor_problems(wish)
+    if floor_problems := _floor_problems(wish):
+        raise _FloorsDoNotFit(*lines, *floor_problems)
     raise_if_any(lines)
     genesis = GenesisCommand(
         currency=domain_id,

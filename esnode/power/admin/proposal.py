@@ -67,7 +67,8 @@ def read_local_bounds(power: Document) -> LocalPowerBounds:
     lowest = [integer_of(device, "minimum_watts") for device in devices]
     highest = [integer_of(device, "maximum_watts") for device in devices]
     return LocalPowerBounds(
-        lowest_watts=integer_of(power, "cap", "lowest_watts"),
+        lowest_watts=integer_of(power, "cap", "floor_parts", "floor_watts")
+        or integer_of(power, "cap", "lowest_watts"),
         highest_watts=integer_of(power, "cap", "highest_watts"),
         gpu_minimum_watts=sum_if_complete(lowest),
         gpu_maximum_watts=sum_if_complete(highest),

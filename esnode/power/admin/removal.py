@@ -1,10 +1,13 @@
 """Validates the removal of a power budget."""
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
+from cluster.base.ids import NodeId
 from cluster.rack.ledger.commands import BudgetSet
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import WATTS_MAX
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import check_no_pending_change
@@ -17,8 +20,11 @@ def plan_removal(
     machines: Sequence[InventoryNode],
     support: Mapping[str, bool],
     settles: tuple[bytes, ...],
+    documents: Mapping[NodeId, Mapping[str, Any]] | None = None,
 ) -> tuple[BudgetSet, list[str]]:
     """Return the command and its warnings. `support` tells by node ID which agents are current.
+
+    `documents` are the nodes' power documents. A node without one counts at its maximum.
 
     Raises:
         PowerCommandError: a change is pending, or an agent is too old.
@@ -30,7 +36,12 @@ def plan_removal(
             f"upgrade {', '.join(older)} first: an older esnode agent may stay capped after the "
             "budget is removed"
         )
-    highest = [node.highest_watts for node in nodes if node.highest_watts]
+    documents = documents or {}
+    highest = [
+        node.highest_watts - _withheld_watts(documents.get(node.node_id, {}))
+        for node in nodes
+        if node.highest_watts
+    ]
     is_known = len(highest) == len(config.holders)
     most = f": its nodes can draw {watts_text(round(sum(highest)))}" if is_known else ""
     notes = [
@@ -38,6 +49,37 @@ def plan_removal(
         "a node whose power_budget_racks names this rack stays at its lowest limits and starts no "
         "work; change that setting first",
     ]
+    limited = {key: _has_site_limits(document) for key, document in documents.items()}
+    if names := [node.name for node in nodes if limited.get(node.node_id) is False]:
+        notes.append(
+            f"no site limit to restore on {shortened_list(names)}: GPUs return to the vendor's "
+            "default. If static caps must protect the rack, set them there first"
+        )
     if silent := [node.name for node in nodes if not node.is_reporting]:
         notes.append(f"{', '.join(silent)}: not reporting; the cap stays until the node returns")
     return BudgetSet(currency=config.domain_id, budget_watts=WATTS_MAX, settles=settles), notes
+
+
+def _withheld_watts(document: Mapping[str, Any]) -> float:
+    """Return how far below its maximum a node stays under its original limits.
+
+    The supplies' losses on those watts are left out, which errs on the high side.
+    """
+    return float(
+        sum(
+            max(0, device["maximum_watts"] - device["original_watts"])
+            for device in document.get("devices", ())
+            if device.get("original_watts") and device["kind"] == "gpu"
+        )
+    )
+
+
+def _has_site_limits(document: Mapping[str, Any]) -> bool:
+    """Whether every GPU's original limit is below the vendor's default."""
+    return all(
+        0
+        < (device.get("original_watts") or 0)
+        < (device.get("default_watts") or device["maximum_watts"])
+        for device in document.get("devices", ())
+        if device["kind"] == "gpu"
+    )

@@ -121,6 +121,7 @@ def calibrated(layout: Layout, demands: Demands, uncalibrated: Demands) -> tuple
                 node,
                 lowest_watts=node.lowest_watts - watts,
                 highest_watts=node.highest_watts - watts,
+                unthrottled_watts=inf if watts else node.unthrottled_watts,
             )
     return replace(layout, slots=tuple(slots)), nodes
 

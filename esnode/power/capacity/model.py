@@ -61,6 +61,8 @@ class NodeDemand:
     """None if the node has no power meter."""
     speed_curve: Points = ()
     """The node's `power_speed_curve`. It counts if all nodes have the same."""
+    unthrottled_watts: float = inf
+    """A cap that covers the limits of the node's superchips, and so lowers no GPU's limit."""
 
     @property
     def gpu_range_watts(self) -> float:
@@ -102,6 +104,10 @@ def predict(
     if all(node.highest_watts <= node.lowest_watts for node in nodes if node.gpus):
         return Prediction(speed_ratio=None, gpu_watts=None)
     pool = shared_watts * _gpu_watts_ratio(nodes)
+    if shared_watts >= sum(
+        node.unthrottled_watts - node.floor_watts for node in nodes if node.gpus
+    ):
+        pool = sum(gpu.highest_watts for gpu in gpus)
     meters = [node.meter for node in nodes if node.meter]
     metered_pool = metered_watts - sum(meter.base_watts for meter in meters)
     metered_pool /= fmean(meter.slope for meter in meters) if meters else 1.0

@@ -72,7 +72,7 @@ class LimitRecorder:
         while True:
             await sleep_aligned(1.0)
             before = self._all_open()
-            for domain_id in self._power.deps.rack_state.charters:
+            for domain_id in self._power.deps.rack_state.domain_configs:
                 if not is_rack_domain(domain_id) and domain_id not in self._nested:
                     self._nested[domain_id] = LimitRecorder(self._power, self._emit, domain_id)
             for recorder in (self, *self._nested.values()):

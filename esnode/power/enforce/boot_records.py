@@ -1,6 +1,7 @@
 """Compares this boot with what earlier agents recorded in the power directory. Blocks."""
 
 import contextlib
+import glob
 import json
 import os
 from pathlib import Path
@@ -11,6 +12,7 @@ from esnode.power.gate import FILE as GATE_FILE
 _COUNT_FILE = "gpu-count"
 _CAPPED_FILE = "capped"
 _HELD_FILE = "held"
+_RESERVES_FILE = "reserves-v2"
 
 
 def read_gate(folder: Path) -> dict[str, object]:
@@ -41,6 +43,18 @@ def has_budget_limits(folder: Path) -> bool:
 def record_budget_limits(folder: Path, are_set: bool) -> None:
     """Record the answer of `has_budget_limits`. A disk error is reported by the gate's writer."""
     _mark(folder / _CAPPED_FILE, are_set)
+
+
+def _has_earlier_budget(folder: Path) -> bool:
+    """Whether an agent before 0.6.0, which reserved more for a workstation, enforced a budget."""
+    if os.path.exists(folder / _RESERVES_FILE):
+        return False
+    return has_budget_limits(folder) or bool(glob.glob("ledger-*.log", root_dir=folder))
+
+
+def _record_current_reserves(folder: Path) -> None:
+    """Record, before a node's first budget, that `_has_earlier_budget` is false."""
+    _mark(folder / _RESERVES_FILE, True)
 
 
 def has_held_limits(folder: Path) -> bool:

@@ -11,6 +11,7 @@ from cluster.rack.actuator import Actuator
 from cluster.rack.power import RackPower
 from cluster.rack.power_effects import Effect, SetCap
 from cluster.rack.regulator import BudgetControl
+from cluster.rack.rows import PowerDemand
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.power.plan._policy import CapPolicy
@@ -25,6 +26,8 @@ _STEADY_DELAY_SECONDS = 0.8
 _BURST_WATTS = 100
 _STATIC_POLL_SECONDS, _RECOVERED_POLL_SECONDS = 0.7, 0.35
 """Typical poll durations at which the node falls back to equal limits, and returns."""
+_ONSET_SECONDS = 20.0
+"""A newly slow node takes nothing from its peers, whose drivers may be slowing down too."""
 _STATIC = (
     "the GPU driver answers too slowly to follow demand, so all GPUs get equal power limits; "
     "check for other programs that poll NVML"
@@ -64,6 +67,9 @@ class CapLink:
     """The longest recent poll."""
     _mean_poll_seconds: float = 0.0
     _is_static: bool = False
+    _is_suspect: bool = False
+    """A poll was slow. Until the next shows whether that lasts, no limit is moved."""
+    _suspected_seconds: float = 0.0
     _changed: tuple[int, float] = (-1, 0.0)
     """The latest forecast revision, and when it appeared."""
 
@@ -74,6 +80,7 @@ class CapLink:
         self.actuator.set_exact(is_exact=policy.is_frozen)
         self.power.set_older_peers(policy.older_peers)
         self.power.add_observers(policy.observers)
+        self.power.set_leaving(is_leaving=policy.is_leaving)
 
     def request(self, cap: SetCap) -> None:
         """Write this cap in the next step."""
@@ -88,6 +95,10 @@ class CapLink:
         in_force = self._above_floor(await self.writer.poll())
         self._rebalanced_seconds = self.clock()
         self.execute(self.power.observed(in_force, self.clock()))
+        self.report_demand()
+
+    def report_demand(self) -> None:
+        """Report the present demand, unless the caller does that."""
         if self.estimator is not None:
             self._report_demand(self.estimator)
 
@@ -156,8 +167,22 @@ class CapLink:
         wants = estimator.wants(
             devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts(now)
         )
-        if self.writer.journal_fault or self._is_static:  # watts given away would return too late
+        is_newly_static = self._is_static and now - self._suspected_seconds < _ONSET_SECONDS
+        if self._is_suspect or is_newly_static:
+            held_watts = self._above_floor(devices.cap_watts) or 0
+            watts = max(held_watts, self.power.equal_watts, wants.minimum_watts)
+            wants = replace(wants, maximum_watts=min(watts, wants.maximum_watts))
+        if self.writer.journal_fault or self._is_static or self._is_suspect:
+            # Watts that are given away would return too late.
             wants = replace(wants, demand_watts=wants.maximum_watts, gain_ratio=1.0)
+        if devices.policy.is_vacant:
+            lowest = min(wants.maximum_watts, max(0, devices.lowest_watts - self.floor_watts))
+            wants = PowerDemand(
+                demand_watts=lowest,
+                minimum_watts=lowest,
+                maximum_watts=wants.maximum_watts,
+                priority=wants.priority,
+            )
         if devices.policy.is_frozen:  # see `PowerDemand.is_fixed`
             wants = replace(wants, gain_ratio=0.0)
         elif self.power.older_peers:
@@ -167,14 +192,17 @@ class CapLink:
     async def _poll(self) -> None:
         started_at = self.clock()
         in_force = await self.writer.poll()
+        self._check_driver_speed(in_force)
         self._report(in_force, started_at)
         devices, now = self.writer.devices, self.clock()
-        self._check_driver_speed(in_force)
         if in_force is not None:
             self.poll_delay_seconds = _STEADY_DELAY_SECONDS if self._is_steady(now) else 0.0
             # Until the next result, a slow driver must serve this poll, a write and another poll.
             self._poll_seconds = max(now - started_at, 0.95 * self._poll_seconds)
-            self.actuator.expect_poll_delay(self.poll_delay_seconds + 4 * self._poll_seconds)
+            self.actuator.expect_poll_delay(
+                self.poll_delay_seconds + 4 * self._poll_seconds,
+                is_slow=self._is_static or self._is_suspect,
+            )
         revision = devices.draws.forecast_revision
         is_due = (
             devices.is_raise_waiting
@@ -183,20 +211,30 @@ class CapLink:
         )
         if devices.cap_watts is None:  # otherwise claims alone could raise limits
             devices.set_cap(devices.in_force_watts)
-        elif is_due and self.pending is None:
+        elif (
+            is_due and self.pending is None and not (self._is_suspect and devices.is_within_bounds)
+        ):
             self._rebalanced_seconds, self._arranged_revision = now, revision
             await self.writer.arrange("rebalancing under the same cap")
 
     def _check_driver_speed(self, in_force_watts: int | None) -> None:
-        """Fall back to static caps while polls stay slow. One stall counts little."""
+        """Fall back to static caps after two slow polls in a row. One stall counts little."""
         seconds = min(self.writer.poll_seconds, 2 * _STATIC_POLL_SECONDS)
         if in_force_watts is None and seconds < _STATIC_POLL_SECONDS:
+            self._is_suspect = False
             return  # a quick failure is no sign of a fast driver
+        is_slow = seconds > _STATIC_POLL_SECONDS
+        if is_slow and self._is_suspect:
+            self._mean_poll_seconds = seconds
         self._mean_poll_seconds += (seconds - self._mean_poll_seconds) / 4
         threshold = _RECOVERED_POLL_SECONDS if self._is_static else _STATIC_POLL_SECONDS
         if (self._mean_poll_seconds > threshold) != self._is_static:
             self._is_static = not self._is_static
             self.apply(self.writer.devices.policy)
+        self._is_suspect = is_slow and not self._is_static
+        if self._is_suspect:
+            self._suspected_seconds = self.clock()
+            self.report_demand()
 
     def _is_steady(self, now: float) -> bool:
         """Whether nothing changes or settles, and no GPU serves requests, which come in bursts."""
@@ -217,12 +255,16 @@ class CapLink:
         if wanted_watts is not None and wanted_watts < request.watts:
             # A lower bound became known meanwhile, as a temporary limit does just after a start.
             request = replace(request, watts=wanted_watts)
-        after = await self.writer.set_cap(
-            self.floor_watts + request.watts,
-            request.reason,
-            self._report_during_write,
-            is_overtaken=lambda: self.actuator.is_lower_wanted(request.watts),
-        )
+        is_unchanged = devices.cap_watts == before == self.floor_watts + request.watts
+        if self._is_suspect and is_unchanged and devices.is_within_bounds:
+            after = await self.writer.poll()  # only the last poll had expired
+        else:
+            after = await self.writer.set_cap(
+                self.floor_watts + request.watts,
+                request.reason,
+                self._report_during_write,
+                is_overtaken=lambda: self.actuator.is_lower_wanted(request.watts),
+            )
         self._check_driver_speed(after)  # on a slow driver, most polls belong to a write
         self.on_write(request, before, after)
         if after is None or after > self.floor_watts + request.watts:

@@ -1,13 +1,13 @@
-"""The draw that no device limit controls, allowing for large GPUs and superchip modules."""
+"""The draw that no device limit controls, allowing for workstations, large GPUs and superchips."""
 
 from collections.abc import Mapping
 
 from cluster.base.structs import replace
+from esnode.power.measure._reserve import default_reserve_watts, is_workstation
 from esnode.power.measure.supply import Chassis, Efficiency, round_up
 from esnode.power.measure.uncapped_bound import (
     MODULE_CPU_WATTS_PER_GPU,
     UncappedLoadBound,
-    extra_reserve_watts,
 )
 from esnode.readings.limits import EnforcedLimit, LimitRange
 
@@ -17,10 +17,30 @@ Ranges = Mapping[str, LimitRange]
 class NodeChassis(UncappedLoadBound):
     """Adapts the bound on uncapped load to a node's devices."""
 
-    def __init__(self, configured_watts: int | None, efficiency: Efficiency) -> None:
+    def __init__(
+        self, configured_watts: int | None, efficiency: Efficiency, *, may_be_workstation: bool
+    ) -> None:
         super().__init__(configured_watts, efficiency)
+        self._may_be_workstation = may_be_workstation
         self._modules: dict[str, tuple[str, int | None]] = {}
         """Each superchip GPU's module, and the module's limit."""
+
+    def record_devices(self, ranges: Ranges) -> None:
+        """Scale the default bound to the devices. Large GPUs are added by `for_devices`."""
+        if self._may_be_workstation and is_workstation(ranges.values()):
+            self._set_default(default_reserve_watts(ranges.values()))
+        else:
+            self.count_gpus(sum(entry.kind == "gpu" for entry in ranges.values()))
+
+    def reserve_source(self, ranges: Ranges, rest_watts: int) -> str:
+        """Return the `FloorParts.reserve_source` of the reserve in use."""
+        if rest_watts > self.figure_watts + self._extra_reserve_watts(ranges):
+            return "metered"
+        if self.is_said:
+            return "configured"
+        if not is_workstation(ranges.values()):
+            return "server"
+        return "workstation" if self._may_be_workstation else "kept"
 
     def record_module(self, entry: EnforcedLimit) -> None:
         """Record the module limit in a poll, if the device is part of a superchip."""
@@ -59,8 +79,10 @@ class NodeChassis(UncappedLoadBound):
         """Return what the default reserve adds for GPUs above 700 W. Modules have no big fans."""
         if self.is_said:
             return 0
-        gpus = (e for d, e in ranges.items() if e.kind == "gpu" and d not in self._modules)
-        return sum(extra_reserve_watts(entry.maximum_watts) for entry in gpus)
+        whole_watts = default_reserve_watts(
+            ranges.values(), self._modules, may_be_workstation=self._may_be_workstation
+        )
+        return whole_watts - self.figure_watts
 
     def needed_floor_watts(self, ranges: Ranges, floor_watts: int | None) -> int | None:
         """Return the floor that the scaled reserve needs, if the slot's is lower; otherwise None.

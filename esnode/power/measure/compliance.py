@@ -154,10 +154,10 @@ class ComplianceMonitor:
             is_sustained = watch.late_count >= ALARM_READINGS and not _allows(
                 watch.limit_watts, mean
             )
-            if is_sustained and mean <= _NEAR_MINIMUM_RATIO * watch.minimum_watts:
+            if is_sustained and _is_near_minimum(watch.minimum_watts, mean):
                 watch.alarm_watts, watch.lowest_draw_seconds = None, at
                 if mean > (watch.lowest_draw_watts or 0):
-                    watch.lowest_draw_watts = ceil(mean * _LOWEST_DRAW_HEADROOM_RATIO)
+                    watch.lowest_draw_watts = _counted_watts(mean)
             elif is_sustained and watch.alarm_watts is None:
                 watch.alarm_watts = watch.limit_watts
                 watch.alarm_line = (
@@ -205,3 +205,20 @@ class ComplianceMonitor:
 def _allows(limit_watts: float, draw_watts: float) -> bool:
     """Whether a draw is within a limit, allowing for measurement error."""
     return draw_watts <= limit_watts * (1.0 + ERROR_RATIO)
+
+
+def _is_near_minimum(minimum_watts: float, draw_watts: float) -> bool:
+    """Whether a healthy device may draw this much at its lowest limit."""
+    return draw_watts <= _NEAR_MINIMUM_RATIO * minimum_watts
+
+
+def _counted_watts(lowest_draw_watts: float) -> int:
+    """Return the minimum of a device that cannot draw less than this."""
+    return ceil(lowest_draw_watts * _LOWEST_DRAW_HEADROOM_RATIO)
+
+
+def _floor_share_watts(minimum_watts: int, lowest_draw_watts: float) -> int:
+    """Return what a floor must allow for a device that cannot draw less than this."""
+    if _allows(minimum_watts, lowest_draw_watts):
+        return max(minimum_watts, ceil(lowest_draw_watts))
+    return _counted_watts(lowest_draw_watts)

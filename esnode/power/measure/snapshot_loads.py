@@ -4,6 +4,7 @@ from cluster.base.structs import dataclass
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.supply import Efficiency
 from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
+from esnode.readings._clock_causes import core_clock_hertz, core_clock_max_hertz
 from esnode.readings.gpu import SW_POWER_CAP
 from esnode.readings.snapshot import GpuState, Snapshot
 
@@ -86,6 +87,6 @@ def _gpu_load(state: GpuState) -> DeviceLoad:
         draw_watts=reading.power_watts,
         is_capped=None if reasons is None else SW_POWER_CAP in reasons,
         age_seconds=state.age_seconds,
-        clock_hertz=reading.clock_sm_hertz,
-        clock_max_hertz=reading.clock_sm_max_hertz,
+        clock_hertz=core_clock_hertz(reading),
+        clock_max_hertz=core_clock_max_hertz(reading),
     )

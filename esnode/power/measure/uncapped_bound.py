@@ -52,9 +52,12 @@ class UncappedLoadBound:
 
     def count_gpus(self, count: int) -> None:
         """Scale the default bound to the number of GPUs."""
+        self._set_default(REST_BASE_WATTS + REST_PER_GPU_WATTS * count)
+
+    def _set_default(self, watts: int) -> None:
         if self.is_said:
             return
-        self._figure_watts = REST_BASE_WATTS + REST_PER_GPU_WATTS * count
+        self._figure_watts = watts
         if not self._has_devices:
             self.rest = _begin_rest(self._figure_watts)
         self._has_devices = True

@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING
 
 from cluster.base.structs import replace
 from esnode.power.measure._chassis import NodeChassis
+from esnode.power.measure._idle_draws import IdleDraws
+from esnode.power.measure.compliance import _floor_share_watts, _is_near_minimum
 from esnode.power.measure.device_draws import DeviceLoad, DrawTracker
 from esnode.power.measure.settling import was_lowered_unconfirmed
 from esnode.power.measure.supply import Chassis, Efficiency
@@ -13,8 +15,9 @@ from esnode.power.plan._policy import CapPolicy, policy_field
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.plan.external_writers import ExternalWriters, Finding
 from esnode.power.plan.rejected_raises import TRY_WATTS, RejectedRaises
-from esnode.power.plan.split import NodePart, bound_watts, floor_watts, maximum_watts
+from esnode.power.plan.split import NodePart, _lowest, bound_watts, floor_watts, maximum_watts
 from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
+from esnode.readings.schemas._floors import FloorParts
 
 if TYPE_CHECKING:
     from esnode.power.plan.originals import OriginalLimits
@@ -31,13 +34,17 @@ class DeviceStates:
         external_writers: ExternalWriters,
         *,
         may_exceed_originals: bool,
+        may_be_workstation: bool = True,
     ) -> None:
         self.originals: OriginalLimits | None = None
         """Set once the persisted records are loaded."""
         self._may_exceed_originals = may_exceed_originals
         self.settle_seconds = settle_seconds
         self.efficiency = efficiency
-        self._uncapped_load = NodeChassis(rest_watts, efficiency)
+        self._uncapped_load = NodeChassis(
+            rest_watts, efficiency, may_be_workstation=may_be_workstation
+        )
+        self.idle_draws = IdleDraws()
         self.external_writers = external_writers
         self._ranges: dict[str, LimitRange] = {}
         self._limits: dict[str, EnforcedLimit] = {}
@@ -104,9 +111,7 @@ class DeviceStates:
         self._ranges = self._ranges | {entry.device: entry for entry in ranges}
         self.draws.track(self._ranges.values())
         if self._ranges:
-            self._uncapped_load.count_gpus(
-                sum(entry.kind == "gpu" for entry in self._ranges.values())
-            )
+            self._uncapped_load.record_devices(self._ranges)
 
     def saw_gpus(self, gpus: Mapping[str, bool]) -> None:
         """Record all GPUs, each mapped to whether it reports that limits are unsupported."""
@@ -171,6 +176,38 @@ class DeviceStates:
     def lowest_watts(self) -> int:
         """Lowest enforceable cap, allowing for fans and CPUs at full load."""
         return floor_watts(self.parts(), self.chassis)
+
+    @property
+    def floor_parts(self) -> FloorParts:
+        """The floor that this node needs. A GPU that idles above its lowest limit raises it."""
+        parts, chassis = tuple(map(self._with_idle_draw, self.parts())), self.chassis
+        lowest = {"gpu": 0, "cpu": 0}
+        for part in parts:
+            lowest[part.range.kind] += _lowest(part)
+        return {
+            "floor_watts": floor_watts(parts, chassis),
+            "gpus_watts": lowest["gpu"],
+            "cpus_watts": lowest["cpu"],
+            "reserve_watts": chassis.rest_watts,
+            "reserve_source": self._uncapped_load.reserve_source(self._ranges, chassis.rest_watts),
+        }
+
+    def _with_idle_draw(self, part: NodePart) -> NodePart:
+        minimum = self._ranges[part.range.device].minimum_watts
+        idle = self.idle_draws.watts(part.range.device)
+        if idle is None or idle <= minimum or not _is_near_minimum(minimum, idle):
+            return part
+        watts = max(part.range.minimum_watts, _floor_share_watts(minimum, idle))
+        highest = max(watts, part.range.maximum_watts)
+        return replace(part, range=replace(part.range, minimum_watts=watts, maximum_watts=highest))
+
+    @property
+    def highest_without_modules_watts(self) -> int | None:
+        """`highest_watts` if no module had a limit; None without modules."""
+        if (chassis := self.chassis).load_watts_max is None:
+            return None
+        free = tuple(self._part(entry, is_free=True) for entry in self._ranges.values())
+        return maximum_watts(free, replace(chassis, load_watts_max=None))
 
     @property
     def highest_watts(self) -> int:

@@ -24,6 +24,10 @@ class CapPolicy:
     """Peers that would compute other targets from a gain."""
     observers: Collection[NodeId] = ()
     """Peers in shadow mode."""
+    is_leaving: bool = False
+    """The node is about to stop trading, and keeps at most an equal share."""
+    is_vacant: bool = False
+    """No more work is expected, so the node asks for its floor only."""
 
 
 def policy_field(name: str) -> property:

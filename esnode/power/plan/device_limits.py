@@ -38,6 +38,7 @@ class PowerDevices(DeviceViews):
         rest_watts: int | None,
         efficiency: Efficiency = EFFICIENCY,
         may_exceed_originals: bool = False,
+        may_be_workstation: bool = True,
     ) -> None:
         """`rest_watts` is the configured maximum uncapped load, if any."""
         writers = ExternalWriters(settle_seconds=max(settle_seconds, SETTLE_SECONDS))
@@ -47,6 +48,7 @@ class PowerDevices(DeviceViews):
             efficiency,
             writers,
             may_exceed_originals=may_exceed_originals,
+            may_be_workstation=may_be_workstation,
         )
         self._cached_split = lru_cache(maxsize=1)(split)
         """`split` depends only on its immutable arguments, which repeat under a steady load."""

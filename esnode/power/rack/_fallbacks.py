@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from math import inf
 
 from cluster.base.ids import NodeId
-from cluster.rack._feeds import START_SECONDS, FeedReading, FeedWatch
+from cluster.rack._feeds import BREAKER_RATIO, START_SECONDS, FeedReading, FeedWatch
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
@@ -51,8 +51,15 @@ class Fallbacks:
             self._uncovered_seconds.pop(key, None)
         else:
             self._uncovered_seconds.setdefault(key, now)
-        is_uncovered = now - self._uncovered_seconds.get(key, inf) >= START_SECONDS
-        self._set(key, reason or _UNCOVERED * is_uncovered)
+        # Within the breaker's full rating, lowering the caps can wait until a feed is lost.
+        is_urgent = config.fallback and config.limit_watts > BREAKER_RATIO * config.fallback.watts
+        if not reason and is_urgent and self.is_uncovered(key, now):
+            reason = _UNCOVERED
+        self._set(key, reason)
+
+    def is_uncovered(self, domain_id: PowerDomainId, now: float) -> bool:
+        """Whether silent or older agents hold more power than the fallback allows."""
+        return now - self._uncovered_seconds.get(domain_id, inf) >= START_SECONDS
 
     def _set(self, key: PowerDomainId, reason: str) -> None:
         _, since = self.active.pop(key, ("", int(unix_seconds())))

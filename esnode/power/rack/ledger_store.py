@@ -26,7 +26,15 @@ from cluster.base.errors import Malformed
 from cluster.base.files import node_folder, sync_folder
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.state import LedgerEntry, LedgerSnapshot, LedgerState, Started, replay
+from cluster.rack.ledger.state import (
+    BudgetTaken,
+    LedgerEntry,
+    LedgerSnapshot,
+    LedgerState,
+    Opened,
+    Started,
+    replay,
+)
 from cluster.rack.ledger.state_wire import decode_entry, encode_entry
 from cluster.rack.units import PowerDomainId
 from esnode.power.gate import FOLDER
@@ -168,8 +176,11 @@ class LedgerStore:
         name = MARK if is_rack else f"{MARK}-{quote(domain_id, safe=':')}"
         return node_folder(self.state_folder) / name
 
-    def holds_any(self) -> bool:
-        """Whether this node may hold shares: a ledger is open, unreadable or lost. Blocks."""
+    def holds_any(self, removals: Mapping[PowerDomainId, float] | None = None) -> bool:
+        """Whether this node may hold shares: a ledger is open, unreadable or lost. Blocks.
+
+        A ledger does not count if its last budget precedes its domain's entry in `removals`.
+        """
         with self._in_use:
             try:
                 for folder in (self.folder, node_folder(self.state_folder)):
@@ -181,7 +192,10 @@ class LedgerStore:
                 for path in paths:
                     stored = RecordLog(path, KIND, _ADVICE).load(may_lose_records=False)
                     self._note_cut(path, stored.cut_bytes)
-                    entries = (decode_entry(record) for record in stored.records if record)
+                    entries = [decode_entry(record) for record in stored.records if record]
+                    removal = (removals or {}).get(_domain_of(path))
+                    if removal and all(_budget_sequence(entry) <= removal for entry in entries):
+                        continue
                     if not all(_is_unopened(entry) for entry in entries):
                         return True
             except (StorageError, Malformed, OSError):
@@ -189,7 +203,7 @@ class LedgerStore:
             return False
 
     def _read(self, path: Path, local_id: NodeId, notes: list[str]) -> None:
-        domain_id = PowerDomainId(unquote(path.name[len(_PREFIX) : -len(_SUFFIX)]))
+        domain_id = _domain_of(path)
         file = RecordLog(path, KIND, _ADVICE)
         try:
             stored = file.load(may_lose_records=False)
@@ -306,6 +320,17 @@ class LedgerStore:
             if log.entries_count > COMPACT_RUNNING_ENTRIES:
                 _compact(log)
             return True
+
+
+def _domain_of(path: Path) -> PowerDomainId:
+    return PowerDomainId(unquote(path.name[len(_PREFIX) : -len(_SUFFIX)]))
+
+
+def _budget_sequence(entry: LedgerEntry) -> int:
+    """Return the sequence number of the budget that an entry adopts; 0 for other entries."""
+    if isinstance(entry, LedgerSnapshot):
+        return entry.state.version.sequence
+    return entry.version.sequence if isinstance(entry, Opened | BudgetTaken) else 0
 
 
 def _is_unopened(entry: LedgerEntry) -> bool:

@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from esnode.readings.meters import MeterStatus, Pue
 
 HELD = (
-    "the emergency throttle stays until the rack's meters work again; to release it without "
-    "them, set enabled = false in their [[drivers]] tables and reload the agents"
+    "the emergency throttle stays while a load that the failed meters showed may not fit; to "
+    "release it, repair them, or set enabled = false in their [[drivers]] tables and reload"
 )
 IGNORED = "not used: the reading does not fit this node; check the scale and list every feed"
 _SIMULATED = "not used: simulated hardware reports its own draw"
@@ -209,7 +209,7 @@ class MeterService:
 def _unknown(total: RackTotal) -> RackTotal:
     return replace(
         total, state=MeterState.STALE, reason="internal error; see the agent's log",
-        watts=None, unaccounted_watts=None, lower_bound_watts=None,
+        watts=None, unaccounted_watts=None, lower_bound_watts=None, assumed_watts=None,
     )  # fmt: skip
 
 

@@ -1,6 +1,7 @@
 """The local view of rack power, maintained even if the node does not trade."""
 
 from collections.abc import Callable, Container, Iterable, Mapping
+from math import inf
 
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
@@ -21,7 +22,7 @@ from cluster.rack.model import NodeState
 from cluster.rack.rack_exchange import RELAY_SECONDS
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from cluster.rack.rows import AccountReport
-from cluster.rack.units import Epoch, PowerDomainId
+from cluster.rack.units import WATTS_MAX, Epoch, PowerDomainId
 from cluster.rack.wire import decode_meters, encode_meters
 from esnode.power.measure.external_meters.rack_total import RackNode
 from esnode.power.rack._fallbacks import Fallbacks
@@ -33,6 +34,8 @@ from esnode.power.report.status import PeerPowerReport, RowFact
 from esnode.readings._features import Feature, Release, lacks
 
 Rows = list[tuple[PowerDomainId, AccountReport]]
+_REMOVED_WATTS_MIN = WATTS_MAX // 3
+"""A removed budget shares more than this, whatever its margin and floors."""
 
 
 class RackStateCache:
@@ -112,6 +115,15 @@ class RackStateCache:
         if self._last_watch:  # a new fallback need not apply until the next tick
             self.watch_feeds(*self._last_watch)
         self._merge_limits()
+
+    def last_removals(self) -> dict[PowerDomainId, float]:
+        """Return the sequence at which each domain last had no budget; inf if it has none."""
+        removals: dict[PowerDomainId, float] = dict.fromkeys(self.removed, inf)
+        for domain_id, config in self.domain_configs.items():
+            for version in config.budgets:
+                if version.watts > _REMOVED_WATTS_MIN > config.version.watts:
+                    removals[domain_id] = version.sequence
+        return removals
 
     def watch_feeds(self, now: float, frozen: Container[str]) -> None:
         """Apply or lift each fallback, given the domains with frozen meters."""

@@ -1,6 +1,7 @@
 """What the nodes' account reports prove about their caps, for an agent that may have no ledger."""
 
 from cluster.base.ids import KEY_ID_BYTES, NodeId
+from cluster.rack._confirmed import highest_budget_watts
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_enforcer import _EARLY_SECONDS, LimitCompliance
 from cluster.rack.limit_schedule import current_window, levels
@@ -12,16 +13,18 @@ from esnode.power.report.status import PowerStatus
 _NO_MEMBER = NodeId(bytes(KEY_ID_BYTES))
 
 
-def _highest_since(sequence: int, config: DomainConfig) -> int:
-    since = (one.watts for one in config.budgets if one.sequence >= sequence)
-    return max((config.version.watts, *since))
+def member_budget_watts(status: PowerStatus, config: DomainConfig, node_id: NodeId) -> int:
+    """Return the shared watts of the highest budget that a member may be using."""
+    fact = status.rows.get((config.domain_id, node_id))
+    sequence = 0 if fact else status.confirmations().get(config.domain_id, {}).get(node_id, 0)
+    return highest_budget_watts(config.budgets, fact.row if fact else None, sequence)
 
 
 def silent_cap_watts(row: AccountReport, config: DomainConfig) -> int:
     """Return how far above its floor a node that missed a cut may go, whatever its last cap was."""
     if row.version.sequence >= config.version.sequence:
         return 0
-    watts = watts_of(row.shares, _highest_since(row.version.sequence, config))
+    watts = watts_of(row.shares, highest_budget_watts(config.budgets, row))
     return min(watts, row.demand.maximum_watts)
 
 
@@ -45,7 +48,7 @@ def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompl
             rows.append(fact.row)
         else:
             unconfirmed.add(node_id)
-            worst = max(worst, _highest_since(fact.row.version.sequence if fact else 0, config))
+            worst = max(worst, member_budget_watts(status, config, node_id))
     if not unconfirmed:
         return LimitCompliance(watts, frozenset())
     shares = holdings({row.node_id: row for row in rows}, _NO_MEMBER, {})

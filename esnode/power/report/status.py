@@ -10,6 +10,7 @@ from math import ceil
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
+from cluster.rack._confirmed import Confirmations
 from cluster.rack._feeds import FeedReading
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
@@ -27,6 +28,7 @@ from esnode.power.measure.settling import ObservedSettleTime
 from esnode.power.report._fixed_racks import FixedRack
 from esnode.readings.limits import LimitRange
 from esnode.readings.meters import MeterStatus, Pue
+from esnode.readings.schemas._floors import FloorParts
 from esnode.readings.schemas.power import (
     CapStatus,
     DeviceStatus,
@@ -136,6 +138,10 @@ class PowerStatus:
     speed_curve: tuple[tuple[float, float], ...] = ()
     is_calibrated: bool | None = None
     needed_floor_watts: int | None = None
+    floor_parts: FloorParts | None = None
+    highest_without_modules_watts: int | None = None
+    is_persistence_off: bool = False
+    node_limit_watts: int | None = None
     settle_seconds: float = 0.0
     """As configured."""
     settle_seen: ObservedSettleTime | None = None
@@ -183,6 +189,9 @@ class PowerStatus:
     )
     fixed_racks: Mapping[str, FixedRack] = field(repr=False, default_factory=dict)
     """The racks that count as static loads, by slot name."""
+    confirmations: Callable[[], Confirmations] = dict
+    name_of: Callable[[NodeId], str] = lambda node_id: node_id.short
+    """Names a member that has not reported since this agent started."""
     peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
 
     def ledger(self, currency: PowerDomainId) -> LedgerView | None:
@@ -227,6 +236,14 @@ def describe_cap(known: PowerStatus) -> CapStatus:
         "is_settled": actuator is not None and actuator.is_settled,
         "is_refusing": actuator is not None and actuator.is_refusing,
     }
+    if known.floor_parts:
+        cap["floor_parts"] = known.floor_parts
+    if known.highest_without_modules_watts:
+        cap["highest_without_modules_watts"] = known.highest_without_modules_watts
+    if known.is_persistence_off:
+        cap["is_persistence_off"] = True
+    if known.node_limit_watts is not None:
+        cap["node_limit_watts"] = known.node_limit_watts
     if view is not None and view.allowance_watts is not None:
         cap["allowance_watts"] = view.allowance_watts
         if view.borrowed_watts:
@@ -292,6 +309,7 @@ def describe_devices(known: PowerStatus) -> list[DeviceStatus]:
                     fact.uncapped_ratio and fact.uncapped_ratio * fact.range.maximum_watts
                 ),
                 "original_watts": fact.original_watts,
+                "default_watts": fact.range.default_watts,
                 "lowest_draw_watts": fact.lowest_draw_watts,
                 "is_given_up": fact.is_given_up,
                 "is_refusing": fact.is_refusing,

@@ -1,6 +1,6 @@
 """The power domains' part of the power status document: configuration and node reports by slot."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from msgspec import to_builtins
@@ -30,7 +30,11 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report._fallback import describe_fallback
 from esnode.power.report._fixed_racks import FixedRack
-from esnode.power.report._reported_compliance import reported_compliance, silent_cap_watts
+from esnode.power.report._reported_compliance import (
+    member_budget_watts,
+    reported_compliance,
+    silent_cap_watts,
+)
 from esnode.power.report._verdict import fallback_problem
 from esnode.power.report.domain_total import domain_total
 from esnode.power.report.guarantee import Guarantee, current_guarantee
@@ -176,6 +180,7 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         "metered_watts": whole(metered_watts(known, config)),
         "draw_known_count": len(draws),
         "stranded_watts": stranded_watts(known, config),
+        "absent_nodes": _absent_names(known, config),
         "alarms": list(dict.fromkeys(alarms)),
         "slots": slots,
         "pending_changes": pending,
@@ -437,7 +442,31 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
         promise.shares for row in rows for promise in row.promises if promise.to in live
     )
     shares = max(0, SHARES_TOTAL - held - under_way)
-    return watts_of(shares, charter.version.watts) + _missed_cut_watts(known, charter)
+    watts = watts_of(shares, charter.version.watts) + _missed_cut_watts(known, charter)
+    for node_id in _absent_members(known, charter):
+        if _row(known, charter, node_id) is None and known.view and known.view.cover_watts:
+            highest = watts_of(shares, member_budget_watts(known, charter, node_id))
+            watts = max(watts, min(highest, charter.version.watts))
+    return watts
+
+
+def _absent_members(status: PowerStatus, config: DomainConfig) -> Iterator[NodeId]:
+    """Yield the members whose agents are silent."""
+    for node_id in config.holders:
+        fact = _row(status, config, node_id)
+        report = _peer_report(status, node_id)
+        if fact is not None and fact.age_seconds <= ROW_ALIVE_SECONDS:
+            continue
+        if node_id != status.node_id and not (report and _is_fresh(report)):
+            yield node_id
+
+
+def _absent_names(status: PowerStatus, config: DomainConfig) -> list[str]:
+    reports = status.peer_reports
+    return sorted(
+        reports[node_id].name if node_id in reports else status.name_of(node_id)
+        for node_id in _absent_members(status, config)
+    )
 
 
 def _missed_cut_watts(status: PowerStatus, config: DomainConfig) -> int:

@@ -21,9 +21,8 @@ from cluster.rack.ledger.commands import Slot, fits_genesis
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import fixed_racks, nested_slot_name
-from cluster.rack.units import PowerDomainId
+from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import first_errors
-from esnode.power.admin._fallback import check_floors
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import floor_for, slot_name
@@ -74,6 +73,7 @@ class Action(IntEnum):
     REMOVE = 11
     FLOOR = 12
     """Applied with the static loads."""
+    END_CUT = 13
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,6 +95,7 @@ class SiteChange:
     meters: tuple[str, ...] | None = None
     is_late: bool = False
     fallback: Fallback | None = None
+    ends_cut: bool = False
 
     @property
     def stage(self) -> int:
@@ -120,6 +121,10 @@ class SiteState:
     """Of each rack in the file, as it is or would be created."""
     within_cut: Callable[[DomainConfig, Budget], Budget]
     """Lowers a budget to a cut that is to be kept."""
+    is_cut: Callable[[DomainConfig], bool] = lambda config: False
+    fallback_ceiling: Callable[[DomainConfig], int] = lambda config: WATTS_MAX
+    """The watts to which a fallback was lowered by hand."""
+    undo_cuts: bool = False
 
     @property
     def budgeted(self) -> list[PowerDomainId]:
@@ -204,8 +209,6 @@ def _changes(
             f"{watts_text(wanted.watts)} cannot hold its floors, static loads and margin; it needs "
             f"at least {watts_text(layout.lowest_budget_watts)}"
         )
-    if domain.fallback:
-        check_floors(domain.fallback, layout)
     change = replace(change, layout=layout, fixed=tuple(membership.fixed) if membership else ())
     if membership:
         check_any_member(domain.racks, membership.fixed)
@@ -251,17 +254,41 @@ def _changes(
         yield from _rack_changes(change, membership, interim, state)
     if interim != allowed:
         yield replace(change, before=interim, after=allowed, is_late=True)
+    if config is not None and _ends_cut(config, allowed, state):
+        yield SiteChange(
+            action=Action.END_CUT, domain_id=domain.domain_id, after=allowed, ends_cut=True
+        )
+
+
+def _ends_cut(config: DomainConfig, budget: Budget, state: SiteState) -> bool:
+    """Whether the log must record that the file's budget is no cut."""
+    if config.is_removed:  # the file may restore less than the domain once had
+        return state.undo_cuts
+    is_settled = config.version.is_unanimous or budget != budget_of(config)
+    return state.undo_cuts and is_settled and state.is_cut(config)
 
 
 def _fallback_change(
     domain: SiteDomain, state: SiteState, warnings: list[str], *, prune: bool
 ) -> Iterator[SiteChange]:
     config, wanted = state.configs.get(domain.domain_id), domain.fallback
-    if wanted == (config.fallback if config else None):
+    ceiling = state.fallback_ceiling(config) if config and config.fallback else WATTS_MAX
+    ends_cut = state.undo_cuts and ceiling < WATTS_MAX
+    if wanted and wanted.watts > ceiling and not ends_cut:
+        wanted = wanted._replace(watts=ceiling)
+        warnings.append(
+            f"the fallback of {domain.name} was lowered outside the file, and is not raised above "
+            f"{watts_text(ceiling)}; --undo-cuts raises it"
+        )
+    if wanted == (config.fallback if config else None) and not ends_cut:
         return
     if wanted or prune:
         yield SiteChange(
-            action=Action.FALLBACK, domain_id=domain.domain_id, fallback=wanted, is_late=not wanted
+            action=Action.FALLBACK,
+            domain_id=domain.domain_id,
+            fallback=wanted,
+            is_late=not wanted,
+            ends_cut=ends_cut,
         )
     else:
         warnings.append(
@@ -325,7 +352,7 @@ def _membership(
     if config is not None:
         present = occupied_layout(config)
         slot_names, counted = slots_by_rack(config, state.machines), fixed_racks(config)
-        for rack in sorted(slot_names.keys() - racks.keys()):
+        for rack in sorted(slot_names):
             added = _new_static_loads(rack, site, present)
             present = replace(present, slots=(*present.slots, *added))
             slot_names[rack] = [*slot_names[rack], *(slot.name for slot in added)]
@@ -362,7 +389,7 @@ def _membership(
 
 
 def _new_static_loads(rack: str, site: Site, parent: Layout) -> list[Slot]:
-    """Return the loads that a rack adds to its old domain before it leaves."""
+    """Return the loads that a rack adds to its present domain, before any rack leaves."""
     declared = site.get(rack_domain_id(rack))
     counted = {slot.name.casefold(): slot.floor_watts for slot in parent.slots}
     return [

@@ -4,6 +4,7 @@ from typing import NotRequired, TypedDict
 
 from esnode.readings.schemas import TableRow
 from esnode.readings.schemas._fallback import FallbackStatus, FeedMeter
+from esnode.readings.schemas._floors import FloorParts
 from esnode.readings.schemas.cluster import FreezeStatus
 from esnode.readings.schemas.limits import LimitDocument, LimitInForce
 
@@ -22,11 +23,17 @@ class CapStatus(TypedDict):
     lowest_watts: int | None
     highest_watts: int | None
     is_calibrated: bool | None
+    """Whether `power_rest_watts` is set."""
     may_raise_limits: NotRequired[bool]
     is_raise_waiting: NotRequired[bool]
     is_diskless: NotRequired[bool]
     speed_curve: NotRequired[list[list[float]]]
-    """Whether `power_rest_watts` is set."""
+    floor_parts: NotRequired[FloorParts]
+    highest_without_modules_watts: NotRequired[int]
+    """Of a node with superchips: the highest draw if only the GPUs had limits."""
+    is_persistence_off: NotRequired[bool]
+    node_limit_watts: NotRequired[int]
+    """`power_limit_watts`, which applies only under a budget."""
     needed_floor_watts: int | None
     """Set while the slot's floor is too low for the default reserve of GPUs above 700 W."""
     wanted_watts: int | None
@@ -87,6 +94,7 @@ class DeviceStatus(TypedDict):
     """What the present work drew before a limit slowed it, if that was seen."""
     original_watts: int | None
     """The limit that the device would have without esnode."""
+    default_watts: NotRequired[int | None]
     lowest_draw_watts: int | None
     """The draw at which the device counts, if it cannot reach its lowest limit."""
     is_given_up: bool
@@ -147,6 +155,8 @@ class DomainStatus(TypedDict):
     metered_watts: int | None
     draw_known_count: int
     stranded_watts: int | None
+    absent_nodes: NotRequired[list[str]]
+    """The members that do not report, and may hold the stranded watts."""
     alarms: list[str]
     slots: list[SlotStatus]
     pending_changes: list[TableRow]
@@ -192,7 +202,7 @@ class SiteStep(TypedDict):
 
     action: str
     """create-rack, lower, static-load, create-domain, meters, divide, raise, change-racks,
-    fixed-rack, remove-racks or remove."""
+    fixed-rack, remove-racks, remove, floor, fallback or end-cut."""
     domain: str
     line: str
     budget_watts: int | None

@@ -5,11 +5,13 @@ Device names are resolved later, in `esnode.telemetry.derive.allocations`.
 
 import os
 import re
+from contextlib import suppress
 
 from esnode.drivers.files import Unreadable, list_folder, read_written_text
 from esnode.drivers.pod_resources import KubeletError, parse_pod_resources
 from esnode.readings.host import Absence
 from esnode.readings.work import Allocation, AllocationReading
+from esnode.runtime.clock import unix_seconds
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 
 JOBS_PER_GPU_MAX = 64
@@ -66,6 +68,7 @@ class JobFilesCollector:
             raise CollectFailed(names.reason)
         allocations: list[Allocation] = []
         absent: list[Absence] = []
+        ages: list[tuple[str, float]] = []
         for name in names:
             path = f"{self._folder}/{name}"
             if not _DEVICE_NAME.fullmatch(name) or not os.path.isfile(path):
@@ -74,12 +77,16 @@ class JobFilesCollector:
             if isinstance(text, Unreadable):
                 absent.append(Absence(what=f"job_files:{name}", reason=text.reason))
                 continue
+            with suppress(OSError):  # an epilog may have removed the file just now
+                ages.append((name, max(0.0, unix_seconds() - os.path.getmtime(path))))
             jobs = dict.fromkeys(line for line in text.splitlines() if line.strip())
             allocations.extend(_read_line(name, line) for line in list(jobs)[:JOBS_PER_GPU_MAX])
             if len(jobs) > JOBS_PER_GPU_MAX:
                 reason = f"{path} names {len(jobs)} jobs; {JOBS_PER_GPU_MAX} are shown"
                 absent.append(Absence(what=f"job_files:{name}", reason=reason))
-        return AllocationReading(allocations=tuple(allocations), absent=tuple(absent))
+        return AllocationReading(
+            allocations=tuple(allocations), absent=tuple(absent), file_ages_seconds=tuple(ages)
+        )
 
 
 def _read_line(device: str, line: str) -> Allocation:

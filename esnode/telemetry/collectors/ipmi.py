@@ -1,6 +1,6 @@
 """BMC collector: chassis power, power supplies, temperatures and fans."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from esnode.drivers.ipmi import (
     DCMI_COMMAND,
@@ -17,6 +17,8 @@ from esnode.drivers.ipmi import (
 from esnode.drivers.ipmi_supplies import SUPPLIES_COMMAND, _missing_supplies, parse_supply_states
 from esnode.readings.host import Absence
 from esnode.readings.power import DcmiPowerReading, IpmiReading, SupplyReading
+from esnode.runtime.clock import monotonic_seconds
+from esnode.telemetry.collectors._sensor_records import SensorRecords
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 
 DEADLINE_SECONDS = 15.0
@@ -35,6 +37,7 @@ class IpmiCollector:
         deadline_seconds: float = DEADLINE_SECONDS,
         run: RunProcess | None = None,
         power_sensor: str | None = None,
+        clock: Callable[[], float] = monotonic_seconds,
     ) -> None:
         """`power_sensor` is a comma-separated list of the sensors that sum to the node's draw."""
         names = (" ".join(name.split()) for name in (power_sensor or "").split(","))
@@ -43,13 +46,14 @@ class IpmiCollector:
         self._filled_bays: set[str] = set()
         self._deadline_seconds = deadline_seconds
         self._run = run or ProcessRunner()
+        self.records = SensorRecords(self.run_command, deadline_seconds, clock)
 
     def read(self) -> IpmiReading:
-        """Query DCMI power, then sensors, then power supplies.
+        """Query DCMI power, then power supplies, then the other sensors.
 
         Raises:
             CollectFailed: ipmitool or the device is missing, the BMC hangs, or both the power and
-                sensor queries fail.
+                sensor queries fail while no supply has failed.
         """
         absent: list[Absence] = []
         draw, draw_failed = self.run_command(DCMI_COMMAND)
@@ -65,15 +69,19 @@ class IpmiCollector:
         if draw.is_overdue:
             # Skip the sensor query, which is much slower.
             raise CollectFailed(draw_failed)
-        listed, list_failed = self.run_command(SENSORS_COMMAND)
+        self.records.refresh()
+        supply_absences: list[Absence] = []
+        supplies, missing = self._ask_supplies(supply_absences)
+        listed, list_failed = self.records.run(SENSORS_COMMAND)
         # Output truncated by an error or timeout is still usable.
         table = parse_sensors(listed.output)
         if list_failed or table is None:
             reason = list_failed or "the output contains no sensors"
             absent.append(Absence(what="sensors", reason=reason))
-        is_answering = table and not listed.is_overdue
-        supplies, missing = self._ask_supplies(absent) if is_answering else ((), ())
-        if dcmi is None and table is None:
+        if table is None and not listed.is_overdue:
+            self.records.expire()
+        has_fault = missing or not all(supply.is_ok for supply in supplies)
+        if dcmi is None and table is None and not has_fault:
             raise CollectFailed("; ".join(dict.fromkeys(absence.reason for absence in absent)))
         return IpmiReading(
             dcmi=dcmi,
@@ -84,13 +92,13 @@ class IpmiCollector:
             total_sensors=self._total_sensors,
             zero_sensors=table.zero_sensors if table else (),
             unread_sensors=table.unread_sensors if table else (),
-            absent=tuple(absent) + (table.absent if table else ()),
+            absent=(*absent, *supply_absences, *(table.absent if table else ())),
         )
 
     def _ask_supplies(
         self, absent: list[Absence]
     ) -> tuple[tuple[SupplyReading, ...], tuple[str, ...]]:
-        outcome, failed = self.run_command(SUPPLIES_COMMAND)
+        outcome, failed = self.records.run(SUPPLIES_COMMAND)
         states = list(parse_supply_states(outcome.output))
         absent.extend(state for state in states if isinstance(state, Absence))
         supplies = tuple(state for state in states if isinstance(state, SupplyReading))
@@ -99,18 +107,24 @@ class IpmiCollector:
             absent.append(Absence(what="supplies", reason=reason))
         return supplies, () if failed else _missing_supplies(outcome.output, self._filled_bays)
 
-    def run_command(self, question: Sequence[str]) -> tuple[ProcessOutcome, str]:
+    def run_command(
+        self, question: Sequence[str], deadline_seconds: float | None = None
+    ) -> tuple[ProcessOutcome, str]:
         """Run ipmitool; return its outcome and an error message, empty on success."""
-        command_line = f"{self._binary} {' '.join(question)}"
+        shown = question[2:] if question[0] == "-S" else question
+        command_line = f"{self._binary} {' '.join(shown)}"
+        deadline_seconds = deadline_seconds or self._deadline_seconds
         try:
-            outcome = self._run((self._binary, *question), self._deadline_seconds)
+            outcome = self._run((self._binary, *question), deadline_seconds)
         except ProcessUnavailable as unavailable:
             if unavailable.is_absent:
                 raise CollectUnavailable(str(unavailable)) from None
             return ProcessOutcome(exit_status=-1, output="", errors=""), str(unavailable)
         if outcome.is_overdue:
-            seconds = f"{self._deadline_seconds:g} s"
-            return outcome, f"{command_line} timed out after {seconds} and was killed"
+            return outcome, (
+                f"{command_line} timed out after {deadline_seconds:g} s and was killed; "
+                "raise ipmi_deadline if the BMC is only slow"
+            )
         if outcome.is_cut:
             return outcome, f"{command_line} exceeded the output size limit"
         if has_no_device(outcome):

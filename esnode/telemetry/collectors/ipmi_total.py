@@ -1,9 +1,7 @@
 """Polls the BMC's total draw alone between its slow sensor listings, for power control."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from math import inf
-from tempfile import NamedTemporaryFile
 from typing import TypeGuard
 
 from cluster.base.structs import replace
@@ -14,8 +12,6 @@ from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.derive.sensor_names import classify_supply, is_node_total
 
 INTERVAL_SECONDS = 2.0
-_RECORDS_SECONDS = 600.0
-"""How long sensor records are cached. A firmware update can change them."""
 
 
 class IpmiTotalCollector:
@@ -29,7 +25,6 @@ class IpmiTotalCollector:
         self._listing, self._listing_seconds, self._clock = listing, listing_seconds, clock
         self._last: IpmiReading | CollectFailed = CollectFailed("the BMC has not been read yet")
         self._listing_due = self._poll_due = self._total_seconds = -inf
-        self._records, self._records_due = b"", -inf
 
     def read(self) -> IpmiReading:
         """Return the last listing with the latest total. Raises as `IpmiCollector.read` does."""
@@ -39,10 +34,8 @@ class IpmiTotalCollector:
             try:
                 self._last = self._listing.read()
             except CollectFailed as error:
-                self._last, self._records = error, b""
+                self._last = error
             self._poll_due = -inf
-        elif started >= max(self._records_due, self._poll_due):
-            self._cache_records(started)
         if isinstance(self._last, CollectFailed):
             raise self._last.with_traceback(None)
         before, call_seconds = self._clock(), None
@@ -56,25 +49,6 @@ class IpmiTotalCollector:
         age_seconds = started - self._total_seconds
         return replace(self._last, total_age_seconds=age_seconds, total_call_seconds=call_seconds)
 
-    def _cache_records(self, now: float) -> None:
-        """Copy the sensor records, which `sensor reading` would otherwise fetch in every poll."""
-        last = self._last
-        if isinstance(last, CollectFailed) or _uses_dcmi(last) or not _total_sensors(last):
-            return
-        self._records, self._records_due = b"", now + _RECORDS_SECONDS
-        with suppress(OSError), NamedTemporaryFile(prefix="esnode-sdr-") as file:
-            _, failed = self._listing.run_command(("sdr", "dump", file.name))
-            self._records = b"" if failed else file.read()
-
-    def _read_sensors(self, names: list[str]) -> str:
-        command = (*READING_COMMAND, *names)
-        if self._records:
-            with suppress(OSError), NamedTemporaryFile(prefix="esnode-sdr-") as file:
-                file.write(self._records)
-                file.flush()
-                return self._listing.run_command(("-S", file.name, *command))[0].output
-        return self._listing.run_command(command)[0].output
-
     def _poll(self, last: IpmiReading) -> IpmiReading | None:
         """Return the reading with a new total; None if the BMC gave none."""
         if _uses_dcmi(last):
@@ -84,9 +58,10 @@ class IpmiTotalCollector:
         names = _total_sensors(last)
         if not names:
             return None
-        watts = parse_readings(self._read_sensors(names))
+        outcome, _ = self._listing.records.run((*READING_COMMAND, *names))
+        watts = parse_readings(outcome.output)
         if not all(name in watts for name in names):
-            self._records = b""
+            self._listing.records.expire()
             return None
         return replace(
             last,

@@ -87,15 +87,20 @@ def derive_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float)
     """Return the workloads on each GPU, ordered by GPU UUID."""
     known = reading.gpu.value.gpus if reading.gpu else ()
     parents = _parents(gpus)
-    given: dict[GpuJob, None] = {}
+    given: dict[GpuJob, GpuJob] = {}
     unplaced: dict[str, None] = {}
     for sample in (reading.kubelet, reading.job_files):
         for job in _allocated(sample, known, gpus, parents, unplaced, now=now):
-            given[job] = None
+            given.setdefault(replace(job, file_age_seconds=0.0), job)  # two files may name one GPU
     ran = reading.work.value.pods if reading.work else ()
     pods = {uid: (namespace, name) for uid, namespace, name in ran}
     seen = list(_jobs_from_processes(gpus, pods))
-    jobs = [job for job in given if not _duplicates_process_job(job, seen)]
+    pod_uids = {job.name: job.job_id for job in seen if job.pod}
+    jobs = [
+        replace(job, pod_uid=pod_uids.get(job.name, ""))
+        for job in given.values()
+        if not _duplicates_process_job(job, seen)
+    ]
     has_pods = {job.uuid for job in jobs if job.kind == "kubernetes"}
     for job in seen:
         if not (job.kind == "kubernetes" and job.uuid in has_pods):
@@ -119,6 +124,7 @@ def _allocated(
 ) -> Iterator[GpuJob]:
     if sample is None or now - sample.taken_at_seconds > RETENTION_SECONDS:
         return
+    file_ages = dict(sample.value.file_ages_seconds)
     for allocation in sample.value.allocations:
         uuid, mig_uuid = find_gpu(allocation.device, gpus, parents)
         if uuid is None:
@@ -135,6 +141,7 @@ def _allocated(
             mig_uuid=mig_uuid,
             is_time_sliced="::" in allocation.device or "/vgpu" in allocation.device,
             age_seconds=now - sample.taken_at_seconds,
+            file_age_seconds=file_ages.get(allocation.device, 0.0),
         )
         state = next((state for state in states if state.uuid == uuid), None)
         for instance in _compute_instances(allocation.device, state) or [mig_uuid]:
@@ -146,7 +153,7 @@ def _jobs_from_processes(
 ) -> Iterator[GpuJob]:
     """Yield the distinct owners of each GPU's processes."""
     for gpu in gpus:
-        processes = () if gpu.reading is None else gpu.reading.processes or ()
+        processes = () if gpu.reading is None else gpu.reading.work_processes
         found = {
             (process.owner.kind, process.owner.name, process.user): process
             for process in processes

@@ -102,6 +102,8 @@ class GpuDeriver:
             energy_source=source,
             pcie_transmit_bytes_total=device.detail.transmit.total,
             pcie_receive_bytes_total=device.detail.receive.total,
+            unready_fabric=device.detail.unready_fabric,
+            unready_fabric_seconds=device.detail.unready_seconds(now),
             has_new_ecc_errors=(
                 device.uncorrected_at is not None
                 and now - device.uncorrected_at <= ECC_MEMORY_SECONDS

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.gpu_detail import GpuDetail, GpuLink
+from esnode.readings.gpu_detail import GpuDetail, GpuFabric, GpuLink
 from esnode.readings.sample import Sample
 from esnode.telemetry.derive.counters import Integral, rate_per_second
 
@@ -20,6 +20,8 @@ class GpuDetailDeriver:
     """Last known counter values by link."""
     transmit: Integral = field(default_factory=Integral)
     receive: Integral = field(default_factory=Integral)
+    unready_fabric: GpuFabric | None = None
+    unready_since_seconds: float = 0.0
 
     def derive(self, sample: Sample[GpuDetail] | None, *, now: float) -> GpuDetail | None:
         """Return the latest reading with derived rates, or None if it is stale."""
@@ -29,10 +31,20 @@ class GpuDetailDeriver:
             self._take(sample)
         return self.served if sample.fresh(now) is not None else None
 
+    def _take_fabric(self, fabric: GpuFabric | None, at_seconds: float) -> None:
+        if self.unready_fabric is None:
+            self.unready_since_seconds = at_seconds
+        self.unready_fabric = None if fabric is None or fabric.is_ready else fabric
+
+    def unready_seconds(self, now: float) -> float:
+        """Return how long the fabric has not been ready."""
+        return now - self.unready_since_seconds if self.unready_fabric else 0.0
+
     def _take(self, sample: Sample[GpuDetail]) -> None:
         last, self.last = self.last, sample
         detail = sample.value
         at, gap_seconds = sample.taken_at_seconds, sample.stale_after_seconds
+        self._take_fabric(detail.fabric, at)
         self.transmit.add(detail.pcie_transmit_bytes_per_second, at, gap_seconds=gap_seconds)
         self.receive.add(detail.pcie_receive_bytes_per_second, at, gap_seconds=gap_seconds)
         self.links.update(

@@ -11,6 +11,7 @@ from dataclasses import fields
 from typing import TYPE_CHECKING
 
 from cluster.base.structs import dataclass, replace
+from esnode.readings._clock_causes import core_clock_hertz
 from esnode.readings.snapshot import GpuState, NodePower, Snapshot
 
 if TYPE_CHECKING:
@@ -127,7 +128,7 @@ def _sample(state: GpuState, node: NodePower | None, now: float) -> FlightSample
         memory_temperature_celsius=reading.memory_temperature_celsius,
         utilization_ratio=reading.utilization_ratio,
         memory_used_bytes=reading.memory_used_bytes,
-        clock_sm_hertz=reading.clock_sm_hertz,
+        clock_sm_hertz=core_clock_hertz(reading),
         pcie_replays_total=reading.pcie_replays_total,
         throttle_reasons=reading.throttle_reasons or (),
     )

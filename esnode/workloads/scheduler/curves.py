@@ -128,10 +128,14 @@ PEAKS = {
     "h100": Peak(tensor_teraflops_per_second=989.0, memory_terabytes_per_second=3.35),
     "a100": Peak(tensor_teraflops_per_second=312.0, memory_terabytes_per_second=2.04),
     "l40s": Peak(tensor_teraflops_per_second=362.0, memory_terabytes_per_second=0.864),
+    "rtx 5090": Peak(tensor_teraflops_per_second=209.5, memory_terabytes_per_second=1.792),
+    "rtx 4090": Peak(tensor_teraflops_per_second=165.2, memory_terabytes_per_second=1.008),
+    "rtx 3090": Peak(tensor_teraflops_per_second=71.0, memory_terabytes_per_second=0.936),
 }
 """Used only to rank models. The first key contained in the model name applies.
 
 Source: NVIDIA data sheets for the SXM parts (half the sparse figure; 80 GB H100) and the L40S.
+The GeForce figures are as commonly listed, with FP32 accumulation.
 """
 
 REFERENCE = PEAKS["h100"]

@@ -11,6 +11,8 @@ import signal
 from typing import Any
 
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.workloads.supervisor._roles import ProcessRoles
+from esnode.workloads.supervisor._terminal import open_output
 from esnode.workloads.supervisor.output import RotatingLog
 from esnode.workloads.supervisor.processes import (
     Cgroup,
@@ -29,6 +31,7 @@ STATE_SCHEMA = "esnode.job_state/1"
 FENCE_SECONDS = 2.0
 RETRY_SECONDS = 1.0
 KILL_AGAIN_SECONDS = 0.5
+_SAVERS_POLL_SECONDS = 0.05
 KEEP_OUTPUT_SECONDS = 10.0
 """Maximum age of the persisted output byte count."""
 READ_BYTES = 65536
@@ -67,6 +70,8 @@ class JobSupervisor:
         self.stop_reason = ""
         self.start_error = ""
         self.kill_at: float | None = None
+        self._deferred: dict[tuple[int, int], ProcessSet] = {}
+        """Processes that get the stop signal later, each with the processes that it awaits."""
         self.restart_at: float | None = None
         self.time_up_at: float | None = None
         """When to stop the job for its time limit, if the agent has not done so."""
@@ -129,7 +134,8 @@ class JobSupervisor:
     def wait_seconds(self) -> float:
         """Return the time until the next timer."""
         due = [self.fence_at, self.kill_at, self.restart_at, self.persist_at, self.time_up_at]
-        return max(0.0, min(at for at in due if at is not None) - monotonic_seconds())
+        seconds = max(0.0, min(at for at in due if at is not None) - monotonic_seconds())
+        return min(seconds, _SAVERS_POLL_SECONDS) if self._deferred else seconds
 
     def handle_signal(self, number: int) -> None:
         """Handle a signal sent to the supervisor."""
@@ -156,6 +162,7 @@ class JobSupervisor:
             if not has_exited or self.wants_restart(os.waitstatus_to_exitcode(self.status or 0)):
                 self.state["is_time_up"] = True
                 self.end("stopped")
+        self._ask_deferred()
         if self.kill_at is not None and now >= self.kill_at:
             self.kill()
         if self.restart_at is not None and now >= self.restart_at:
@@ -171,14 +178,18 @@ class JobSupervisor:
 
     def begin(self) -> None:
         """Start the job's main process."""
-        self.status, self.stop_reason, self.kill_at = None, "", None
+        self.status = None
+        self.stop_reason = ""
+        self.kill_at = None
         try:
             pid = self.fork()
         except OSError as error:
-            self.stop_reason, self.start_error = "refused", str(error.strerror)
+            self.stop_reason = "refused"
+            self.start_error = str(error.strerror)
             self.over(None)
             return
-        self.main_pid, self.began = pid, monotonic_seconds()
+        self.main_pid = pid
+        self.began = monotonic_seconds()
         self.state.update(
             phase="starting",
             main={"pid": pid, "start_ticks": start_ticks(pid)},
@@ -190,8 +201,7 @@ class JobSupervisor:
     def fork(self) -> int:
         """The child's pid; in the child this does not return."""
         self.exec_error_fd, error_write_fd = os.pipe2(os.O_CLOEXEC)
-        self.pipe, written = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
-        os.set_blocking(written, True)
+        self.pipe, written = open_output(self.launch)
         # Block signals until the child resets its handlers, or they would reach our wakeup pipe.
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
@@ -210,7 +220,8 @@ class JobSupervisor:
         os.close(self.exec_error_fd)
         self.exec_error_fd = -1
         if error:
-            self.stop_reason, self.start_error = "refused", error
+            self.stop_reason = "refused"
+            self.start_error = error
         elif self.state["phase"] == "starting":
             self.state["phase"] = "running"
             self.persist()
@@ -245,15 +256,42 @@ class JobSupervisor:
     def strangers(self, near: ProcessSet) -> ProcessSet:
         """Find further processes by environment; a hung process delays this briefly."""
         launch = self.launch
-        job, uid = str(launch["job"]), int(launch["uid"])
+        job = str(launch["job"])
+        uid = int(launch["uid"])
         return tagged_processes(job, self.epoch, uid, self.environments, near)
 
     def ask_all(self) -> None:
-        """Send the stop signal to all processes, then start the grace period."""
+        """Send the stop signal, then start the grace period.
+
+        The launchers and workers of a process that may save get the signal after its exit.
+        """
+        if self.launch["stop"].get("is_signalled_by_agent") and not self.state.get("is_time_up"):
+            # A container's client would repeat the signal, or exit before its container.
+            self.kill_at = monotonic_seconds() + self.grace_seconds
+            return
         near = self.near()
-        self.ask(near)
+        roles = ProcessRoles(near, self.environments)
+        deferred = roles.deferred(self.stop_signal)
+        for pid, savers in deferred.items():
+            self._deferred[pid, near[pid]] = {saver: near[saver] for saver in savers}
+        # A running shell would start its next command as soon as the saver exits.
+        if shells := {pid: near[pid] for pid in deferred if roles.is_shell(pid)}:
+            signal_each(shells, signal.SIGSTOP)
+        self.ask({pid: ticks for pid, ticks in near.items() if pid not in deferred})
         self.ask(self.strangers(near))
         self.kill_at = monotonic_seconds() + self.grace_seconds
+
+    def _ask_deferred(self) -> None:
+        """Signal the processes whose savers have all exited."""
+        due = {
+            pid: ticks
+            for (pid, ticks), savers in self._deferred.items()
+            if all(start_ticks(saver) != started for saver, started in savers.items())
+        }
+        if due:
+            self.ask(due)
+        for process in due.items():
+            del self._deferred[process]
 
     def ask(self, found: ProcessSet) -> None:
         """Send the stop signal, and SIGCONT so that stopped processes can handle it."""
@@ -297,7 +335,8 @@ class JobSupervisor:
         if self.exec_error_fd >= 0:
             self.started()
         self.read_output(is_last=True)
-        status, self.kill_at = self.status, None
+        status = self.status
+        self.kill_at = None
         code = os.waitstatus_to_exitcode(status)
         if self.stop_reason == "exited" and self.wants_restart(code):
             self.wait_for_restart(code)
@@ -354,6 +393,8 @@ class JobSupervisor:
                 data = os.read(self.pipe, READ_BYTES)
             except BlockingIOError:
                 break
+            except OSError:  # a terminal reports its end as EIO
+                data = b""
             if not data:
                 is_last = True
                 break
@@ -368,7 +409,8 @@ class JobSupervisor:
         self.state["output_lost_bytes_total"] = self.output.lost_total
         self.state["trouble"] = self.output.error
         data = json.dumps(self.state).encode()
-        self.persist_at, self.kept_at = None, monotonic_seconds()
+        self.persist_at = None
+        self.kept_at = monotonic_seconds()
         try:
             file = os.open(".state.new", _STATE_FLAGS, 0o600)
             try:

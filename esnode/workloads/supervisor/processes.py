@@ -130,9 +130,12 @@ class EnvironmentReader:
     def _answers(self, pids: list[int], proc: str) -> dict[int, bytes | OSError]:
         """Read environments until done, or until no progress is made for `SILENT_SECONDS`."""
         answers: dict[int, bytes | OSError] = {}
-        left, asked = iter(pids), set[int]()
-        is_over, reader_count = False, 1
-        turn, is_done = _thread.allocate_lock(), _thread.allocate_lock()
+        left = iter(pids)
+        asked = set[int]()
+        is_over = False
+        reader_count = 1
+        turn = _thread.allocate_lock()
+        is_done = _thread.allocate_lock()
         is_done.acquire()
 
         def read() -> None:
@@ -161,14 +164,17 @@ class EnvironmentReader:
             return answers
         if not _begin(read):  # cannot start a thread; read inline
             read()
-        before, ends = (0, 0), 0.0
+        before = (0, 0)
+        ends = 0.0
         while not is_done.acquire(timeout=STUCK_SECONDS):
             with turn:
-                now, at = monotonic_seconds(), (len(answers), len(asked))
+                now = monotonic_seconds()
+                at = (len(answers), len(asked))
                 # A thread that has not started yet is not stuck.
                 is_stuck = at[0] == before[0] and len(asked) == reader_count > 0
                 if at != before:
-                    before, ends = at, now + SILENT_SECONDS
+                    before = at
+                    ends = now + SILENT_SECONDS
                 elif now >= ends and is_stuck:
                     is_over = True
                     self._silent.update((pid, _ticks_of(pid, proc)) for pid in asked)

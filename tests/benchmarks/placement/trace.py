@@ -92,7 +92,8 @@ def arrivals(
 
 def nodes(rng: random.Random, count: int = NODE_COUNT) -> list[Node]:
     """Machines by name."""
-    parts = [part for part in PARTS.values() for _ in range(count // len(PARTS))]
+    keys = "h100", "h200", "b200", "a100", "l40s"
+    parts = [PARTS[key] for key in keys for _ in range(count // len(keys))]
     rng.shuffle(parts)
     return [
         Node(name=f"n{number:03}", rack=f"r{number // RACK_SIZE:02}", part=part)

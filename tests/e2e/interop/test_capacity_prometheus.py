@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 from contextlib import contextmanager
-from urllib.parse import unquote_plus
+from urllib.parse import parse_qsl, unquote_plus
 
 import httpx
 import pytest
@@ -301,6 +301,53 @@ def test_rules_of_mimir_google_and_azure_are_met(folder, url):
         for site in ("metered", "capped"):
             document = estimate(folder, address, site, "--header=X-Scope-OrgID: lab")
             assert document["outlook"] == estimate(folder, url, site)["outlook"]
+
+
+def through(folder, url, rewrite, *words):
+    """Estimate behind a proxy that changes each request's parameters; None rejects it."""
+
+    def respond(headers, query, forward):
+        request = forward().request
+        text = request.content.decode() or request.url.query.decode()
+        if (form := rewrite(request.url.path, dict(parse_qsl(text)))) is None:
+            return httpx.Response(400, json={"status": "error", "error": "not supported"})
+        return client.post(request.url.path, data=form)
+
+    with (
+        httpx.Client(base_url=url, trust_env=False, timeout=60) as client,
+        gateway(url, respond) as address,
+    ):
+        return estimate(folder, address, *words)
+
+
+@pytest.mark.slow
+def test_whole_history_is_read_if_ranges_are_aligned_as_by_thanos(folder, url):
+    def align(path, form):
+        if path.endswith("query_range"):
+            step_ms = round(1000 * float(form["step"]))
+            for key in ("start", "end"):
+                form[key] = round(1000 * float(form[key])) // step_ms * step_ms / 1000
+        return form
+
+    words = "day", "--budget=8kW", "--until=73h"
+    direct, aligned = estimate(folder, url, *words), through(folder, url, align, *words)
+
+    assert aligned["recording"]["above_budget_seconds"] == 120
+    assert aligned["recording"]["from"] == direct["recording"]["from"]
+    assert aligned["recording"]["highest_watts"] == direct["recording"]["highest_watts"]
+
+
+def test_old_racks_and_meters_are_found_if_series_are_listed_as_by_azure(folder, url, plain):
+    def restrict(path, form):
+        if not path.endswith("series"):
+            return form
+        start = max(float(form["start"]), float(form["end"]) - 12 * 3600)
+        return None if "~" in form["match[]"] else form | {"start": start}
+
+    metered = through(folder, url, restrict, "metered")
+
+    assert assumed(metered, "node power") == "recorded for 2/2 nodes"
+    assert through(folder, url, restrict, "racks", "r02")["rows"] == plain["rows"]
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """Taints and evictions on a real API server, with the shipped RBAC. No container runs."""
 
+import re
 import socket
 import tempfile
 import tomllib
@@ -365,3 +366,17 @@ def test_the_charts_values_become_valid_settings(server):
     assert parsed["scheduler_migrate"] == ("namespace:batch",)
     assert parsed["control_scheduler"] == parsed["control_migration"] == "enforce"
     assert kinds["DaemonSet"]["spec"]["template"]["spec"]["affinity"] == {"nodeAffinity": {}}
+
+
+@pytest.mark.slow
+def test_manuals_training_job_gives_its_pod_the_uid_of_the_job(cluster):
+    page = (REPOSITORY / "docs/operating/kubernetes.md").read_text(encoding="utf-8")
+    (manifest,) = re.findall(r"```yaml\n(apiVersion: batch/v1\n.*?)```", page, re.DOTALL)
+
+    cluster.kubectl("apply", "--warnings-as-errors", "-f", "-", stdin=manifest)
+    wait_until(lambda: cluster.get("pods", "-ljob-name=train")["items"], seconds=60, why="a pod")
+
+    (pod,) = cluster.get("pods", "-ljob-name=train")["items"]
+    (variable,) = pod["spec"]["containers"][0]["env"]
+    label = variable["valueFrom"]["fieldRef"]["fieldPath"].split("'")[1]
+    assert pod["metadata"]["labels"][label] == cluster.get("job", "train")["metadata"]["uid"]

@@ -240,8 +240,9 @@ def test_job_runs_as_the_remote_user_without_the_laptops_directory(laptop):
     job = laptop.submit("who", 'echo "uid $(id -u) in $PWD"', "--wait", socket=member)
     assert f"uid {UIDS['member']} in " in laptop.run("logs", job["id"], member).stdout
 
-    done = laptop.run(member, "job", "submit", "--json", "--", "sh", "train.sh")
-    assert "copy it to the node" in done.stderr
+    local = ("--", "sh", "train.sh")
+    assert "copy it to the node" in laptop.error(member, "job", "submit", *local, code=2)
+    done = laptop.run(member, "job", "submit", "--json", "--force", *local)
     assert str(laptop.home) not in done.stdout
     assert laptop.sshd.path not in done.stdout
     relative = (NODE, "job", "submit", "--workdir=.", "--", "true")

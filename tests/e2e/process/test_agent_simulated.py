@@ -103,15 +103,28 @@ def test_one_broken_gpu_is_down_and_the_others_stay_fresh(
     assert agent.status()["healthy"] is True
 
 
+def thread_count(agent: AgentProcess) -> int:
+    return len(list(Path(f"/proc/{agent.pid}/task").iterdir()))
+
+
+def stalled_count(agent: AgentProcess) -> int:
+    """Count the collectors' calls that have hung for longer than any reader's interval."""
+    stalls = agent.samples("esnode_agent_collector_stalled_seconds")
+    return sum(seconds > 11 for seconds in stalls.values())
+
+
 def test_agent_stays_responsive_when_all_gpus_hang(agent: AgentProcess) -> None:
+    hung_calls = 3 * len(ALL_UP)  # telemetry, slow queries and the limit poll each read every GPU
     simulate(agent, "fault", "all", "hang")
 
     wait_until(lambda: set(up(agent).values()) == {0.0}, seconds=30, why="all GPUs are down")
-    threads = len(list(Path(f"/proc/{agent.pid}/task").iterdir()))
+    wait_until(lambda: stalled_count(agent) >= 16, seconds=60, why="both collectors hang")
+    wait_until(lambda: thread_count(agent) > hung_calls, seconds=60, why="every reader hangs")
     assert agent.get("/healthz").json()["status"] == "ok"
     assert agent.value("esnode_cpu_load1") is not None
-    # One thread waits in each hung call, and no second call is ever made.
-    assert threads < 8 + 12
+    # One thread waits in each hung call, and no second call is ever made. Idle threads exit
+    # after 10 s; a second call to each GPU would keep eight more.
+    wait_until(lambda: thread_count(agent) < hung_calls + 8, seconds=60, why="few other threads")
     agent.end()
     assert agent.process.returncode == 0
 

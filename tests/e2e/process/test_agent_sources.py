@@ -64,7 +64,8 @@ def test_an_ipmitool_that_hangs_is_killed_and_delays_nothing(tmp_path: Path) -> 
         wait_until(lambda: state(agent, "ipmi")[0] == "failed", seconds=30, why="ipmi has failed")
 
         assert state(agent, "ipmi")[1] == (
-            "ipmitool dcmi power reading timed out after 1 s and was killed"
+            "ipmitool dcmi power reading timed out after 1 s and was killed; "
+            "raise ipmi_deadline if the BMC is only slow"
         )
         assert agent.get("/healthz").status == 200
         assert agent.value("esnode_cpu_load1") is not None

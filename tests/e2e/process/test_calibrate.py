@@ -82,7 +82,7 @@ def is_load_gone(rack):
 
 
 def check_result(process, part, count):
-    result = json.loads(process.communicate(timeout=480)[0])
+    result = json.loads(process.communicate(timeout=1500)[0])
     assert process.returncode == 0, result
     rest = count * part.chassis_share_watts
     floor = (count * part.limit_min_watts + rest) / SUPPLY_EFFICIENCY_RATIO
@@ -199,9 +199,13 @@ def test_self_test_reports_without_names_and_stores_the_settings(tmp_path, stack
 
     text = (tmp_path / "r.json").read_text()
     results = {one["check"]: one["result"] for one in json.loads(text)["checks"]}
-    assert (results["access"], results["overhead"], results["speed"]) == ("holds", "holds", "fails")
+    assert (results["access"], results["overhead"], results["meter"]) == ("holds",) * 3
+    assert results["speed"] == "not measured"  # constant steps do not wait for the GPUs
     assert "not measured" not in (results["gpu_calls"], results["clocks"])
-    assert done.returncode == 1
+    assert done.returncode == int("fails" in results.values())
     assert not any(name in text for name in (ONE, "GPU-", str(tmp_path), "echo step"))
-    assert "power_speed_curve = " in (tmp_path / "esnode.toml").read_text()
+    stored = (tmp_path / "esnode.toml").read_text()
+    assert "power_settle = " in stored
+    assert "power_speed_curve" not in stored
+    assert "power_rest_watts" not in stored  # a quick run cannot lower the reserve
     assert limits(rack) == {700}

@@ -13,7 +13,7 @@ from esnode.cli.demo.power import DemoRacks
 from esnode.client import AgentForbids, request_document
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
-from esnode.workloads.processes import start_ticks
+from esnode.workloads._process.processes import start_ticks
 from tests.support.harness.agents import esnode_command, run_esnode, running_agent, wait_until
 from tests.support.harness.consoles import in_terminal
 

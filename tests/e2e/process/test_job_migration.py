@@ -13,10 +13,18 @@ from tests.support.harness.migration_racks import FAULTY, MovingRack
 from tests.support.harness.nvml_agents import wait_for_ups
 
 pytestmark = pytest.mark.process
-ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
-GIVER = [("stop", "after"), ("requeued", "after"), ("handed", "before"), ("handed", "after"),
-         ("released", "before"), ("released", "after")]  # fmt: skip
-TAKER = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
+ONE = "gpu-01"
+TWO = "gpu-02"
+THREE = "gpu-03"
+SOURCE_FAULTS = [
+    ("stop", "after"),
+    ("requeued", "after"),
+    ("handed", "before"),
+    ("handed", "after"),
+    ("released", "before"),
+    ("released", "after"),
+]
+DESTINATION_FAULTS = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
 
 SHARED = """placement: {nodes: [gpu-01, gpu-02]}
 checkpoint: {class: app, ready: saved, shared: true}
@@ -42,19 +50,19 @@ def test_job_migrates_with_its_checkpoint_and_back(rack: MovingRack) -> None:
     rack.wait_for(job, ONE)
     wait_until(lambda: rack.output.stat().st_size > 100, seconds=30, why="some work")
 
-    told = rack.run("migrate", "counter", "--to", TWO, "--json")
+    output = rack.run("migrate", "counter", "--to", TWO, "--json")
     rack.wait_for(job, TWO)
     rack.wait_for_runs(2)
     rack.run("migrate", "counter", on=TWO)
     rack.wait_for(job, ONE)
     rack.wait_for_runs(3)
 
-    moved = json.loads(told)["migrations"][0]
+    moved = json.loads(output)["migrations"][0]
     assert (moved["to_name"], moved["outcome"], moved["epoch"]) == (TWO, "released", 1)
     assert moved["checkpoint_bytes"] > 0
-    (first, one), (second, two), (third, _) = rack.judge()
+    (first, first_count), (second, second_count), (third, _) = rack.judge()
     assert (first, second, third) == (1, 2, 3)
-    assert two > one > 0
+    assert second_count > first_count > 0
     assert "gone" in rack.run("job", "where", "counter", on=TWO)
 
 
@@ -74,8 +82,10 @@ def test_checkpoint_timeout_leaves_the_job_running_in_place(rack: MovingRack) ->
 
 def test_job_that_does_not_fit_is_placed_on_another_node(rack: MovingRack) -> None:
     filling = [rack.submit(ONE, "placement: {pinned: true}\n") for _ in range(2)]
-    for one in filling:
-        wait_until(lambda one=one: rack.job(ONE, one)["state"] == "running", seconds=20, why="on")
+    for filler in filling:
+        wait_until(
+            lambda filler=filler: rack.job(ONE, filler)["state"] == "running", seconds=20, why="on"
+        )
 
     jobs = [rack.submit(ONE) for _ in range(4)]
 
@@ -83,14 +93,14 @@ def test_job_that_does_not_fit_is_placed_on_another_node(rack: MovingRack) -> No
     assert sorted(went_to) == [TWO, TWO, THREE, THREE]
     assert "GPU" in rack.run("migrate", jobs[0], "--to", ONE, "--dry-run")  # full, and says so
     for job, name in zip(jobs, went_to, strict=True):
-        told = [
+        output = [
             run_esnode(rack.folder, "--state-dir", str(rack.state_dir(ONE)), "job", verb, job)
             for verb in ("explain", "stop")
         ]
-        explained = told[0].stdout
+        explained = output[0].stdout
         assert f"is running on {name}" in explained
         assert "eligible: efficiency" in explained
-        assert f"is stopped on {name}" in told[1].stdout
+        assert f"is stopped on {name}" in output[1].stdout
 
 
 def test_job_is_not_stopped_if_its_checkpoint_does_not_fit_the_destination(
@@ -113,7 +123,7 @@ def test_job_is_not_stopped_if_its_checkpoint_does_not_fit_the_destination(
 
 
 @needs_root
-def test_a_job_is_not_sent_where_its_files_are_not(rack: MovingRack, tmp_path: Path) -> None:
+def test_destination_without_the_jobs_files_is_refused(rack: MovingRack, tmp_path: Path) -> None:
     here = tmp_path / "apart" / "only-here"
     here.mkdir(parents=True)
     restart(rack, TWO, within=(*private_mounts(f"mount -t tmpfs none {here.parent}"), *FAULTY))
@@ -128,9 +138,9 @@ def test_a_job_is_not_sent_where_its_files_are_not(rack: MovingRack, tmp_path: P
         why="it is back",
     )
 
-    told = rack.run("migrate", "counter", "--to", TWO, code=1, with_stderr=True)
+    output = rack.run("migrate", "counter", "--to", TWO, code=1, with_stderr=True)
 
-    assert f"{here} does not exist on the destination" in told
+    assert f"{here} does not exist on the destination" in output
     assert rack.running_at(job) == [ONE]
 
 
@@ -163,19 +173,19 @@ def test_agent_kill_at_any_step_never_duplicates_or_loses_the_job(
     job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
     rack.wait_for(job, ONE, TWO)
 
-    for kind, when in (*GIVER, *TAKER):
-        giver = rack.wait_for(job)
-        taker = TWO if giver == ONE else ONE
-        victim = giver if (kind, when) in GIVER else taker
+    for kind, when in (*SOURCE_FAULTS, *DESTINATION_FAULTS):
+        source = rack.wait_for(job)
+        destination = TWO if source == ONE else ONE
+        victim = source if (kind, when) in SOURCE_FAULTS else destination
         fault = rack.arm(victim, kind, when)
-        rack.migrate_until_death(giver, taker, victim)
+        rack.migrate_until_death(source, destination, victim)
         assert not fault.exists()
         rack.start(victim)
         at = rack.wait_for(job, seconds=60)
         assert at in (ONE, TWO), (kind, when)
 
     runs = rack.judge()
-    assert len(runs) > len(GIVER)
+    assert len(runs) > len(SOURCE_FAULTS)
 
 
 def test_job_of_a_powered_off_node_is_reclaimed_only_by_an_operator(
@@ -226,7 +236,7 @@ def test_unaccepted_migration_is_reclaimed_and_no_longer_offered(
 
 
 def test_high_priority_job_preempts_on_another_node(tmp_path: Path) -> None:
-    """Nobody does where it was handed in; whoever does is on again later."""
+    """The submitting node has no preemptible job; the preempted job is requeued."""
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack, ("--control-preemption=enforce", "--control-settle=1s"))
         rack.form()
@@ -241,6 +251,32 @@ def test_high_priority_job_preempts_on_another_node(tmp_path: Path) -> None:
 
         assert rack.wait_for(urgent, seconds=60) == THREE
         rows = rack.agents[THREE].get("/v1/jobs").json()["jobs"]
-        waiting = [one for one in rows if one["state"] == "queued"]
-        assert [one["priority"] for one in waiting] == [2]
+        waiting = [row for row in rows if row["state"] == "queued"]
+        assert [row["priority"] for row in waiting] == [2]
         assert "preempted for counter" in waiting[0]["reason"]
+
+
+@needs_root
+def test_drain_skips_a_node_without_the_shared_storage(rack: MovingRack, tmp_path: Path) -> None:
+    """The checkpoint path is absolute, and the job never creates its directory."""
+    scratch = tmp_path / "scratch"
+    scratch.mkdir()
+    restart(rack, ONE, ESNODE_JOBS_TO_PEERS="false")
+    restart(rack, TWO, within=(*private_mounts(f"mount -t tmpfs none {scratch}"), *FAULTY))
+    checkpoint = f"{{class: app, ready: saved, shared: true, path: {scratch}/run1}}"
+    job = rack.submit(ONE, f"checkpoint: {checkpoint}\n")
+    rack.wait_for(job, ONE)
+    refusal = "is not on storage that both nodes share"
+    wait_until(
+        lambda: refusal in rack.run("migrate", "counter", "--dry-run", "--json"),
+        seconds=60,
+        why="the dry run names the refusal",
+    )
+
+    assert refusal in rack.run("migrate", "counter", "--to", TWO, code=1, with_stderr=True)
+    rack.run("cluster", "drain", ONE, "--reason", "new fans", "--wait", "60s")
+
+    rack.wait_for(job, THREE)
+    rack.wait_for_runs(2)
+    assert [epoch for epoch, _ in rack.judge()] == [1, 2]  # stopped only once
+    assert not list(scratch.iterdir())

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from esnode.workloads.adapters import StartRefused
+from esnode.workloads._process import launch
+from esnode.workloads._process.adapters import StartRefused
 from tests.support.harness.agents import needs_root, private_mounts
 from tests.support.harness.job_processes import NOBODY, bench, cpu_seconds, memory_kibibytes
 
@@ -31,16 +32,49 @@ def open_place():
             yield made
 
 
-def test_output_flood_is_bounded_and_does_not_block_the_job(place):
-    job = place.bash("yes | head -c 1073741824", logs={"size": "1MiB", "files": 3})
+@pytest.mark.parametrize(("has_terminal", "size"), [(False, 1 << 30), (True, 1 << 25)])
+def test_output_flood_is_bounded_and_does_not_block_the_job(place, monkeypatch, has_terminal, size):
+    """A container's client writes to a pipe, and any other job to a terminal, which is slower."""
+    document = launch.launch_document
+    monkeypatch.setattr(
+        launch, "launch_document", lambda *given: document(*given) | {"has_terminal": has_terminal}
+    )
+    job = place.bash(f"yes | head -c {size}", logs={"size": "1MiB", "files": 3})
 
     seen = place.wait_for_end(job, seconds=60)
 
     kept = [path.stat().st_size for path in place.path(job).glob("output.log*")]
     assert len(kept) == 3
     assert sum(kept) <= 3 << 20
-    assert place.state(job)["output_bytes_total"] == 1 << 30
+    assert place.state(job)["output_bytes_total"] == size
     assert seen.output_lost_bytes == 0
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"{sys.executable} -c 'import time; print(1 + 1); time.sleep(600)'",
+        f"{sys.executable} -c 'import time; print(1 + 1); time.sleep(600)' | tee copy",
+        "perl -e 'print 1 + 1, qq(\\n); sleep 600'",
+        "(echo 1; sleep 600) | sed s/1/2/",
+    ],
+)
+def test_a_line_is_logged_at_once_and_unchanged_by_programs_that_buffer_a_pipe(place, script):
+    job = place.bash(script)
+
+    place.wait_for_output(job, "2", seconds=60)
+    place.adapter.kill(job)
+    place.wait_for_end(job)
+
+    assert place.output(job).rstrip("\n") == "2"
+
+
+@needs_root
+def test_a_job_of_another_user_can_open_its_output_by_name(open_place):
+    job = open_place.bash("echo a > /dev/stdout; echo b | tee /dev/stderr > /dev/null", uid=NOBODY)
+
+    assert open_place.wait_for_end(job).exit_code == 0
+    assert open_place.output(job) == "a\nb\n"
 
 
 def test_file_size_limit_loses_output_but_not_the_job(place):
@@ -84,7 +118,7 @@ def test_a_job_of_another_user_has_that_users_rights_only(open_place):
 
 def test_job_inherits_no_agent_environment_or_descriptors(place, monkeypatch):
     monkeypatch.setenv("ESNODE_TOKEN", "secret")
-    job = place.bash("env; ls /proc/self/fd", environment={"WANTED": "yes"})
+    job = place.bash("env; ls -1 /proc/self/fd", environment={"WANTED": "yes"})
     place.wait_for_end(job)
 
     text = place.output(job)

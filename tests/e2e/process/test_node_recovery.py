@@ -82,7 +82,8 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     assert json.loads(rack.run("job", "show", "once", "--json"))["result"] == "interrupted"
     assert "did not answer" not in rack.run("cluster", "events", "--since", "1h", with_stderr=True)
     assert "jobs of" not in rack.run("cluster", "jobs", with_stderr=True)
-    assert list(cluster_jobs(rack)) == ["counter"]
+    listed = {name: job["state"] for name, job in cluster_jobs(rack).items()}
+    assert listed == {"counter": "running", "once": "interrupted"}
     again = json.loads(rack.run(*RECOVER, "--json", code=1))
     assert [job["name"] for job in again["jobs"]] == ["pinned"]
     assert "is cancelled" in rack.run("job", "cancel", "pinned")

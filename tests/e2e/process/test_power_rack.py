@@ -1,14 +1,17 @@
 """Real agents of one rack hold its budget: from the genesis on, through load, kill and return."""
 
 import json
+import os
+import shlex
 import signal
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, samples, wait_until
+from tests.support.harness.agents import REPOSITORY, run_esnode, samples, wait_until
 from tests.support.harness.power_racks import NAMES, PowerRack, all_of, boottime_seconds, kinds
 
 pytestmark = pytest.mark.process
@@ -112,3 +115,33 @@ def test_rack_obeys_a_budget_cut_and_a_rebooted_node_waits_for_its_cap(
     assert refused == ""
     assert rack.cap("gpu-03") < before["gpu-03"]
     assert {"gate", "alarm"} <= kinds(rack.audit("gpu-03"))
+
+
+def run_stop_command(folder: Path, pid: int, system_state: str) -> None:
+    """Run the unit's `ExecStop` with a `systemctl` that reports this state."""
+    unit = (REPOSITORY / "deploy/systemd/esnode.service").read_text()
+    line = unit.partition("ExecStop=-+")[2].splitlines()[0].replace("$$", "$")
+    (folder / "systemctl").write_text(f"#!/bin/sh\necho {system_state}\nexit 1\n")
+    (folder / "systemctl").chmod(0o755)
+    environment = {"PATH": f"{folder}:{os.environ['PATH']}", "MAINPID": str(pid)}
+    subprocess.run(shlex.split(line), env=environment, check=True)
+
+
+@pytest.mark.slow
+def test_system_shutdown_returns_the_watts_of_a_busy_node(rack: PowerRack, tmp_path: Path) -> None:
+    rack.form()
+    rack.create_budget()
+    even = rack.cap("gpu-01")
+    agent = rack.agents["gpu-03"]
+    run_stop_command(tmp_path, agent.pid, "degraded")
+    rack.load("gpu-03", 1.0)
+    wait_until(lambda: rack.cap("gpu-03") > even + 200, seconds=30, why="the busy node gains")
+
+    run_stop_command(tmp_path, agent.pid, "stopping")
+    agent.end()
+
+    assert agent.process.returncode == 0
+    wait_until(
+        lambda: sum(map(rack.cap, NAMES[:2])) >= 2 * (even - 5), seconds=30, why="the watts return"
+    )
+    assert rack.check_budget().over == 0

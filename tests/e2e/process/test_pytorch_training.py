@@ -18,14 +18,16 @@ from tests.support.harness.job_agents import end_all
 from tests.support.harness.migration_racks import MovingRack
 from tests.support.harness.power_racks import boottime_seconds
 
+PYTHON = os.environ.get("TORCH_PYTHON") or sys.executable
 pytestmark = [
     pytest.mark.process,
     pytest.mark.skipif(
-        importlib.util.find_spec("torch") is None, reason="needs PyTorch: pip install '.[torch]'"
+        not os.environ.get("TORCH_PYTHON") and importlib.util.find_spec("torch") is None,
+        reason="needs PyTorch: pip install '.[torch]', or name its Python in TORCH_PYTHON",
     ),
 ]
 ONE, TWO, THREE, FOUR = "gpu-01", "gpu-02", "gpu-03", "gpu-04"
-PATH = f"{Path(sys.executable).parent}:{os.defpath}"
+PATH = f"{Path(PYTHON).parent}:{os.defpath}"
 EXAMPLE = REPOSITORY / "docs/examples/train.py"
 
 
@@ -63,7 +65,7 @@ def uninterrupted_result(rack, steps):
     """Return the last line of a run without esnode, which has the digest of the weights."""
     (rack.folder / "reference").mkdir()
     output = subprocess.check_output(
-        [sys.executable, EXAMPLE, f"--steps={steps}", "--delay=0"],
+        [PYTHON, EXAMPLE, f"--steps={steps}", "--delay=0"],
         cwd=rack.folder / "reference",
         env={"OMP_NUM_THREADS": "1", "CUDA_VISIBLE_DEVICES": ""},
         text=True,

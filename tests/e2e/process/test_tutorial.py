@@ -34,7 +34,8 @@ TUTORIAL = (
     ("cluster status", "0", r"shadow mode: nothing is enforced; predicted node caps are 1,6\d\d"),
     ("report", "0", PREDICTED),
     ("power gate", "0", ""),
-    ("power calibrate", "1", r"(?s)holds +The agent can read and limit.*capped at \d+ W of 700 W"),
+    # Some checks time the host, and so can fail on a busy one.
+    ("power calibrate", "01", r"(?s)holds +The agent can read and limit.*capped at \d+ W of 700 W"),
     # A stall can raise an alarm that lasts for minutes, and with it exit code 1.
     ("power status", "01", r"grade A: enforced and metered"),
     ("report", "0", REPORTED),

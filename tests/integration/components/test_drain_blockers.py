@@ -9,8 +9,8 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.migration.policy import BlockedMigration, MigrationCause
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration.blocked import BlockedJob, BlockedJobs
-from esnode.workloads.state import JobTable
+from esnode.migration._placement.blocked import BlockedJob, BlockedJobs
+from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_records import JOB, submitted
 
 OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)

@@ -1,14 +1,17 @@
 """A job has not gone while the driver still lists a process of it on its GPUs."""
 
+import os
 import threading
+from dataclasses import replace
 from pathlib import Path
 
+import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from esnode.workloads.gpu_contexts import GpuContexts
-from esnode.workloads.job import Phase
-from esnode.workloads.records import StopPurpose
+from esnode.workloads._inventory.gpu_contexts import GpuContexts
+from esnode.workloads._model.job import Phase
+from esnode.workloads._model.records import StopPurpose
 from tests.support.harness.cooling_bench import MOVABLE, OWNER, CoolingBench
 
 PID = 4242
@@ -81,6 +84,48 @@ async def test_job_is_not_ended_until_its_gpu_contexts_close(tmp_path: Path, moc
 
         listed.clear()
         await bench.run_until(lambda: life.work.find(job).phase is Phase.ENDED, 10)
+
+
+@pytest.mark.parametrize("purpose", [StopPurpose.REQUEUE, StopPurpose.CANCEL])
+async def test_escaped_work_is_named_and_keeps_the_job_from_running_again(
+    tmp_path: Path, mock_clock: MockClock, purpose
+):
+    bench = CoolingBench(tmp_path, mock_clock)
+    async with bench.life() as life:
+        life.work.deps.adapter = bench.jobs  # which leaves the GPU's load alone
+        life.work.deps.other_work_on_gpus = GpuContexts(lambda: bench.driver).other_work
+        job = await bench.submit()
+        (gpu,) = life.work.find(job).gpus
+        bench.driver.set_load(gpu, 1.0, owner_pid=os.getpid())
+        named = f"(pid {os.getpid()}) still uses GPU"
+
+        await life.work.stop(job, purpose, by="alice", reason="enough")
+
+        if purpose is StopPurpose.CANCEL:
+            await bench.run_until(lambda: life.work.find(job).phase is Phase.ENDED, 30)
+            assert named in life.work.find(job).reason
+            return
+        await bench.run_until(lambda: named in life.work.view(job).trouble, 30)
+        await bench.run(60)
+        assert (life.work.find(job).phase, len(bench.jobs.starts)) == (Phase.STOPPING, 1)
+        bench.driver.set_load(gpu, 0.0)
+        await bench.run_until(lambda: len(bench.jobs.starts) == 2, 60)
+
+
+async def test_unsaved_time_counts_unless_the_job_is_known_to_save(
+    tmp_path: Path, mock_clock: MockClock
+):
+    bench = CoolingBench(tmp_path, mock_clock)
+    async with bench.life() as life:
+        job = await bench.submit()
+        await bench.run(20)
+        assert life.work.unsaved_seconds(life.work.find(job)) == 0
+
+        look = bench.jobs.look
+        bench.jobs.look = lambda job: replace(look(job), saves_on_request=False)
+        await bench.run(10)
+
+        assert life.work.unsaved_seconds(life.work.find(job)) >= 30
 
 
 async def test_request_during_journal_load_is_accepted(tmp_path: Path, mock_clock: MockClock):

@@ -11,17 +11,17 @@ import pytest
 import trio
 
 from cluster.base.ids import NodeId
-from esnode.migration import outbound_manager as moving
-from esnode.migration.outbound import CheckpointProvider, OutboundMigration
-from esnode.migration.outbound_manager import OutboundManager
+from esnode.migration._transfer import outbound_manager as moving
+from esnode.migration._transfer.outbound import CheckpointProvider, OutboundMigration
+from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.power.gate import PowerGate
 from esnode.workloads import manager
-from esnode.workloads.decisions import SchedulingResult
+from esnode.workloads._inventory.metering import JobMeter
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.records import StopPurpose, StopRequested
+from esnode.workloads._placement.decisions import SchedulingResult
 from esnode.workloads.dependencies import WorkloadDependencies
-from esnode.workloads.journal import JobJournal
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.metering import JobMeter
-from esnode.workloads.records import StopPurpose, StopRequested
 from tests.support.builders.job_records import JOB, NOW, starting, submitted
 from tests.support.fakes.memory_jobs import MemoryJobs
 from tests.support.harness.hosts import until

@@ -10,10 +10,10 @@ from trio.testing import MockClock
 from cluster.base.ids import NodeId
 from esnode.federation.fanout import AT_ONCE
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration.listing import ALL_SECONDS, NODE_SECONDS, JobLister
-from esnode.migration.recovery import HeldBackup
+from esnode.migration._queries.listing import ALL_SECONDS, NODE_SECONDS, JobLister
+from esnode.migration._recovery.recovery import HeldBackup
+from esnode.workloads._model.state import JobTable
 from esnode.workloads.document import JobView
-from esnode.workloads.state import JobTable
 from tests.support.builders.job_backups import backup
 from tests.support.builders.job_records import JOB, OTHER, submitted
 
@@ -51,7 +51,7 @@ class Members:
 
 def listing(job: Any, neighbours: Any) -> JobLister:
     views = tuple(JobView(job=one) for one in JobTable([submitted(job)]))
-    work: Any = SimpleNamespace(views=lambda: views)
+    work: Any = SimpleNamespace(views=lambda: views, snapshot=None)
     return JobLister(work=work, neighbours=neighbours, clock=trio.current_time)
 
 

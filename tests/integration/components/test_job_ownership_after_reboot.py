@@ -11,10 +11,10 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.rack.migration.commands import Reclaim, WorkloadCommands
 from esnode.federation.peers import PeerNode
-from esnode.migration import reclaim
-from esnode.migration.reclaim import ASKED_JOBS_MAX, OwnershipMonitor
-from esnode.workloads.ids import JobId
-from esnode.workloads.state import JobTable
+from esnode.migration._recovery import reclaim
+from esnode.migration._recovery.reclaim import ASKED_JOBS_MAX, OwnershipMonitor
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_records import submitted
 
 OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 import trio
 
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import InvalidJobTransition, Phase
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.records import Starting, StopPurpose, Submitted
 from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import InvalidJobTransition, Phase
-from esnode.workloads.journal import JobJournal
-from esnode.workloads.records import Starting, StopPurpose, Submitted
 from esnode.workloads.stopping import StopRequest, stop_record
 
 JOB = JobId("0" * 26)

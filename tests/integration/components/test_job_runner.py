@@ -10,18 +10,19 @@ from structlog.testing import capture_logs
 
 from cluster.base.durable import StorageError
 from esnode.power.gate import PowerGate
-from esnode.workloads import cgroups, launch, local, retention, runner
-from esnode.workloads.adapters import AttemptStatus, JobAllocation
+from esnode.workloads._inventory.metering import JobUsage
+from esnode.workloads._model import retention
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.outcome import attempt_end_record
+from esnode.workloads._model.records import AnyRecord, ReclaimedByPeer, Result, StopPurpose
+from esnode.workloads._model.retention import run_retention
+from esnode.workloads._process import cgroups, launch, local, runner
+from esnode.workloads._process.adapters import AttemptStatus, JobAllocation
+from esnode.workloads._process.local import LocalProcesses
+from esnode.workloads._process.runner import JobRunner, RunnerDependencies
 from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import Job, Phase
-from esnode.workloads.journal import JobJournal
-from esnode.workloads.local import LocalProcesses
-from esnode.workloads.metering import JobUsage
-from esnode.workloads.outcome import attempt_end_record
-from esnode.workloads.records import AnyRecord, ReclaimedByPeer, Result, StopPurpose
-from esnode.workloads.retention import run_retention
-from esnode.workloads.runner import JobRunner, RunnerDependencies
 from esnode.workloads.stopping import StopRequest, stop_record
 from tests.support.builders.job_records import (
     JOB,

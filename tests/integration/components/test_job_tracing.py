@@ -7,10 +7,10 @@ from typing import Any
 from cluster.base.ids import NodeId
 from cluster.rack.migration.commands import WorkloadCommands
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration.reclaim import OwnershipMonitor
-from esnode.migration.tracing import trace
-from esnode.workloads.records import HandedOver, Released
-from esnode.workloads.state import JobTable
+from esnode.migration._queries.tracing import trace
+from esnode.migration._recovery.reclaim import OwnershipMonitor
+from esnode.workloads._model.records import HandedOver, Released
+from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
 
 ONE, TWO, THREE = (NodeId(bytes([number]) * 16) for number in (1, 2, 3))

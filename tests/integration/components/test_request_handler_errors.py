@@ -20,7 +20,7 @@ async def test_handler_exception_returns_one_line_error_to_the_caller(
 ) -> None:
     cluster = Cluster(tmp_path / "operator")
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
-        first.more_answers["checkpoint"] = broken
+        first.rpc_handlers["checkpoint"] = broken
         await first.join(token_of(cluster, may_found=True), "n1")
         address = first.running().address
         await second.join(token_of(cluster, address), "n2")

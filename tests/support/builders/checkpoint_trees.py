@@ -57,7 +57,9 @@ def some_tree(folder: Path) -> Path:
             "état d'âme": b"named in UTF-8",
         },
     )
-    (folder / "logs").mkdir(mode=0o750)
+    (folder / "model/empty").chmod(0o644)
+    (folder / "logs").mkdir()
+    (folder / "logs").chmod(0o750)
     (folder / "latest").symlink_to("model/weights.bin")
     (folder / "model" / "up").symlink_to("../optimizer")
     (folder / "run.sh").write_bytes(b"#!/bin/sh\n")

@@ -4,11 +4,11 @@ import msgspec
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from esnode.migration.backups import JobBackup, backup_of
-from esnode.migration.job_wire import encode_job
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.spec import JobSpec
+from esnode.migration._recovery.backups import JobBackup, backup_of
+from esnode.migration._transfer.job_wire import encode_job
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec import JobSpec
 
 JOB = JobId("0" * 26)
 OWNER, HOLDER, OTHER = (NodeId(bytes([number]) * 16) for number in (1, 2, 3))

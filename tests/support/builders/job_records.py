@@ -1,7 +1,7 @@
 """Records of jobs as tests need them."""
 
-from esnode.workloads.ids import JobId
-from esnode.workloads.records import (
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.records import (
     Declined,
     Ended,
     HandedOver,
@@ -14,8 +14,8 @@ from esnode.workloads.records import (
     StopRequested,
     Submitted,
 )
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import encode_stored_spec
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.state import encode_stored_spec
 
 JOB = JobId("01jd0000000000000000000000")
 OTHER = JobId("01jd0000000000000000000001")

@@ -144,3 +144,17 @@ def result_of(document):
     nodes = [(node["node"], node["gpus"], node["coverage_ratio"]) for node in document["demand"]]
     draws = [one["watts"] for one in document["recording"]["highest_draws"]]
     return nodes, draws, document["rows"], document["outlook"]
+
+
+def busy_estimate(folder, gpus, budget_watts):
+    """Estimate one node with defaults. Its GPUs, given by name and default limit, draw that."""
+    rows = (
+        f"{1_790_000_010 + 15 * step},{index},{name},{watts},{watts}\n"
+        for step in range(8)
+        for index, (name, watts) in enumerate(gpus)
+    )
+    (folder / "n1.csv").write_text("timestamp,index,name,power.draw,power.limit\n" + "".join(rows))
+    words = [f"--file={folder}/n1.csv", f"--budget={budget_watts}", "--add=0", "--json"]
+    result = CliRunner().invoke(cli, ["power", "capacity", *words], catch_exceptions=False)
+    assert result.exit_code == 0, result.stderr
+    return json.loads(result.stdout)["rows"][0]

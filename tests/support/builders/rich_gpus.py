@@ -12,7 +12,7 @@ from esnode.readings.gpu import (
 )
 from esnode.readings.host import Absence
 from esnode.readings.snapshot import GpuState
-from tests.support.builders.rich_gpu_details import gpu_detail
+from tests.support.builders.rich_gpu_details import FABRIC, gpu_detail
 from tests.support.builders.rich_host import ABSENT, AWKWARD
 
 PROCESS = GpuProcess(
@@ -128,6 +128,8 @@ def gpu_state(index: int) -> GpuState:
         detail=gpu_detail(gpu_uuid(index), gpu_uuid((index + 1) % 7)),
         pcie_transmit_bytes_total=1e9,
         pcie_receive_bytes_total=2.5e9,
+        unready_fabric=replace(FABRIC, state="in_progress"),
+        unready_fabric_seconds=5.0,
     )
 
 

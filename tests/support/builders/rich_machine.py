@@ -284,6 +284,7 @@ GPU_JOBS = GpuJobs(
             user="1000",
             mig_uuid="MIG-265a219d-a49f",
             age_seconds=4.25,
+            pod_uid="7d1f0c52-6a3e-4b8a-9f10-2c5d8e7a9b31",
         ),
     ),
     unplaced=("nvidia9",),

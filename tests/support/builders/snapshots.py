@@ -321,6 +321,7 @@ CLUSTER_STATS = ClusterStats(
     identity=("lab", "c1" * 16, "node-07", "07" * 16, "r01"),
     members=((("alive",), 11), (("failed",), 1)),
     is_isolated=False,
+    stopped_rack_peers=1,
     epoch=3,
     health_score=0,
     suspicions_total=4,

@@ -1,5 +1,6 @@
 """Two nodes that transfer a checkpoint; only the network and the other jobs are fakes."""
 
+import os
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -16,26 +17,27 @@ from cluster.rack.migration.destination import FetchCheckpoint
 from cluster.rack.migration.effects import Checkpoint
 from cluster.rack.migration.messages import Stage
 from esnode.federation.peers import PeerRequestFailed
-from esnode.migration.checkpoint_receiver import CheckpointReceiver
-from esnode.migration.checkpoint_sender import CheckpointSender
+from esnode.migration._transfer.checkpoint_receiver import CheckpointReceiver
+from esnode.migration._transfer.checkpoint_sender import CheckpointSender
+from esnode.migration._transfer.preflight import PREFLIGHT_RPC, PreflightServer
 from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.server import CheckpointServer
 from esnode.migration.checkpoints.staging import StagingArea
 from esnode.runtime.clock import unix_seconds
-from esnode.workloads.ids import JobId, make_job_id
-from esnode.workloads.job import Job, Owner
-from esnode.workloads.journal import JobJournal
+from esnode.workloads._model.ids import JobId, make_job_id
+from esnode.workloads._model.job import Job, Owner
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.records import Starting, Submitted
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._model.state import encode_stored_spec
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.records import Starting, Submitted
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.spec_parser import spec_of
-from esnode.workloads.state import encode_stored_spec
 from tests.support.builders.checkpoint_trees import QUICK, ROOMY, SECRET, TAKER, Asker
 from tests.support.harness.hosts import until
 
 GIVER = NodeId(bytes([6]) * 16)
 NOBODY = Owner(uid=65534, gid=65534)
-ROOT = Owner(uid=0, gid=0)
+CURRENT_USER = Owner(uid=os.geteuid(), gid=os.getegid())
 
 
 def job_id(number: int = 1) -> JobId:
@@ -44,11 +46,17 @@ def job_id(number: int = 1) -> JobId:
 
 @dataclass
 class Wire:
-    """Asks the giver as the taker."""
+    """Delivers a node's requests to its peer."""
 
     serving: CheckpointServer | None = None
+    preflight: PreflightServer | None = None
+    """None: the destination is older than 0.6.0."""
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
+        if kind == PREFLIGHT_RPC:
+            if self.preflight is None:
+                raise PeerRequestFailed("unknown request", is_refused=True)
+            return b"".join(await self.preflight.answer(Asker(GIVER), body))
         assert self.serving is not None
         try:
             return b"".join(await self.serving.answer(Asker(TAKER), body))
@@ -58,12 +66,12 @@ class Wire:
 
 @dataclass
 class Node:
-    """One node, as far as luggage goes."""
+    """A node's checkpoint sender and receiver."""
 
     state: Path
     wire: Wire = field(default_factory=Wire)
     ahead_seconds: float = 0.0
-    """Its clocks, of what they would be."""
+    """The offset of the node's clocks."""
     kept: dict[JobId, Job] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -71,10 +79,10 @@ class Node:
         threads = DiskThreadPool()
         self.journal = JobJournal(self.state, self.unix)
         self.journal.load()
-        means: Any = SimpleNamespace(journal=self.journal)
-        self.work = WorkloadManager(means)
+        deps: Any = SimpleNamespace(journal=self.journal)
+        self.work = WorkloadManager(deps)
         self.work.started.set()
-        self.luggage = CheckpointReceiver(
+        self.receiver = CheckpointReceiver(
             work=self.work,
             neighbours=self.wire,
             staging=StagingArea(self.state, ROOMY),
@@ -86,7 +94,7 @@ class Node:
             settings=QUICK,
         )
         self.serving = CheckpointServer(secret=SECRET, threads=threads)
-        self.offers = CheckpointSender(self.work, self.serving, threads, self.luggage)
+        self.sender = CheckpointSender(self.work, self.serving, threads, self.receiver)
 
     def unix(self) -> float:
         return unix_seconds() + self.ahead_seconds
@@ -95,7 +103,7 @@ class Node:
         self,
         spec: dict[str, Any],
         *,
-        owner: Owner = ROOT,
+        owner: Owner = CURRENT_USER,
         digest: str = "",
         epoch: int = 1,
         number: int = 1,
@@ -125,14 +133,14 @@ class Node:
 
     async def offer(self, job: Job) -> Checkpoint | None:
         plan = SimpleNamespace(job=job.id, epoch=job.epoch, to=TAKER)
-        trip: Any = SimpleNamespace(job=job.id, departure=SimpleNamespace(plan=plan))
-        return await self.offers(trip)
+        migration: Any = SimpleNamespace(job=job.id, departure=SimpleNamespace(plan=plan))
+        return await self.sender(migration)
 
     async def fetch(self, job: Job, checkpoint: Checkpoint) -> str:
-        """Fetch it from the giver; what was in the way, or nothing."""
-        self.luggage.fetch(fetch_of(job, checkpoint))
+        """Fetch the checkpoint; return the error, or an empty string."""
+        self.receiver.fetch(fetch_of(job, checkpoint))
         while True:
-            progress = self.luggage.progress_of(checkpoint.digest)
+            progress = self.receiver.progress_of(checkpoint.digest)
             if progress.is_whole or progress.trouble:
                 return progress.trouble
             await trio.sleep(0.002)
@@ -140,14 +148,14 @@ class Node:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.luggage.run)
+            nursery.start_soon(self.receiver.run)
             await until(self.is_read)
             yield
             nursery.cancel_scope.cancel()
 
     def is_read(self) -> bool:
         try:
-            self.luggage.progress_of(bytes(32))
+            self.receiver.progress_of(bytes(32))
         except PeerFault:
             return False
         return True

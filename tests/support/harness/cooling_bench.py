@@ -37,16 +37,16 @@ from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.rack.ledger_store import LedgerStore
 from esnode.power.report.audit import PowerAudit
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.workloads._inventory.metering import JobMeter
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Owner
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._placement.local_scheduler import LocalScheduler
+from esnode.workloads._placement.machine import NodeName, PowerHeadroom
+from esnode.workloads._process.simulated import OnSimulatedGpus
 from esnode.workloads.dependencies import WorkloadDependencies
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import Owner
-from esnode.workloads.journal import JobJournal
-from esnode.workloads.local_scheduler import LocalScheduler
-from esnode.workloads.machine import NodeName, PowerHeadroom
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.metering import JobMeter
-from esnode.workloads.simulated import OnSimulatedGpus
-from esnode.workloads.spec import JobSpec
 from tests.support.fakes.memory_jobs import MemoryJobs
 from tests.support.harness.simulated_world import World, happen
 

@@ -4,7 +4,7 @@ import json
 import signal
 from pathlib import Path
 
-from esnode.workloads import processes
+from esnode.workloads._process import processes
 from tests.support.harness.agents import AgentProcess, run_esnode, wait_until
 
 ENDED = ("succeeded", "failed", "stopped", "interrupted")

@@ -14,15 +14,15 @@ from typing import Any
 
 from cluster.base.files import replace_file
 from esnode.runtime.clock import unix_seconds
-from esnode.workloads import cgroups, processes
-from esnode.workloads.adapters import AttemptStatus, JobAllocation
-from esnode.workloads.cgroups import Cgroups
-from esnode.workloads.ids import make_job_id
-from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.launch import launch_document, launch_file
-from esnode.workloads.leftovers import group_of
-from esnode.workloads.local import SUPERVISOR, LocalProcesses
-from esnode.workloads.spec_parser import spec_of
+from esnode.workloads._model.ids import make_job_id
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._process import cgroups, processes
+from esnode.workloads._process.adapters import AttemptStatus, JobAllocation
+from esnode.workloads._process.cgroups import Cgroups
+from esnode.workloads._process.launch import launch_document, launch_file
+from esnode.workloads._process.leftovers import group_of
+from esnode.workloads._process.local import SUPERVISOR, LocalProcesses
 from tests.support.harness.agents import wait_until
 
 GIVEN = JobAllocation(boot_id="this-boot")
@@ -112,6 +112,10 @@ class Bench:
         one = self.state(job)["supervisor"]
         assert processes.send(one["pid"], one["start_ticks"], number)
 
+    def signal_main(self, job: Job, name: str) -> None:
+        main = self.state(job)["main"]
+        assert processes.send(main["pid"], main["start_ticks"], signal.Signals[name])
+
     def wait_for_phase(self, job: Job, phase: str, seconds: float = 45.0) -> None:
         wait_until(lambda: self.state(job)["phase"] == phase, seconds=seconds, why=phase)
 
@@ -125,6 +129,15 @@ class Bench:
             seconds=seconds,
             why=self.adapter.why_not_dead(job),
         )
+
+    def wait_for_output(self, job: Job, text: str, seconds: float = 300.0) -> None:
+        """Fail at once if the job ends without printing the text."""
+
+        def is_decided() -> bool:
+            return self.state(job)["phase"] == "ended" or text in self.output(job)
+
+        wait_until(is_decided, seconds=seconds, why=f"{text!r} in the output")
+        assert text in self.output(job), self.output(job)
 
     def wait_for_text(self, path: Path, seconds: float = 45.0) -> str:
         wait_until(lambda: path.read_text().strip(), seconds=seconds, why=f"a text in {path}")

@@ -70,14 +70,14 @@ class MovingRack(PowerRack):
     def migrate_until_death(self, giver: str, taker: str, victim: str) -> None:
         """Send the job away until an agent dies of it: one that is just back is refused first."""
         dead = self.agents[victim]
-        told = ""
+        output = ""
         ends = time.perf_counter() + 60.0
         while dead.process.poll() is None:
-            assert time.perf_counter() < ends, f"{victim} lives: {told}"
+            assert time.perf_counter() < ends, f"{victim} lives: {output}"
             words = ("migrate", "counter", "--no-wait", "--to", taker)
             done = run_esnode(self.folder, "--state-dir", str(self.state_dir(giver)), *words)
-            told = done.stdout + done.stderr
-            assert "Traceback" not in told
+            output = done.stdout + done.stderr
+            assert "Traceback" not in output
             time.sleep(0.5)
         assert dead.process.returncode == -signal.SIGKILL
 
@@ -87,7 +87,7 @@ class MovingRack(PowerRack):
             found: Any = self.agents[name].get("/v1/jobs").json()["jobs"]
         except OSError:
             return {}
-        return next((one for one in found if one["id"] == job), {})
+        return next((row for row in found if row["id"] == job), {})
 
     def sees_all(self, name: str) -> bool:
         """Whether a node counts all of them among those that take part."""
@@ -109,7 +109,7 @@ class MovingRack(PowerRack):
         wait_until(
             is_running,
             seconds=seconds,
-            why=f"the job runs at {wanted}; it is {[self.job(one, job) for one in NAMES]}",
+            why=f"the job runs at {wanted}; it is {[self.job(node, job) for node in NAMES]}",
         )
         (found,) = running
         return found

@@ -29,6 +29,7 @@ IPMITOOL = """#!/bin/sh
 case "$1 $2" in
 "dcmi power") sleep 1; echo "Instantaneous power reading: $(($(cat {meter}) / 1000000)) Watts"
     echo "Power reading state is: activated";;
+"sdr dump") exit 1;;
 "sdr elist") sleep 4; echo "Inlet Temp | 04h | ok | 7.1 | 24 degrees C";;
 *) sleep 4; echo "PS1 Status | 61h | ok | 10.1 | Presence detected";;
 esac

@@ -3,7 +3,7 @@
 import json
 import signal
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -77,11 +77,13 @@ class PowerRack:
         prefix: tuple[str, ...] = ()
         if on in self.within and on in self.agents:
             prefix = ("nsenter", f"--mount=/proc/{self.agents[on].pid}/ns/mnt")
+        end = words.index("--") if "--" in words else len(words)
         done = run_esnode(
             self.folder,
-            *words,
+            *words[:end],
             "--state-dir",
             str(self.state_dir(on)),
+            *words[end:],
             timeout_seconds=60,
             within=prefix,
             ESNODE_SIMULATED_HARDWARE_PATH=str(self.machine_path(on)),
@@ -100,8 +102,11 @@ class PowerRack:
         finally:
             process.send_signal(signal.SIGCONT)
 
-    def form(self) -> None:
-        """Start the agents, form a cluster, and wait until every node sees all members' GPUs."""
+    def form(self, racks: Mapping[str, str] | None = None) -> None:
+        """Start the agents, form a cluster, and wait until every node sees all members' GPUs.
+
+        `racks` names the rack of each node that is not in r01.
+        """
         first, *others = self.names
         self.start(first)
         self.run("cluster", "init", "lab", "--name", first)
@@ -109,6 +114,8 @@ class PowerRack:
         token.write_text(self.run("cluster", "invite", "--rack", "r01"))
         for name in others:
             self.start(name)
+            if racks is not None:
+                token.write_text(self.run("cluster", "invite", "--rack", racks.get(name, "r01")))
             self.run("cluster", "join", "--name", name, "--token-file", str(token), on=name)
         wait_until(
             lambda: all(self._members(name) == len(self.names) for name in self.names),

@@ -16,8 +16,8 @@ from esnode.readings.host import CpuReading, PressureReading
 from esnode.readings.pods import PodEvent
 from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState, InterfaceUsage, RatesState, Snapshot
 from esnode.telemetry.events.state import HardwareEvent
-from esnode.workloads.job import Job, Phase
-from esnode.workloads.records import StopPurpose, StopRequested
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.records import StopPurpose, StopRequested
 
 STEP_SECONDS = 5
 CONDITIONS = {  # the cause, and the range of a harmful level

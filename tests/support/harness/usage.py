@@ -12,9 +12,9 @@ from esnode.accounting.store import UsageStore
 from esnode.accounting.usage import Bucket, Consumer, Rates, Usage, UsageQuery
 from esnode.api.report import ReportApi
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.policy.workloads import list_workloads
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState, Snapshot
+from esnode.workloads._inventory.workloads import list_workloads
 
 START = 1_800_000_000.0
 """The start of an hour."""

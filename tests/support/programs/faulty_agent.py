@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from esnode.cli import main
-from esnode.workloads.journal import JobJournal
-from esnode.workloads.records import AnyRecord
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.records import AnyRecord
 
 FAULT = "fault"
 

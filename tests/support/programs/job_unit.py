@@ -6,10 +6,10 @@ import sys
 from dataclasses import asdict
 from pathlib import Path
 
-from esnode.workloads import cgroups
-from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.local import LocalProcesses
-from esnode.workloads.spec_parser import spec_of
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._process import cgroups
+from esnode.workloads._process.local import LocalProcesses
 from tests.support.builders.job_records import JOB
 from tests.support.harness.job_processes import GIVEN, pause
 

@@ -176,6 +176,7 @@ def encode_reply(reply: Reply) -> bytes:
                     limit_range.minimum_watts,
                     limit_range.maximum_watts,
                     limit_range.default_watts,
+                    *([True] if limit_range.is_workstation_card else ()),
                 )
                 for limit_range in reply.ranges
             )
@@ -321,6 +322,7 @@ def _read_range(item: Document) -> LimitRange:
         minimum_watts=_watts(item, 2),
         maximum_watts=_watts(item, 3),
         default_watts=_optional_watts(item, 4),
+        is_workstation_card=_optional_truth(item, 5) or False,
     )
 
 

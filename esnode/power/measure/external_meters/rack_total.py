@@ -8,6 +8,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.meter import (
+    AGE_SECONDS_MAX,
     MeteredDraw,
     MeterReading,
     MeterReport,
@@ -17,6 +18,7 @@ from cluster.rack.meter import (
 )
 from cluster.rack.model import NodeState
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
+from esnode.power.measure.external_meters._history import OtherLoad, Poll, SamePeriodSum
 
 LAG_SECONDS = 15.0
 """How long a meter may trail the nodes, in addition to its reading's age."""
@@ -85,7 +87,10 @@ class RackTotal:
     unaccounted_watts: float | None = None
     """Includes the draw of missing nodes."""
     lower_bound_watts: float | None = None
-    """The sum of the working meters, unless it is implausible."""
+    """What the working meters prove, or the nodes with a load that a failed meter measured."""
+    repeated_seconds: float = 0.0
+    assumed_watts: float | None = None
+    """These two are described in `MeteredDraw`."""
 
     def draw(self) -> MeteredDraw:
         """Return the input of emergency throttling."""
@@ -94,7 +99,9 @@ class RackTotal:
             watts=self.lower_bound_watts,
             age_seconds=self.age_seconds or 0.0,
             is_lost=self.state not in (MeterState.OK, MeterState.DISABLED),
-            is_corroborated=all(len(meter.readers) > 1 for meter in working),
+            is_corroborated=bool(working) and all(len(meter.readers) > 1 for meter in working),
+            repeated_seconds=self.repeated_seconds,
+            assumed_watts=self.assumed_watts,
         )
 
 
@@ -150,6 +157,8 @@ class RackTotalTracker:
         """The total, and the nodes' sum when the total last changed."""
         self._agreed_at = 0.0
         self._is_frozen = False
+        self._sum = SamePeriodSum()
+        self._other_load = OtherLoad()
 
     def update(
         self,
@@ -190,7 +199,33 @@ class RackTotalTracker:
         )
         maximum = sum(node.state.power_highest_watts or 0.0 for node in nodes.values())
         most_watts = max(maximum + total.static_watts, config.budget_watts) if config else None
-        return self._validate(total, summed, most_watts, now)
+        total = self._validate(total, summed, most_watts, now)
+        reporters = {
+            node_id
+            for node_id, node in nodes.items()
+            if node.state.power_draw_watts is not None and node.age_seconds <= AGE_SECONDS_MAX
+        }
+        if total.watts is not None and summed.watts is not None:
+            self._other_load.record(total.watts - summed.watts, reporters, now)
+        elif total.state is MeterState.DISABLED:
+            self._other_load = OtherLoad()
+        elif any(meter.watts is None for meter in meters):
+            return self._with_other_load(total, summed, reporters)
+        return total
+
+    def _with_other_load(
+        self, total: RackTotal, summed: MeterReading, reporters: set[NodeId]
+    ) -> RackTotal:
+        """Keep counting what a failed meter had measured beyond the nodes' sum."""
+        metered = total.lower_bound_watts or 0.0
+        lowest = self._other_load.lowest_total_watts(summed, reporters)
+        if lowest is not None and lowest > metered:
+            age = max(total.age_seconds or 0.0, summed.age_seconds)
+            total = replace(total, lower_bound_watts=lowest, age_seconds=age)
+        highest = self._other_load.highest_total_watts(summed, reporters)
+        if highest is None or metered > (1 + TOLERANCE_RATIO) * highest:
+            return total  # a new load may also be on the feed without a meter
+        return replace(total, assumed_watts=highest)
 
     def _validate(
         self, total: RackTotal, summed: MeterReading, most_watts: float | None, now: float
@@ -199,12 +234,19 @@ class RackTotalTracker:
         watts = sum(meter.watts or 0.0 for meter in total.meters)
         age = max(meter.age_seconds or 0.0 for meter in total.meters)
         self._first_update_seconds = min(self._first_update_seconds, now)
-        minimum = self._minimum(summed, now, LAG_SECONDS + age)
+        polls = {
+            meter.id: Poll(meter.watts, now - (meter.age_seconds or 0.0))
+            for meter in total.meters
+            if meter.watts is not None
+        }
+        proven = self._sum.update(polls, now)
+        total = replace(total, repeated_seconds=self._sum.repeated_seconds)
+        minimum = self._minimum(summed, now, max(LAG_SECONDS, total.repeated_seconds) + age)
         if most_watts is not None and watts > HIGH_RATIO * most_watts:
             reason = "the total is over twice the rack's maximum draw; check the scale and role"
             return replace(total, state=MeterState.IMPLAUSIBLE, reason=reason)
         if len(failed) < len(total.meters):
-            total = replace(total, lower_bound_watts=watts, age_seconds=age)
+            total = replace(total, lower_bound_watts=proven, age_seconds=age)
         if failed:
             worst = max(failed, key=lambda meter: _severity(meter.state))
             return replace(total, state=worst.state, reason=worst.reason)
@@ -217,8 +259,8 @@ class RackTotalTracker:
         if watts < minimum:
             reason = "the total is below the nodes' sum; check for a missing feed or a wrong scale"
             return replace(total, state=MeterState.IMPLAUSIBLE, reason=reason)
-        rest = None if summed.watts is None else watts - summed.watts - total.static_watts
-        return replace(total, watts=watts, unaccounted_watts=rest)
+        rest = None if summed.watts is None else proven - summed.watts - total.static_watts
+        return replace(total, watts=proven, unaccounted_watts=rest)
 
     def _minimum(self, summed: MeterReading, now: float, window_seconds: float) -> float:
         ratio = 1 - TOLERANCE_RATIO - summed.accuracy_ratio

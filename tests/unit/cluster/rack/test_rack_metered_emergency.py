@@ -66,3 +66,12 @@ def test_one_feed_alone_over_the_budget_lowers_the_caps():
 def test_one_reader_cuts_at_most_half():
     assert max(Rack().run(seconds=100, load_watts=9000)) == SHARED / 2
     assert max(Rack().run(seconds=100, load_watts=9000, is_corroborated=True)) == SHARED
+
+
+def test_lost_meter_releases_a_cut_that_no_measured_load_needs():
+    rack = Rack()
+    rack.run(seconds=20, load_watts=2250)
+    lost = {"load_watts": 0, "watts": None, "is_lost": True}
+
+    assert set(rack.run(seconds=300, assumed_watts=9650, **lost)) == {2300}
+    assert rack.run(seconds=240, assumed_watts=7400, **lost)[-1] == 0

@@ -11,6 +11,7 @@ import trustme
 from esnode.api.certificate import Certificate
 from esnode.api.server import Server
 from tests.support.fakes.http_servers import Connect, serving
+from tests.support.harness.hosts import until
 
 LOOK_SECONDS = 0.05
 
@@ -27,6 +28,16 @@ class Files:
         made = self.authority.issue_cert("node")
         made.private_key_pem.write_to_path(self.key)
         made.cert_chain_pems[0].write_to_path(self.chain)
+
+
+class CountingCertificate(Certificate):
+    """Counts how often the files are polled."""
+
+    poll_count = 0
+
+    def _file_versions(self) -> tuple[tuple[int, int] | None, ...]:
+        self.poll_count += 1
+        return super()._file_versions()
 
 
 async def shown(files: Files, connect: Connect) -> object:
@@ -59,15 +70,19 @@ async def test_a_bad_new_certificate_leaves_the_old_one_and_warns_once(
     tmp_path: Path, text: str | None
 ) -> None:
     files = Files(tmp_path)
-    certificate = Certificate(str(files.chain), str(files.key), look_seconds=LOOK_SECONDS)
+    certificate = CountingCertificate(str(files.chain), str(files.key), look_seconds=LOOK_SECONDS)
     with structlog.testing.capture_logs() as lines:
         async with serving(Server(nothing, certificate=certificate)) as connect:
             before = await shown(files, connect)
             if text is None:
                 files.chain.unlink()
             else:
-                files.chain.write_text(text)
-            await trio.sleep(6 * LOOK_SECONDS)
+                # Writing in place would make two invalid versions, the first of them empty.
+                staged = tmp_path / "staged.pem"
+                staged.write_text(text)
+                staged.replace(files.chain)
+            certificate.poll_count = 0
+            await until(lambda: certificate.poll_count >= 4, seconds=60)
 
             assert await shown(files, connect) == before
 

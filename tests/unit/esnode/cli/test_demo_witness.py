@@ -58,6 +58,7 @@ def test_witness_constants_match_the_simulated_parts() -> None:
         assert BOARDS[key].maximum_watts == part.limit_max_watts >= part.limit_default_watts
         assert BOARDS[key].settle_seconds == part.settle_seconds
         assert BOARDS[key].chassis_watts == part.chassis_share_watts
+        assert BOARDS[key].host_watts == part.host_watts
     assert SUPPLY_RATIO <= SUPPLY_EFFICIENCY_RATIO
 
 

@@ -17,7 +17,7 @@ from esnode.cli.job import migrate, submit, views
 from esnode.client import AgentEndpoint
 from esnode.federation.cluster_peers import RPC_TIMEOUT_SECONDS
 from esnode.runtime.clock import unix_seconds
-from esnode.workloads import ids
+from esnode.workloads._model import ids
 from tests.support.fakes.agent_api import Answer, PretendedAgent, pretended_agent
 
 JOB = "01jd0000000000000000000000"

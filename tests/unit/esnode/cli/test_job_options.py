@@ -1,10 +1,12 @@
 """The directory, PATH and options that a submitted command gets."""
 
+import os
+
 import pytest
 
 from esnode.cli.job.options import apply_options, command_document
-from esnode.workloads.runnable import named_paths, why_not_runnable
-from esnode.workloads.spec_parser import spec_of
+from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._process.runnable import named_paths, why_not_runnable
 
 
 @pytest.fixture(autouse=True)
@@ -13,6 +15,9 @@ def project(tmp_path, monkeypatch):
     for name in ("train.py", "run", "out.txt", "bin/python", "bin/mytool"):
         (tmp_path / name).touch(0o755)
     monkeypatch.chdir(tmp_path)
+    for name in list(os.environ):
+        if not name.startswith("PYTEST"):
+            monkeypatch.delenv(name)
     monkeypatch.setenv("PATH", "bin:/bin")
 
 
@@ -32,9 +37,18 @@ def spec(*command, **options):
         ("bash", "run"),
         ("torchrun", "--nproc-per-node", "2", "train.py"),
         ("bash", "-lc", "date;python train.py>log"),
+        ("mytool", "--data=out.txt"),
+        ("python", "-c", "import train"),
+        ("uvicorn", "train:app"),
+        ("bash", "-c", "wc *.txt"),
+        ("bash", "-c", "wc ${PWD}/out.txt"),
+        ("bash", "-c", "cd bin && mytool"),
+        ("docker", "run", "-v", "./bin:/opt", "image"),
     ],
 )
-def test_a_local_script_runs_in_the_callers_directory_with_the_callers_path(tmp_path, command):
+def test_a_command_that_uses_a_local_file_runs_in_the_callers_directory_with_the_callers_path(
+    tmp_path, command
+):
     job = spec(*command)
     assert (job.workdir, job.environment) == (str(tmp_path), (("PATH", f"{tmp_path}/bin:/bin"),))
 
@@ -43,14 +57,17 @@ def test_a_local_script_runs_in_the_callers_directory_with_the_callers_path(tmp_
     "command",
     [
         ("sleep", "9"),
-        ("touch", "out.txt"),
+        ("make",),
+        ("bash", "-c", "echo $PWD"),
+        ("docker", "run", "-v", "bin:/opt", "image", "cat", "out.txt"),
         ("bash", "-c", "date > out.txt"),
         ("bash", "-c", "cd /opt && python train.py"),
         ("bash", "-c", "echo 'unbalanced"),
     ],
 )
-def test_other_commands_keep_their_private_directory_and_the_system_path(command):
-    assert (spec(*command).workdir, spec(*command).environment) == (None, ())
+def test_other_commands_keep_their_private_directory_and_get_the_callers_path(tmp_path, command):
+    job = spec(*command)
+    assert (job.workdir, job.environment) == (None, (("PATH", f"{tmp_path}/bin:/bin"),))
 
 
 def test_a_program_that_only_the_callers_path_has_is_found():
@@ -68,7 +85,7 @@ def test_a_node_needs_the_script_and_the_interpreter(tmp_path, missing):
 def test_environment_values_stay_as_written(monkeypatch):
     monkeypatch.setenv("MINE", "010")
     job = spec("true", env=("A=x=3.10", "EMPTY=", "MINE"))
-    assert dict(job.environment) == {"A": "x=3.10", "EMPTY": "", "MINE": "010"}
+    assert job.environment[:3] == (("A", "x=3.10"), ("EMPTY", ""), ("MINE", "010"))
 
 
 @pytest.mark.parametrize("option", [{"env": ("NOT_SET_ANYWHERE",)}, {"workdir": "missing"}])
@@ -83,18 +100,93 @@ def test_the_preemptible_flag_alone_is_enough():
 
 
 @pytest.mark.parametrize(
-    ("command", "workdir", "is_noted"),
+    ("command", "workdir"),
     [
-        ("python trian.py", None, True),
-        ("python -u trian.py", None, True),
-        ("./rnu", None, True),
-        ("python train.py", "bin", True),
-        ("python train.py --out new.py", None, False),
-        ("python -m http.server", None, False),
-        ("python /elsewhere/train.py", None, False),
-        ("sleep 9", None, False),
+        ("python trian.py", None),
+        ("python -u trian.py", None),
+        ("./rnu", None),
+        ("python train.py", "bin"),
     ],
 )
-def test_a_missing_relative_script_is_noted(capsys, command, workdir, is_noted):
-    spec(*command.split(), workdir=workdir)
-    assert ("does not exist in" in capsys.readouterr().err) is is_noted
+def test_a_missing_relative_script_is_refused_unless_forced(capsys, command, workdir):
+    with pytest.raises(SystemExit, match="2"):
+        spec(*command.split(), workdir=workdir)
+    assert "does not exist in" in capsys.readouterr().err
+    assert spec(*command.split(), workdir=workdir, is_forced=True).command
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "python train.py --out new.py",
+        "python -m http.server",
+        "python -m nbconvert --output new.ipynb",
+        "python /elsewhere/train.py",
+        "docker run image python in_the_image.py",
+        "ssh host python there.py",
+        "sleep 9",
+    ],
+)
+def test_a_command_that_may_work_is_submitted_without_a_note(capsys, command):
+    assert spec(*command.split()).command
+    assert capsys.readouterr().err == ""
+
+
+def test_a_local_checkpoint_directory_does_not_take_away_the_private_directory(tmp_path):
+    (tmp_path / "ckpt").mkdir()
+
+    job = spec("mytool", "--save", "ckpt", checkpoint="ckpt")
+
+    assert (job.workdir, job.checkpoint_is_shared) == (None, False)
+
+
+def test_variables_that_select_an_environment_are_passed_and_secrets_are_named(monkeypatch, capsys):
+    passed = {"HF_HOME": "/cache", "NCCL_DEBUG": "INFO", "TOKENIZERS_PARALLELISM": "false"}
+    secrets = {"HF_TOKEN": "hf_abc", "UV_INDEX_URL": "https://ada:abc@index.example/simple"}
+    others = {"CUDA_VISIBLE_DEVICES": "0", "SSH_AUTH_SOCK": "/s", "PYTHONPATH": "bin:"}
+    for name, value in (passed | secrets | others).items():
+        monkeypatch.setenv(name, value)
+
+    environment = dict(spec("true").environment)
+
+    assert environment.pop("PYTHONPATH") == environment.pop("PATH").removesuffix(":/bin")
+    assert environment == passed
+    noted = capsys.readouterr().err
+    assert "HF_TOKEN, UV_INDEX_URL" in noted
+    assert "abc" not in noted
+
+
+def test_variables_that_the_script_names_are_passed(tmp_path, monkeypatch):
+    (tmp_path / "train.py").write_text('os.environ["MAX_TOKENS"]')
+    (tmp_path / "Makefile").write_text("train:\n\techo $(LR)")
+    for name in ("LR", "MAX_TOKENS"):
+        monkeypatch.setenv(name, "1")
+
+    assert dict(spec("python", "train.py").environment).keys() == {"MAX_TOKENS", "PATH"}
+    assert dict(spec("make").environment).keys() == {"LR", "PATH"}
+
+
+@pytest.mark.parametrize(
+    ("program", "advice"),
+    [("LR=3", "--env LR=VALUE"), ("python a.py | tee", "sh -c"), ("./plain", "chmod +x")],
+)
+def test_what_only_a_shell_can_run_is_refused_with_advice(tmp_path, capsys, program, advice):
+    (tmp_path / "plain").touch(0o644)
+
+    with pytest.raises(SystemExit, match="2"):
+        spec(program)
+    assert advice in capsys.readouterr().err
+
+
+def test_a_secret_is_passed_if_it_is_asked_for(monkeypatch, capsys):
+    monkeypatch.setenv("HF_TOKEN", "hf_abc")
+
+    for job in spec("true", env=("HF_TOKEN",)), spec("docker", "run", "-e", "HF_TOKEN", "image"):
+        assert ("HF_TOKEN", "hf_abc") in job.environment
+    assert capsys.readouterr().err == ""
+
+
+def test_a_container_that_asks_for_gpus_needs_a_job_with_gpus(capsys):
+    with pytest.raises(SystemExit, match="2"):
+        spec("docker", "run", "--gpus", "all", "image")
+    assert "Add --gpus N" in capsys.readouterr().err

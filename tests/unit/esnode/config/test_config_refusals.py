@@ -7,7 +7,7 @@ import pytest
 from esnode.config import ConfigError, load
 from tests.support.builders.config_files import problems_of, write
 
-KNOWN_PARTS = "(parts: a100, b200, h100, h200, l40s)"
+KNOWN_PARTS = "(parts: a100, b200, gb200, h100, h200, l40s, rtx3090, rtx4090, rtx5090)"
 
 FILE_MISTAKES = [
     pytest.param(

@@ -23,3 +23,12 @@ def test_scale_in_place_of_the_json_path_is_refused_with_the_right_form():
         parse_mapping("a:power:W:0.1", True)
     point = parse_mapping("a:power:W::0.1", True)
     assert (point.encoding, point.scale) == ("value", 0.1)
+
+
+@pytest.mark.parametrize(
+    ("rest", "path"), [("", "value"), (":apower", "apower"), (":power:1", "power")]
+)
+def test_topic_may_contain_colons_without_the_optional_fields(rest, path):
+    point = parse_mapping(f"shelly/status/switch:0:power:W{rest}", True)
+
+    assert (point.address, point.encoding) == ("shelly/status/switch:0", path)

@@ -4,10 +4,12 @@ import math
 import random
 from dataclasses import dataclass
 
+import msgspec
 import pytest
 import trio
 from trio.testing import MockClock
 
+from esnode.cli.power._calibrated_settings import settings_of
 from esnode.control.calibration.analysis import analyze
 from esnode.control.calibration.experiment import CalibrationError, Experiment
 from esnode.power.measure.device_draws import DeviceLoad
@@ -37,7 +39,14 @@ class Machine:
     least_draw: int = 0
     load_ends: float = math.inf
     fans_per_second: float = 0.0
+    fans_watts: int = 0
+    fans_seconds: float = 60.0
+    meter_ratio: float = 1.0
+    stuck_watts: int = 0
+    demand: int = 2000
+    pause_period: float = math.inf
     throttle_reasons: tuple = ()
+    heat = 0.0
 
     def __post_init__(self):
         self.chance = random.Random(1)
@@ -58,7 +67,9 @@ class Machine:
 
     def draw(self, at):
         limit = next(watts for when, watts in reversed(self.limits) if when + self.settle <= at)
-        return 60 if at > self.load_ends else max(self.least_draw, limit)
+        if at > self.load_ends or (at > 0 and at % self.pause_period > self.pause_period - 8):
+            return 60
+        return max(self.least_draw, min(self.demand, limit))
 
     async def set_limits(self, limits):
         if self.accepts_limits:
@@ -82,7 +93,11 @@ class Machine:
         if int(now) != self.latest.sequence:
             load = self.gpus * self.draw(now - self.meter_lag) + self.has_cpu * CPU_WATTS
             load += self.rest + now * self.fans_per_second
+            kept = math.exp((self.latest.taken_at_seconds - now) / self.fans_seconds)
+            self.heat = kept * self.heat + (1 - kept) * self.draw(now) / self.highest
+            load += self.fans_watts * self.heat**3
             watts = load / self.supply * self.chance.uniform(0.99, 1.01)
+            watts = self.stuck_watts or watts * self.meter_ratio
             node = NodePower(
                 power_watts=watts, source="ipmi", is_estimated=not self.has_meter, age_seconds=0
             )
@@ -95,23 +110,32 @@ class Machine:
             )
         return self.latest
 
-    def calibrate(self, *, repeats=False):
+    def calibrate(self, *, repeats=False, hold_seconds=10):
         experiment = Experiment(
             self,
             set_limits=self.set_limits,
             snapshot=self.snapshot,
             clock=trio.current_time,
-            hold_seconds=10,
+            hold_seconds=hold_seconds,
         )
 
         async def run():
             steps = await experiment.run()
             if repeats:
                 await experiment.repeat_for_late_meter(steps)
-            return steps
+            self.steps = steps
+            return await finish(experiment, steps)
 
-        self.steps = steps = trio.run(run, clock=MockClock(autojump_threshold=0))
-        return analyze(steps, experiment.parts, experiment.efficiency, 0.05)
+        return trio.run(run, clock=MockClock(autojump_threshold=0))
+
+
+async def finish(experiment, steps):
+    arguments = steps, experiment.parts, experiment.efficiency, 0.05
+    return analyze(*arguments, await experiment.hold_full_load(analyze(*arguments)))
+
+
+def stored_reserve(result, reserve_watts):
+    return settings_of(msgspec.to_builtins(result), reserve_watts).get("power_rest_watts")
 
 
 @pytest.mark.parametrize(
@@ -127,7 +151,7 @@ class Machine:
     ],
 )
 def test_parameters_are_recovered_within_ten_percent(machine):
-    result = machine.calibrate()
+    result = machine.calibrate(hold_seconds=20)
 
     lowest_load = machine.gpus * machine.lowest + machine.has_cpu * CPU_WATTS_MIN + machine.rest
     floor = lowest_load / machine.supply
@@ -163,10 +187,61 @@ def test_an_estimate_is_not_a_measurement():
 
 
 @pytest.mark.parametrize(
-    ("parameters", "warning"), [({"meter_lag": 7}, "lags"), ({"fans_per_second": 5}, "rising")]
+    ("parameters", "warning"), [({"meter_lag": 17}, "lags"), ({"fans_per_second": 1}, "rising")]
 )
 def test_steps_that_are_too_short_are_reported(parameters, warning):
-    assert warning in Machine(**parameters).calibrate().warnings[0]
+    assert warning in Machine(**parameters).calibrate(hold_seconds=20).warnings[0]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("fans_seconds", [20, 60, 120])
+def test_stored_reserve_covers_fans_that_lag(fans_seconds):
+    machine = Machine(rest=500, fans_watts=280, fans_seconds=fans_seconds)
+
+    assert 780 <= stored_reserve(machine.calibrate(hold_seconds=20), 1000) <= 850
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(
+    ("parameters", "hold_seconds", "warning"),
+    [
+        ({}, 10, "--hold of at least 20s"),
+        ({"fans_seconds": 600}, 20, "still rising"),
+        ({"gpus": 1, "highest": 300, "stuck_watts": 1100}, 20, "stuck"),
+        ({"demand": 500}, 20, "heavier load"),
+        ({"pause_period": 200}, 20, "without pauses"),
+        ({"meter_ratio": 0.72, "fans_watts": 0, "meter_lag": 0}, 20, "unknown"),
+    ],
+)
+def test_reserve_is_not_lowered_without_level_full_load(parameters, hold_seconds, warning):
+    machine = Machine(**{"rest": 500, "fans_watts": 280} | parameters)
+
+    result = machine.calibrate(hold_seconds=hold_seconds)
+
+    assert stored_reserve(result, 800) is None
+    assert warning in result.warnings[0]
+
+
+def test_result_of_an_older_agent_cannot_lower_the_reserve():
+    result = msgspec.to_builtins(Machine(rest=500).calibrate(hold_seconds=20))
+    assert "power_rest_watts" in settings_of(result, 800)
+
+    del result["has_levelled_off"]
+
+    assert "power_rest_watts" not in settings_of(result, 800)
+
+
+def test_gpu_that_stays_a_little_above_its_lowest_limit_is_calibrated():
+    result = Machine(least_draw=240, highest=1000, rest=600).calibrate(hold_seconds=20)
+
+    assert [gpu.verdict for gpu in result.gpus] == ["obeyed"] * 2
+    assert result.measured.settle_seconds == pytest.approx(1.2, rel=0.1)
+    assert result.measured.floor_watts >= (2 * 245 + 600) / 0.92
+    assert 600 <= stored_reserve(result, 1280) <= 660
+
+
+def test_gpu_sensor_that_is_stuck_near_the_lowest_limit_does_not_pass():
+    assert Machine(least_draw=260, demand=260).calibrate().gpus[0].verdict == "exceeded"
 
 
 @pytest.mark.parametrize(("lag", "count"), [(1, 6), (7, 8), (22, 8)])
@@ -224,6 +299,6 @@ class TradingMachine(Machine):
 
 
 def test_a_cap_that_rises_during_a_step_does_not_count_as_non_gpu_draw():
-    result = TradingMachine(meter_lag=0).calibrate()
+    result = TradingMachine(meter_lag=0).calibrate(hold_seconds=20)
     assert result.measured.rest_watts == pytest.approx(900, rel=0.05)
     assert result.warnings == []

@@ -13,7 +13,7 @@ from esnode.control.guardrails.state_store import (
     encode_guardrail_state,
 )
 from esnode.control.guardrails.types import Execute, Mode, Skip
-from esnode.workloads.protected_processes import ProcessAttributes, protection_reason
+from esnode.workloads._process.protected_processes import ProcessAttributes, protection_reason
 from tests.support.builders.acting_cases import COOLING, REAPING, proposal, rules, ticket_of
 
 LEASE = Lease(

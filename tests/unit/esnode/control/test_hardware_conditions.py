@@ -18,18 +18,22 @@ from esnode.drivers.ipmi_supplies import _missing_supplies, parse_supplies
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.faults import explain_unavailable
 from esnode.federation.node_state import digest
-from esnode.migration.gpu_listing import GpuLister
-from esnode.migration.listing import JobLister
-from esnode.migration.listing_wire import ListedJob
+from esnode.migration._queries.gpu_listing import GpuLister
+from esnode.migration._queries.listing import JobLister
+from esnode.migration._queries.listing_wire import ListedJob
 from esnode.readings.gpu import GpuIdentity, GpuReading
-from esnode.readings.hardware import HardwareReading, MemoryErrorsReading, NvmeReading
+from esnode.readings.gpu_detail import GpuDetail
+from esnode.readings.hardware import HardwareReading, MemoryErrorsReading, NvmeHealth, NvmeReading
 from esnode.readings.power import IpmiReading
 from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.readings.system import ArrayReading
 from esnode.schedulers.decisions import drain_reason
 from esnode.schedulers.health import NodeHealth
-from esnode.telemetry._pending_recovery import with_pending_recovery
+from esnode.telemetry._gpu_problems import with_pending_recovery
+from esnode.telemetry.degradation import Thresholds, diagnose
+from esnode.workloads._inventory.current import Inventory
+from esnode.workloads._inventory.external import ExternalWorkloads
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_gpu import make_gpus
 
@@ -148,7 +152,7 @@ def test_failing_drive_memory_and_array_are_named():
     ("snapshot", "is_lasting", "drain", "cause", "is_excluded"),
     [
         (MISMATCHED, False, "", "driver-mismatch", True),
-        (with_gpu(recovery_action=1), False, "", None, True),  # `poll` causes its drain
+        (with_gpu(recovery_action=1), False, "", "gpu-fault", True),
         (BRAKED, True, "", "power-brake", True),
         (BRAKED, False, "", None, False),
         (BRAKED, False, "power-brake", "power-brake", False),
@@ -168,8 +172,7 @@ def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cau
         clock=float,
         conditions=(Condition.of("power_brake"),) * is_lasting,
     )
-    rules = SimpleNamespace(freeze=lambda: None)
-    executor = SimpleNamespace(now=0.0, rules=rules, rules_line=lambda _: "")
+    executor = SimpleNamespace(now=0.0)
     config = SimpleNamespace(scheduler_shortage_duration=60, scheduler_interval=5)
     health = NodeHealth(SimpleNamespace(config=config, monitor=monitor, executor=executor))
 
@@ -177,9 +180,7 @@ def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cau
 
     reason = drain_reason(health.conditions, drain)
     assert (reason and reason.cause) == cause
-    assert bool(_excluded_gpus(monitor, executor)) is is_excluded
-    executor.rules_line = lambda _: "observe mode"
-    assert bool(_excluded_gpus(monitor, executor)) is is_excluded
+    assert bool(_excluded_gpus(monitor)) is is_excluded
 
 
 @pytest.mark.parametrize(
@@ -211,8 +212,10 @@ def test_job_slowed_by_hardware_has_no_speed_estimate(reasons, speed):
 @pytest.mark.parametrize("snapshot", [MISMATCHED, with_gpu(recovery_action=1, utilization_ratio=1)])
 def test_unusable_gpu_is_unhealthy_in_every_view(snapshot):
     snapshot = replace(snapshot, gpu_inventory=SimpleNamespace(gpus=(), absent=(), found_count=1))
-    work = SimpleNamespace(snapshot=snapshot, others=SimpleNamespace(now=()))
-    lister = GpuLister(SimpleNamespace(work=work, running_jobs=list), SimpleNamespace(own_name=str))
+    work = SimpleNamespace(
+        snapshot=snapshot, others=ExternalWorkloads(), inventory=Inventory(tuple, tuple)
+    )
+    lister = GpuLister(SimpleNamespace(work=work), SimpleNamespace(own_name=str))
 
     state = digest(snapshot, agent_version="1", loop_lag_seconds=None)
 
@@ -238,3 +241,62 @@ def test_status_names_the_gpu_and_the_brake_once(monkeypatch):
     text = " ".join(_problem_lines(document, lambda line, _: line))
 
     assert [text.count(word) for word in ("GPU-1", "-i GPU-1", "brake")] == [1, 1, 1]
+
+
+@pytest.mark.parametrize(
+    ("change", "state", "severity"),
+    [
+        ({}, "live", "info"),
+        ({}, "dead", "warning"),
+        ({"wear_ratio": 0.4}, "live", "warning"),
+        ({"media_errors_total": 1}, "live", "warning"),
+        ({"spare_ratio": 0.1}, "live", "warning"),
+        ({"warnings": ("reliability_degraded", "read_only")}, "live", "warning"),
+    ],
+)
+def test_drive_past_its_endurance_is_a_notice_unless_it_fails(change, state, severity):
+    worn = NvmeHealth(
+        warnings=("reliability_degraded",),
+        spare_ratio=1.0,
+        spare_threshold_ratio=0.1,
+        wear_ratio=1.04,
+        unsafe_shutdowns_total=0,
+        media_errors_total=0,
+    )
+    health = replace(worn, **change)
+    drive = NvmeReading(
+        device="nvme0", model="", serial="", firmware="", state=state, health=health
+    )
+
+    (condition,) = conditions(hardware=HardwareReading(drives=(drive,)))
+
+    assert condition.severity == severity
+
+
+@pytest.mark.parametrize("has_rows", [True, False])
+@pytest.mark.parametrize(
+    ("counts", "kind"), [((1, 0), "hardware_wear"), ((1, 1), "gpu_ecc"), ((), "gpu_ecc")]
+)
+def test_memory_repair_after_corrected_errors_is_a_notice(has_rows, counts, kind):
+    if has_rows:
+        rows = tuple(zip(("corrected", "uncorrected"), counts, strict=False))
+        (gpu,) = with_gpu(is_remap_pending=True, remapped_rows=rows).gpus
+    else:
+        causes = ("multiple_single_bit_ecc_errors", "double_bit_ecc_error")
+        (gpu,) = with_gpu(retired_pages=tuple(zip(causes, counts, strict=False))).gpus
+        gpu = replace(gpu, detail=GpuDetail(uuid=gpu.uuid, is_retirement_pending=True))
+
+    (condition,) = conditions(gpus=(gpu,), health=diagnose(EMPTY.rates, (gpu,), Thresholds()))
+
+    assert condition.kind == kind
+
+
+@pytest.mark.parametrize(
+    ("bays", "state", "is_fault"),
+    [("123", "Fully Redundant", False), ("123", "", True), ("1", "Fully Redundant", True)],
+)
+def test_spare_bay_of_redundant_supplies_is_no_fault(bays, state, is_fault):
+    text = "".join(FIRST.replace("1", bay) for bay in bays)
+    text += f"PS4 Status | 54h | ns | 10.4 | No Reading\nPS Redundancy | 77h | ok | 7.1 | {state}"
+
+    assert bool(supply_faults(text, set())) is is_fault

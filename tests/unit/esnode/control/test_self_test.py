@@ -1,5 +1,7 @@
 """Each check of the self-test holds on a sound machine, and fails on one with that defect."""
 
+import dataclasses
+import random
 import tomllib
 from dataclasses import dataclass
 from functools import partial
@@ -20,16 +22,15 @@ from esnode.config._speed_curve import curve_points
 from esnode.config.edit import set_keys
 from esnode.control.calibration._checks import CHECKS, evaluate, measured_curve
 from esnode.control.calibration._self_test import SelfTest
-from esnode.control.calibration.analysis import analyze
 from esnode.inputs.errors import BadValue
 from esnode.power.capacity.model import DemandStep, GpuDemand, NodeDemand, predict
 from esnode.power.measure.device_draws import DeviceLoad
-from esnode.readings._speed_curves import DEFAULT
+from esnode.readings._speed_curves import DEFAULT, MEASURED
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.interpolation import interpolate
 from esnode.readings.power import IpmiReading
 from esnode.workloads.scheduler._job_curve import job_curve
-from tests.unit.esnode.control.test_calibration import Machine
+from tests.unit.esnode.control.test_calibration import Machine, finish
 
 LINEAR = ((0, 0), (1, 1))
 
@@ -62,6 +63,8 @@ class Node(Machine):
     module_limit: int | None = None
     module_slope: float = 1.0
     has_module_sensor: bool = True
+    is_load_built_in: bool = False
+    has_partial_sensor: bool = False
     polled_at = 0.0
 
     def __post_init__(self):
@@ -85,6 +88,8 @@ class Node(Machine):
         watts, mode = super().draw(at), self.test.mode
         if mode == "memory":
             return max(watts, self.memory_watts)
+        if mode.startswith("pulse") and self.has_partial_sensor:  # its mean is 85% of the limit
+            return watts * random.Random(int(10 * at)).choice((0.37, 1.33))
         return watts * (self.pulse_ratio if mode.startswith("pulse") else 1)
 
     async def read(self, device=""):
@@ -103,7 +108,7 @@ class Node(Machine):
 
     async def load(self):
         while True:
-            await trio.sleep(0.25)
+            await trio.sleep(2 if self.test.mode == "full" else 0.25)
             now, (written_at, limit), mode = trio.current_time(), self.limits[-1], self.test.mode
             cost = self.poll_cost * (now - self.polled_at < 0.2)
             cost += self.write_cost * (now - written_at < 0.4)
@@ -123,15 +128,18 @@ class Node(Machine):
             sync=partial(trio.sleep, self.sync_seconds),
         )
 
+        test._is_quick = False  # short steps, but the whole full load
+
         async def run():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self.load)
-                result = analyze(await test.run(), test.parts, test.efficiency, 0.05)
+                result = await finish(test, await test.run())
                 await test.run_phases(result.measured.settle_seconds)
                 nursery.cancel_scope.cancel()
             return result
 
         self.result = trio.run(run, clock=MockClock(autojump_threshold=0))
+        test.readings.is_load_built_in = self.is_load_built_in
         checks = evaluate(test.readings, self.result)
         assert all(bool(one["remedy"]) == (one["result"] == "fails") for one in checks)
         return {one["check"]: one["result"] for one in checks if one["result"] != "holds"}
@@ -144,14 +152,17 @@ DEFECTS = [
     ("bmc_calls", {"bmc_seconds": 3.5, "prints_steps": False}),
     ("clocks", {"clock_curve": ((0, 0.5), (1, 0.5))}),
     ("clocks", {"clock_curve": ((0, 0.8), (1, 1)), "prints_steps": False}),
+    ("clocks", {"clock_curve": ((0, 0.1), (1, 0.45))}),
+    ("meter", {"stuck_watts": 1200, "hold_seconds": 6}),
+    ("meter", {"meter_ratio": 0.4}),
     ("module", {"module_limit": 800, "prints_steps": False}),
     ("module", {"module_limit": 1000, "module_slope": 0.5, "prints_steps": False}),
     ("stalls", {"pin_stall_seconds": 3}),
     ("overhead", {"poll_cost": 0.03}),
     ("overhead", {"write_cost": 0.03}),
     ("settling", {"settle": 2.3, "hold_seconds": 6, "prints_steps": False}),
-    ("settling", {"least_draw": 260}),
-    ("settling", {"memory_watts": 260}),
+    ("settling", {"least_draw": 290}),
+    ("settling", {"memory_watts": 290}),
     ("pulses", {"pulse_ratio": 1.15}),
     ("throttling", {"has_flag": False}),
     ("speed", {"curve": LINEAR}),
@@ -160,9 +171,34 @@ DEFECTS = [
 ]
 
 
+def test_an_upper_bound_from_a_slow_meter_does_not_fail_the_reserve():
+    node = Node(rest=900)
+    assert node.check()["reserve"] == "fails"
+
+    def verdict(metered_watts):
+        result = dataclasses.replace(node.result, metered_rest_watts=metered_watts)
+        checks = evaluate(node.test.readings, result)
+        return next(check["result"] for check in checks if check["check"] == "reserve")
+
+    assert [verdict(watts) for watts in (0, 100, 900)] == ["not measured", "holds", "fails"]
+
+
 def test_sound_machine_passes_every_check():
     assert Node(settle=0.9, bmc_seconds=1.0, module_limit=1000).check() == {}
     assert {name for name, _ in DEFECTS} == set(CHECKS)
+
+
+@pytest.mark.parametrize(
+    "trait",
+    [
+        *({"curve": curve} for curve in MEASURED.values()),
+        {"least_draw": 240},
+        {"memory_watts": 260},
+        {"has_partial_sensor": True, "hold_seconds": 20},
+    ],
+)
+def test_healthy_variants_pass_every_check(trait):
+    assert Node(**trait).check() == {}
 
 
 @pytest.mark.parametrize(("name", "defect"), DEFECTS)
@@ -173,7 +209,14 @@ def test_defect_fails_its_check_and_no_other(name, defect):
 @pytest.mark.parametrize(
     ("gap", "names"),
     [
-        ({"prints_steps": False, "has_meter": False}, ["overhead", "pulses", "speed", "reserve"]),
+        (
+            {"prints_steps": False, "has_meter": False},
+            ["overhead", "pulses", "speed", "meter", "reserve"],
+        ),
+        ({"curve": LINEAR, "is_load_built_in": True}, ["speed"]),
+        ({"curve": ((0, 1), (1, 1))}, ["speed"]),
+        ({"poll_cost": -0.2}, ["overhead"]),
+        ({"pulse_ratio": 0.2}, ["pulses"]),
         ({"step_noise": 0.08}, ["overhead"]),
         ({"site_limit": 400}, ["speed", "clocks", "reserve"]),
         ({"gpus": 2, "rest": 700, "has_older_helper": True}, ["gpu_calls"]),

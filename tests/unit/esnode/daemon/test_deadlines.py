@@ -14,7 +14,8 @@ import trio
 from cluster.base.ids import NodeId
 from esnode.federation.peers import PeerNode
 from esnode.federation.stop_notices import StopNotices
-from esnode.workloads import engine_health, launch
+from esnode.workloads import engine_health
+from esnode.workloads._process import launch
 from esnode.workloads.supervisor import loop
 from simulations.fleet import Fleet
 from simulations.observations import view_of
@@ -169,7 +170,7 @@ def test_job_that_ignores_its_time_limit_is_killed_after_the_grace_period(monkey
         ("esnode.api.certificate:POLL_SECONDS", 60),
         ("esnode.federation.admission:ADMISSION_SECONDS", 10),
         ("esnode.inputs.files:PIPE_WRITER_SECONDS", 2),
-        ("esnode.migration.listing:NODE_SECONDS", 2),
+        ("esnode.migration._queries.listing:NODE_SECONDS", 2),
         ("esnode.overview.deadline:PROBE_SECONDS", 2),
         ("esnode.power.governor:POLL_SECONDS", 0.2),
         ("esnode.schedulers.slurm.client:_CHECK_SECONDS", 120),

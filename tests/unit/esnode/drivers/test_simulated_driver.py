@@ -7,7 +7,7 @@ import pytest
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.simulated.driver import SimulatedGpus
 from esnode.drivers.simulated.machine import ChangeRefused, FaultInjected, InletSet, Rebooted
-from esnode.drivers.simulated.parts import UnknownSpec
+from esnode.drivers.simulated.parts import PARTS, UnknownSpec
 from esnode.drivers.simulated.store import Store
 from esnode.readings.gpu import THROTTLE_REASONS, GpuReading
 from esnode.telemetry.collectors.base import CollectFailed
@@ -110,7 +110,7 @@ def test_missing_memory_sensor_is_reported_as_absent(world: World, path: Path) -
     assert reading.performance_state == 8
 
 
-@pytest.mark.parametrize("spec", ["h100x1", "h200x1", "b200x1", "a100x1", "l40sx1"])
+@pytest.mark.parametrize("spec", [f"{key}x1" for key in PARTS])
 def test_no_field_is_missing_without_a_reason(world: World, path: Path, spec: str) -> None:
     driver = world.gpus(path, spec)
     gpu = driver.discover().gpus[0]

@@ -36,7 +36,7 @@ def test_a_spec_that_cannot_be_built_names_the_known_parts_in_one_line(text: str
     with pytest.raises(UnknownSpec) as caught:
         parse_spec(text)
 
-    assert "a100, b200, h100, h200, l40s" in str(caught.value)
+    assert "a100, b200, gb200, h100, h200, l40s, rtx3090, rtx4090, rtx5090" in str(caught.value)
     assert "\n" not in str(caught.value)
 
 

@@ -360,3 +360,16 @@ def test_power_and_thermal_throttling_report_both_reasons() -> None:
         "hw_thermal_slowdown",
     )
     assert performance_ratio(gpu, operation) == pytest.approx(0.4, abs=0.1)
+
+
+def test_server_fans_lag_the_load_and_stay_within_the_chassis_share() -> None:
+    created = Created(spec="h200x1", seed="s", host_boot_id="boot-a", inlet_celsius=25.0)
+    idle = apply_event(None, created, 0.0)
+    loaded = apply_event(idle, LoadSet(gpu=idle.gpus[0].uuid, load=Load(ratio=1.0)), 0.0)
+
+    def rest_watts(seconds: float) -> float:
+        machine = advance(loaded, seconds)
+        return 0.94 * chassis_power_watts(machine) - operate(machine.gpus[0], 25.0).draw_watts
+
+    assert rest_watts(1) < rest_watts(20) < 240 < rest_watts(60) < rest_watts(600)
+    assert rest_watts(600) == pytest.approx(300, abs=0.1)

@@ -18,8 +18,22 @@ def test_node_state_includes_all_snapshot_parts() -> None:
     assert state.power_draw_watts == snapshot.power.node.power_watts
     assert snapshot.gpu_inventory is not None
     assert state.gpu_count == snapshot.gpu_inventory.found_count
-    assert state.gpu_healthy_count == sum(gpu.is_up for gpu in snapshot.gpus)
     assert len(encode_node_state(state)) < 900
+
+
+def test_only_gpus_that_answer_and_have_no_fault_count_as_healthy() -> None:
+    snapshot = rich_snapshot()
+    needs_reset, *others, lost = snapshot.gpus
+    repaired = [
+        replace(gpu, reading=replace(gpu.reading, is_remap_pending=False))
+        for gpu in others
+        if gpu.reading is not None
+    ]
+    snapshot = replace(snapshot, gpus=(needs_reset, *repaired, lost))
+
+    state = digest(snapshot, agent_version="0.2.0", loop_lag_seconds=None)
+
+    assert state.gpu_healthy_count == len(repaired) == 6
 
 
 def test_empty_node_state_has_no_values() -> None:

@@ -15,8 +15,8 @@ from esnode.inputs.errors import BadDocument
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import NAME_PATHS, read_rack_spec
 from esnode.telemetry.collectors.textfile import TextfileCollector
-from esnode.workloads.spec_parser import SpecRefused, read_spec, spec_notes
-from esnode.workloads.state import decode_stored_spec, encode_stored_spec
+from esnode.workloads._model.spec_parser import SpecRefused, read_spec, spec_notes
+from esnode.workloads._model.state import decode_stored_spec, encode_stored_spec
 from tests.support.builders.config_files import load_all, problems_of
 
 SEEDED = settings(derandomize=True, deadline=None)

@@ -15,7 +15,7 @@ from esnode.display import measures
 from esnode.inputs import quantities
 from esnode.inputs.errors import BadValue
 from esnode.power.admin.quantities import BadQuantity, read_watts
-from esnode.workloads.spec_parser import SpecRefused, read_spec
+from esnode.workloads._model.spec_parser import SpecRefused, read_spec
 from tests.architecture.source_files import ROOT
 from tests.support.examples import examples
 

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from esnode.inputs.documents import parse_yaml
 from esnode.inputs.errors import BadDocument
-from esnode.workloads.spec_parser import read_spec
+from esnode.workloads._model.spec_parser import read_spec
 
 
 @given(st.integers(1000, 10**12), st.sampled_from(["", " W", "MiB"]))

@@ -131,7 +131,7 @@ def test_rich_node_fixture_sets_every_field() -> None:
     expected_on_the_lost_gpu = {
         "gpus.reading", "gpus.age_seconds", "gpus.energy_joules_total", "gpus.energy_source",
         "gpus.throttle_seconds_total", "gpus.detail", "gpus.pcie_transmit_bytes_total",
-        "gpus.pcie_receive_bytes_total",
+        "gpus.pcie_receive_bytes_total", "gpus.unready_fabric",
     }  # fmt: skip
     optional = {
         "sources.target", "sources.reason", "sources.duration_seconds",

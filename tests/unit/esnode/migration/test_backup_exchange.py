@@ -13,15 +13,15 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.migration.commands import Reclaim, WorkloadCommands
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration.backup_sender import BackupSender
-from esnode.migration.backup_store import BackupStore
-from esnode.migration.backups import BACKUP_RPC, encode_backup
-from esnode.migration.listing import _held_job
-from esnode.migration.reclaim import OwnershipMonitor
-from esnode.migration.recovery import BACKUPS_RPC, RecoveryPlanner
-from esnode.workloads.job import Phase
-from esnode.workloads.records import StopPurpose, StopRequested
-from esnode.workloads.state import JobTable
+from esnode.migration._queries.listing import _held_job
+from esnode.migration._recovery.backup_sender import BackupSender
+from esnode.migration._recovery.backup_store import BackupStore
+from esnode.migration._recovery.backups import BACKUP_RPC, encode_backup
+from esnode.migration._recovery.reclaim import OwnershipMonitor
+from esnode.migration._recovery.recovery import BACKUPS_RPC, RecoveryPlanner
+from esnode.workloads._model.job import Phase
+from esnode.workloads._model.records import StopPurpose, StopRequested
+from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, backup, job
 
 
@@ -51,7 +51,7 @@ class Node:
             unix_clock=lambda: 0.0,
         )
         self.work = SimpleNamespace(
-            job_table=JobTable(), deps=deps, started=trio.Event(), wake=lambda: None, tenders={}
+            job_table=JobTable(), deps=deps, started=trio.Event(), wake=lambda: None, runners={}
         )
         self.work.started.set()
         self.ownership = OwnershipMonitor(

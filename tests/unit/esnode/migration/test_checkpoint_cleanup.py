@@ -1,4 +1,4 @@
-"""Folders that users have filled are removed, and nothing else."""
+"""Removal of job directories, without touching other files."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A checkpoint is carried from one node to another, over a way that is a function call."""
+"""Checkpoint downloads over an in-memory transport."""
 
 import os
 import stat
@@ -32,9 +32,9 @@ from tests.support.builders.checkpoint_trees import (
 async def test_tree_is_transferred_completely_with_private_permissions(tmp_path: Path) -> None:
     source = some_tree(tmp_path / "source")
     bench = await offered(source, tmp_path / "state")
-    pull = bench.pull()
+    download = bench.pull()
 
-    staged = await pull.run()
+    staged = await download.run()
 
     assert staged.is_whole
     assert staged.folder == tmp_path / "state/checkpoints" / bench.taken.digest.hex()
@@ -42,7 +42,7 @@ async def test_tree_is_transferred_completely_with_private_permissions(tmp_path:
     for path in [staged.folder, *staged.folder.rglob("*")]:
         if not path.is_symlink():
             assert stat.S_IMODE(path.stat().st_mode) == (0o700 if path.is_dir() else 0o600)
-    progress = pull.progress()
+    progress = download.progress()
     assert progress is not None
     assert progress.verified_bytes == progress.total_bytes == bench.taken.manifest.content_bytes
     assert progress.left_seconds == 0.0
@@ -95,7 +95,7 @@ async def test_retry_resumes_from_the_first_invalid_chunk(tmp_path: Path) -> Non
     assert way.carried_bytes < 25 * MIB
 
 
-async def test_a_byte_that_was_damaged_on_disk_between_two_tries_is_fetched_again(
+async def test_chunk_corrupted_between_attempts_is_fetched_again(
     tmp_path: Path,
 ) -> None:
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
@@ -177,7 +177,7 @@ async def test_withdrawn_checkpoint_is_not_served(tmp_path: Path) -> None:
     assert bench.serving.refused_total == 5
 
 
-async def test_a_file_that_changes_meanwhile_ends_the_transfer_with_its_name(
+async def test_changed_file_fails_the_transfer_and_is_named(
     tmp_path: Path,
 ) -> None:
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 20 * MIB)})

@@ -1,4 +1,4 @@
-"""What is asked next, and when a transfer is given up: time is handed in."""
+"""Request order, retries and timeouts of a checkpoint download."""
 
 import random
 from collections.abc import Collection
@@ -53,11 +53,11 @@ def store(
     of: FetchState, question: FetchRequest, now: float, *, wrong: Collection[Chunk] = ()
 ) -> None:
     complete = of.stored(question.number)
-    of.checked(complete, [one for one in complete if one in wrong], now)
+    of.checked(complete, [chunk for chunk in complete if chunk in wrong], now)
 
 
 def ranges(of: FetchRequest) -> list[tuple[int, int, int, int]]:
-    return [(one.entry, one.chunk, one.offset_bytes, one.size_bytes) for one in of.pieces]
+    return [(piece.entry, piece.chunk, piece.offset_bytes, piece.size_bytes) for piece in of.pieces]
 
 
 def test_empty_checkpoint_finishes_immediately() -> None:
@@ -66,65 +66,68 @@ def test_empty_checkpoint_finishes_immediately() -> None:
 
 
 def test_present_chunks_are_not_requested() -> None:
-    one = fetching(10, CHUNK_BYTES + 10, verified=[(0, 0), (1, 0)])
+    state = fetching(10, CHUNK_BYTES + 10, verified=[(0, 0), (1, 0)])
 
-    assert ranges(ask(one)) == [(1, 1, 0, 10)]
-    assert one.progress(100.0).verified_bytes == CHUNK_BYTES + 10
+    assert ranges(ask(state)) == [(1, 1, 0, 10)]
+    assert state.progress(100.0).verified_bytes == CHUNK_BYTES + 10
 
 
 def test_small_files_are_batched_and_large_files_requested_alone() -> None:
-    one = fetching(10, 20, 2 * RANGE_BYTES_FIRST)
+    state = fetching(10, 20, 2 * RANGE_BYTES_FIRST)
 
-    assert ranges(ask(one)) == [(0, 0, 0, 10), (1, 0, 0, 20)]
-    assert ranges(ask(one)) == [(2, 0, 0, RANGE_BYTES_FIRST)]
+    assert ranges(ask(state)) == [(0, 0, 0, 10), (1, 0, 0, 20)]
+    assert ranges(ask(state)) == [(2, 0, 0, RANGE_BYTES_FIRST)]
 
 
 def test_partial_chunk_resumes_at_its_offset() -> None:
-    one = fetching(CHUNK_BYTES)
+    state = fetching(CHUNK_BYTES)
 
-    first, second = ask(one), ask(one)
-    store(one, first, 100.0)
+    first = ask(state)
+    second = ask(state)
+    store(state, first, 100.0)
 
     assert ranges(second) == [(0, 0, RANGE_BYTES_FIRST, RANGE_BYTES_FIRST)]
-    assert ranges(ask(one)) == [(0, 0, 2 * RANGE_BYTES_FIRST, RANGE_BYTES_FIRST)]
+    assert ranges(ask(state)) == [(0, 0, 2 * RANGE_BYTES_FIRST, RANGE_BYTES_FIRST)]
 
 
 def test_chunk_completes_with_pieces_in_any_order() -> None:
-    one = fetching(3 * RANGE_BYTES_FIRST, settings=FetchSettings(window_count=3))
-    first, second, third = ask(one), ask(one), ask(one)
+    state = fetching(3 * RANGE_BYTES_FIRST, settings=FetchSettings(window_count=3))
+    first = ask(state)
+    second = ask(state)
+    third = ask(state)
 
-    one.failed(first.number, "gone", 100.0)
-    assert one.stored(third.number) == one.stored(second.number) == ()
-    left = [ask(one, 101.0), ask(one, 101.0)]
+    state.failed(first.number, "gone", 100.0)
+    assert state.stored(third.number) == state.stored(second.number) == ()
+    left = [ask(state, 101.0), ask(state, 101.0)]
 
     assert [ranges(question) for question in left] == [
         [(0, 0, 0, RANGE_BYTES_FIRST // 2)],
         [(0, 0, RANGE_BYTES_FIRST // 2, RANGE_BYTES_FIRST // 2)],
     ]
-    assert one.stored(left[1].number) == ()
-    assert one.stored(left[0].number) == ((0, 0),)
-    assert isinstance(one.next(101.0), Wait)
-    one.checked([(0, 0)], [], 101.0)
-    assert one.next(101.0) == Finished()
+    assert state.stored(left[1].number) == ()
+    assert state.stored(left[0].number) == ((0, 0),)
+    assert isinstance(state.next(101.0), Wait)
+    state.checked([(0, 0)], [], 101.0)
+    assert state.next(101.0) == Finished()
 
 
 def test_concurrent_requests_are_bounded() -> None:
-    one = fetching(*[CHUNK_BYTES] * 5)
-    ask(one)
-    ask(one)
+    state = fetching(*[CHUNK_BYTES] * 5)
+    ask(state)
+    ask(state)
 
-    assert one.next(100.0) == Wait(until_seconds=160.0)
+    assert state.next(100.0) == Wait(until_seconds=160.0)
 
 
 def test_request_size_adapts_to_response_time() -> None:
-    one = fetching(*[CHUNK_BYTES] * 50)
+    state = fetching(*[CHUNK_BYTES] * 50)
     sizes = []
 
     for took_seconds in (0.1, 0.1, 0.5, 5.0, 5.0):
-        question = ask(one)
+        question = ask(state)
         sizes.append(question.size_bytes)
-        one.arrived(took_seconds)
-        store(one, question, 100.0)
+        state.arrived(took_seconds)
+        store(state, question, 100.0)
 
     mib = 1024 * KIB
     assert sizes == [mib, 2 * mib, 4 * mib, 4 * mib, 2 * mib]
@@ -132,22 +135,23 @@ def test_request_size_adapts_to_response_time() -> None:
 
 
 def test_retry_backoff_doubles_to_a_limit_and_resets_on_success() -> None:
-    one = fetching(CHUNK_BYTES, settings=FetchSettings(stall_seconds=1000.0))
-    now, waits = 100.0, []
+    state = fetching(CHUNK_BYTES, settings=FetchSettings(stall_seconds=1000.0))
+    now = 100.0
+    waits = []
 
     for _ in range(8):
-        question = ask(one, now)
-        one.failed(question.number, "gone", now)
-        step = one.next(now)
+        question = ask(state, now)
+        state.failed(question.number, "gone", now)
+        step = state.next(now)
         assert isinstance(step, Wait)
         waits.append(step.until_seconds - now)
         now = step.until_seconds
-    again = ask(one, now)
-    one.arrived(0.1)
-    store(one, again, now)
-    last = ask(one, now)
-    one.failed(last.number, "gone", now)
-    step = one.next(now)
+    again = ask(state, now)
+    state.arrived(0.1)
+    store(state, again, now)
+    last = ask(state, now)
+    state.failed(last.number, "gone", now)
+    step = state.next(now)
 
     assert again.size_bytes == RANGE_BYTES_MIN
     assert all(0.125 * 2**n <= wait <= 0.25 * 2**n for n, wait in enumerate(waits[:6]))
@@ -157,79 +161,80 @@ def test_retry_backoff_doubles_to_a_limit_and_resets_on_success() -> None:
 
 
 def test_failed_piece_is_retried_from_its_offset() -> None:
-    one = fetching(CHUNK_BYTES)
-    first = ask(one)
-    one.arrived(0.5)
-    store(one, first, 100.0)
-    second = ask(one)
-    one.failed(second.number, "gone", 100.0)
+    state = fetching(CHUNK_BYTES)
+    first = ask(state)
+    state.arrived(0.5)
+    store(state, first, 100.0)
+    second = ask(state)
+    state.failed(second.number, "gone", 100.0)
 
-    third = ask(one, 101.0)
+    third = ask(state, 101.0)
 
     assert ranges(third) == [(0, 0, RANGE_BYTES_FIRST, RANGE_BYTES_FIRST // 2)]
 
 
 def test_fetch_aborts_after_a_minute_without_verified_bytes() -> None:
-    one = fetching(CHUNK_BYTES)
+    state = fetching(CHUNK_BYTES)
     now = 100.0
 
     while now < 159.0:
-        question = ask(one, now)
-        one.arrived(3.0)
-        store(one, question, now)
+        question = ask(state, now)
+        state.arrived(3.0)
+        store(state, question, now)
         now += 3.0
 
-    assert one.next(160.0) == FetchAborted(
+    assert state.next(160.0) == FetchAborted(
         line="no byte was verified for 60 s; the source is too slow"
     )
-    assert isinstance(one.next(161.0), FetchAborted)
+    assert isinstance(state.next(161.0), FetchAborted)
 
 
 def test_verified_chunk_resets_the_stall_timeout() -> None:
-    one = fetching(10, CHUNK_BYTES, settings=FetchSettings(window_count=1))
-    question = ask(one)
-    store(one, question, 150.0)
+    state = fetching(10, CHUNK_BYTES, settings=FetchSettings(window_count=1))
+    question = ask(state)
+    store(state, question, 150.0)
 
-    assert isinstance(one.next(205.0), FetchRequest)
-    assert isinstance(one.next(210.0), FetchAborted)
+    assert isinstance(state.next(205.0), FetchRequest)
+    assert isinstance(state.next(210.0), FetchAborted)
 
 
 def test_consecutive_refusals_abort_with_the_peers_message() -> None:
-    one = fetching(10)
+    state = fetching(10)
     now = 100.0
 
     for _ in range(5):
-        question = ask(one, now)
-        one.failed(question.number, "there: not for you", now, is_refused=True)
-        step = one.next(now)
+        question = ask(state, now)
+        state.failed(question.number, "there: not for you", now, is_refused=True)
+        step = state.next(now)
         now = step.until_seconds if isinstance(step, Wait) else now
 
-    assert one.next(now) == FetchAborted(line="there: not for you")
+    assert state.next(now) == FetchAborted(line="there: not for you")
 
 
 def test_bad_chunk_is_refetched_and_aborts_after_three_tries() -> None:
-    one = fetching(10)
+    state = fetching(10)
 
     for _ in range(3):
-        question = ask(one)
+        question = ask(state)
         assert ranges(question) == [(0, 0, 0, 10)]
-        store(one, question, 100.0, wrong=[(0, 0)])
+        store(state, question, 100.0, wrong=[(0, 0)])
 
-    step = one.next(100.0)
+    step = state.next(100.0)
     assert isinstance(step, FetchAborted)
     assert step.line.startswith("f0: chunk 0 failed its checksum 3 times")
-    assert one.progress(100.0).verified_bytes == 0
+    assert state.progress(100.0).verified_bytes == 0
 
 
 @pytest.mark.parametrize("mib_per_second", [1, 8, 100])
 def test_rate_limit_is_exceeded_by_at_most_one_burst(mib_per_second: int) -> None:
     rate = mib_per_second * 1024 * KIB
     settings = FetchSettings(rate_bytes_per_second_max=rate)
-    one = fetching(*[CHUNK_BYTES] * 100, settings=settings)
-    now, asked_bytes = 100.0, 0
+    state = fetching(*[CHUNK_BYTES] * 100, settings=settings)
+    now = 100.0
+    asked_bytes = 0
 
     while now < 110.0:
-        step = one.next(now)
+        step = state.next(now)
         if isinstance(step, Wait):
             now = step.until_seconds
             continue
@@ -237,23 +242,23 @@ def test_rate_limit_is_exceeded_by_at_most_one_burst(mib_per_second: int) -> Non
         asked_bytes += step.size_bytes
         allowed_bytes = rate * (now - 100.0 + 0.05) + max(RANGE_BYTES_MIN, rate * 0.05)
         assert asked_bytes <= allowed_bytes + 1
-        one.arrived(0.01)
-        store(one, step, now)
+        state.arrived(0.01)
+        store(state, step, now)
 
     assert asked_bytes >= min(rate * 9.5, 100 * CHUNK_BYTES)
 
 
 def test_progress_reports_the_rate_over_ten_seconds_once_known() -> None:
-    one = fetching(*[10 * KIB] * 40, settings=FetchSettings(window_count=1))
-    assert one.progress(100.0).rate_bytes_per_second is None
-    assert one.progress(100.0).left_seconds is None
+    state = fetching(*[10 * KIB] * 40, settings=FetchSettings(window_count=1))
+    assert state.progress(100.0).rate_bytes_per_second is None
+    assert state.progress(100.0).left_seconds is None
 
-    first = ask(one)
-    store(one, first, 104.0)
+    first = ask(state)
+    store(state, first, 104.0)
 
-    seen = one.progress(105.0)
+    seen = state.progress(105.0)
     assert (seen.verified_bytes, seen.total_bytes) == (400 * KIB, 400 * KIB)
     assert seen.rate_bytes_per_second == 80 * KIB
     assert seen.left_seconds == 0.0
-    assert one.progress(130.0).rate_bytes_per_second == 0.0
+    assert state.progress(130.0).rate_bytes_per_second == 0.0
     assert fetching(10).progress(130.0).left_seconds is None

@@ -1,4 +1,4 @@
-"""What a manifest may say, and what its digest is."""
+"""Manifest validation and digests."""
 
 import pytest
 
@@ -87,7 +87,7 @@ def test_oversized_total_content_is_rejected() -> None:
         check_entries([file("a", half_bytes, hashes), file("b", half_bytes, hashes)])
 
 
-def test_a_link_may_lead_up_and_down_within_the_tree() -> None:
+def test_link_within_the_tree_is_accepted() -> None:
     check_entries([folder("d"), folder("d/e"), LinkEntry(path="d/e/l", target="../../x/y")])
     check_entries([LinkEntry(path="l", target="not-there")])
 

@@ -1,4 +1,4 @@
-"""What a job takes along: two nodes, their disks, and users who mean harm."""
+"""Checkpoint transfer and restore between two nodes, including unsafe directories."""
 
 import os
 from dataclasses import replace
@@ -9,15 +9,15 @@ import pytest
 import trio
 
 from cluster.rack.migration.effects import Checkpoint
-from esnode.migration import checkpoint_receiver as luggage_module
+from esnode.migration._transfer import checkpoint_receiver as receiver_module
+from esnode.migration._transfer.outbound import NoCheckpoint
 from esnode.migration.checkpoints.manifest import MANIFEST_BYTES_MAX
-from esnode.migration.outbound import NoCheckpoint
-from esnode.workloads.adapters import AdapterFailed
-from esnode.workloads.job import Job, Owner
-from esnode.workloads.records import Ended, JobExpired, Result
+from esnode.workloads._model.job import Job, Owner
+from esnode.workloads._model.records import Ended, JobExpired, Result
+from esnode.workloads._process.adapters import AdapterFailed
 from tests.support.builders.checkpoint_trees import content_of
 from tests.support.harness.agents import needs_root
-from tests.support.harness.checkpoint_nodes import NOBODY, ROOT, Node, Wire, fetch_of, read
+from tests.support.harness.checkpoint_nodes import CURRENT_USER, NOBODY, Node, Wire, fetch_of, read
 from tests.support.harness.hosts import until
 
 BELOW = {"checkpoint": {"class": "app", "path": "a/b"}}
@@ -28,7 +28,7 @@ def owned(folder: Path, owner: Owner) -> None:
         os.chown(path, owner.uid, owner.gid, follow_symlinks=False)
 
 
-def saved(node: Node, job: Job, files: dict[str, str], owner: Owner = ROOT) -> Path:
+def saved(node: Node, job: Job, files: dict[str, str], owner: Owner = CURRENT_USER) -> Path:
     """What a job has left in its work folder."""
     work = node.folder(job) / "work"
     for name, text in files.items():
@@ -39,43 +39,45 @@ def saved(node: Node, job: Job, files: dict[str, str], owner: Owner = ROOT) -> P
 
 
 async def moved(
-    tmp_path: Path, spec: dict[str, Any], files: dict[str, str], owner: Owner = ROOT
+    tmp_path: Path, spec: dict[str, Any], files: dict[str, str], owner: Owner = CURRENT_USER
 ) -> tuple[Node, Job]:
-    """The taker, with the job and its fetched checkpoint, not laid out yet."""
-    giver = Node(tmp_path / "giver")
-    job = giver.start(giver.take_in(spec, owner=owner))
-    saved(giver, job, files, owner)
-    checkpoint = await giver.offer(job)
+    """Return the destination and the job, whose checkpoint is fetched but not restored."""
+    source = Node(tmp_path / "source")
+    job = source.start(source.take_in(spec, owner=owner))
+    saved(source, job, files, owner)
+    checkpoint = await source.offer(job)
     assert checkpoint is not None
-    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
-    taker.kept[job.id] = job
-    async with taker.running():
-        assert await taker.fetch(job, checkpoint) == ""
-    return taker, taker.take_in(spec, owner=owner, digest=checkpoint.digest.hex(), epoch=2)
+    destination = Node(tmp_path / "destination", wire=Wire(source.serving))
+    destination.kept[job.id] = job
+    async with destination.running():
+        assert await destination.fetch(job, checkpoint) == ""
+    return destination, destination.take_in(
+        spec, owner=owner, digest=checkpoint.digest.hex(), epoch=2
+    )
 
 
 async def test_checkpoint_is_restored_once_and_later_changes_are_kept(tmp_path: Path) -> None:
-    taker, job = await moved(tmp_path, {}, {"counter": "41", "logs/one": "a line"})
+    destination, job = await moved(tmp_path, {}, {"counter": "41", "logs/one": "a line"})
 
-    await taker.luggage.lay_out(job)
-    work = taker.folder(job) / "work"
+    await destination.receiver.lay_out(job)
+    work = destination.folder(job) / "work"
     assert content_of(work) == {"counter": b"41", "logs": None, "logs/one": b"a line"}
     (work / "counter").write_text("42")
-    await taker.luggage.lay_out(job)
+    await destination.receiver.lay_out(job)
 
     assert (work / "counter").read_text() == "42"
-    assert sorted(path.name for path in taker.folder(job).iterdir()) == ["laid", "work"]
+    assert sorted(path.name for path in destination.folder(job).iterdir()) == ["laid", "work"]
 
 
 async def test_peer_cannot_choose_the_restore_directory(tmp_path: Path) -> None:
     machine = tmp_path / "machine"
     (machine / "etc").mkdir(parents=True)
     (machine / "etc/passwd").write_text("root")
-    taker, job = await moved(tmp_path, {}, {"passwd": "intruder"})
+    destination, job = await moved(tmp_path, {}, {"passwd": "intruder"})
     spec = read({"workdir": str(machine), "checkpoint": {"class": "app", "path": "etc"}})
 
     with pytest.raises(AdapterFailed, match="remove workdir"):
-        await taker.luggage.lay_out(replace(job, spec=spec))
+        await destination.receiver.lay_out(replace(job, spec=spec))
 
     assert content_of(machine) == {"etc": None, "etc/passwd": b"root"}
 
@@ -88,44 +90,44 @@ async def test_checkpoint_in_a_node_local_workdir_is_not_transferred(
         "is on shared storage, or remove workdir"
     )
     apart = {"workdir": str(tmp_path)}
-    giver = Node(tmp_path / "giver")
-    job = giver.start(giver.take_in({}))
-    saved(giver, job, {"counter": "41"})
-    checkpoint = await giver.offer(job)
+    source = Node(tmp_path / "source")
+    job = source.start(source.take_in({}))
+    saved(source, job, {"counter": "41"})
+    checkpoint = await source.offer(job)
     assert checkpoint is not None
-    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
-    taker.kept[job.id] = replace(job, spec=read(apart))
+    destination = Node(tmp_path / "destination", wire=Wire(source.serving))
+    destination.kept[job.id] = replace(job, spec=read(apart))
 
-    async with taker.running():
-        assert await taker.fetch(job, checkpoint) == line
+    async with destination.running():
+        assert await destination.fetch(job, checkpoint) == line
     with pytest.raises(NoCheckpoint, match=line):
-        await giver.offer(giver.start(giver.take_in(apart, number=2)))
+        await source.offer(source.start(source.take_in(apart, number=2)))
 
 
 async def test_symlink_in_a_returning_jobs_workdir_is_not_followed(
     tmp_path: Path,
 ) -> None:
-    taker, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
+    destination, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
     (tmp_path / "precious/b").mkdir(parents=True)
     (tmp_path / "precious/b/file").write_text("precious")
-    work = saved(taker, job, {"notes": "of its first time here"})
+    work = saved(destination, job, {"notes": "of its first time here"})
     (work / "a").symlink_to(tmp_path / "precious")
 
-    await taker.luggage.lay_out(job)
+    await destination.receiver.lay_out(job)
 
     assert content_of(tmp_path / "precious") == {"b": None, "b/file": b"precious"}
     assert content_of(work) == {"a": None, "a/b": None, "a/b/counter": b"41"}
-    old = content_of(taker.folder(job) / "work.old")
+    old = content_of(destination.folder(job) / "work.old")
     assert old == {"a": f"-> {tmp_path}/precious", "notes": b"of its first time here"}
 
 
 @needs_root
 async def test_checkpoint_parent_directories_belong_to_the_job_owner(tmp_path: Path) -> None:
-    taker, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"}, NOBODY)
+    destination, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"}, NOBODY)
 
-    await taker.luggage.lay_out(job)
+    await destination.receiver.lay_out(job)
 
-    work = taker.folder(job) / "work"
+    work = destination.folder(job) / "work"
     for path in (work, work / "a", work / "a/b", work / "a/b/counter"):
         assert (path.stat().st_uid, path.stat().st_gid) == (NOBODY.uid, NOBODY.gid)
 
@@ -155,8 +157,10 @@ class Death:
 async def test_restore_resumes_after_a_crash_at_any_step_without_data_loss(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    taker, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
-    folder, death, steps_count = taker.folder(job), Death(monkeypatch), 0
+    destination, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
+    folder = destination.folder(job)
+    death = Death(monkeypatch)
+    steps_count = 0
     is_over = False
 
     while not is_over:
@@ -166,15 +170,15 @@ async def test_restore_resumes_after_a_crash_at_any_step_without_data_loss(
         for name in ("work", "work.old", "work.new", ".work.new.new", ".gone"):
             if (folder / name).exists():
                 (folder / name).rename(tmp_path / f"{steps_count}{name}")
-        saved(taker, job, {"notes": "of its last time here"})
+        saved(destination, job, {"notes": "of its last time here"})
         (folder / "work.old").mkdir()
         death.left_count = steps_count
         try:
-            await taker.luggage.lay_out(job)
+            await destination.receiver.lay_out(job)
             is_over = True
         except Killed:
             death.left_count = 10_000
-            await taker.luggage.lay_out(job)
+            await destination.receiver.lay_out(job)
         steps_count += 1
 
         assert content_of(folder / "work") == {"a": None, "a/b": None, "a/b/counter": b"41"}
@@ -186,31 +190,31 @@ async def test_restore_resumes_after_a_crash_at_any_step_without_data_loss(
 async def test_staged_checkpoint_is_kept_ten_minutes_after_restore(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
-    taker, job = await moved(tmp_path, {}, {"counter": "41"})
-    staged = taker.state / "checkpoints" / job.data_digest
-    job = taker.start(job)  # the start is on disk, and the copying takes an hour
+    monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
+    destination, job = await moved(tmp_path, {}, {"counter": "41"})
+    staged = destination.state / "checkpoints" / job.data_digest
+    job = destination.start(job)  # the start is on disk, and the copying takes an hour
 
-    async with taker.running():
-        taker.ahead_seconds += 3600.0
+    async with destination.running():
+        destination.ahead_seconds += 3600.0
         await trio.sleep(0.1)
         assert staged.exists()
-        taker.ahead_seconds = 0.0  # files have the machine's own time
-        await taker.luggage.lay_out(job)
-        taker.ahead_seconds += 590.0
+        destination.ahead_seconds = 0.0  # files have the machine's own time
+        await destination.receiver.lay_out(job)
+        destination.ahead_seconds += 590.0
         await trio.sleep(0.1)
         assert staged.exists()
-        taker.ahead_seconds += 20.0
+        destination.ahead_seconds += 20.0
         await until(lambda: not staged.exists())
 
-    assert (taker.folder(job) / "work/counter").read_text() == "41"
+    assert (destination.folder(job) / "work/counter").read_text() == "41"
 
 
 async def test_progress_is_reported_without_disk_access(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    taker, job = await moved(tmp_path, {}, {"counter": "41"})
-    again = Node(taker.state)
+    destination, job = await moved(tmp_path, {}, {"counter": "41"})
+    again = Node(destination.state)
     digest = bytes.fromhex(job.data_digest)
 
     async with again.running():
@@ -218,31 +222,31 @@ async def test_progress_is_reported_without_disk_access(
         def hang() -> None:
             raise AssertionError("the disk was asked")
 
-        monkeypatch.setattr(again.luggage.staging, "held", hang)
-        assert again.luggage.progress_of(digest).is_whole
-        assert not again.luggage.progress_of(bytes(32)).is_whole
+        monkeypatch.setattr(again.receiver.staging, "held", hang)
+        assert again.receiver.progress_of(digest).is_whole
+        assert not again.receiver.progress_of(bytes(32)).is_whole
 
 
 async def test_abandoned_checkpoint_releases_its_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
-    giver = Node(tmp_path / "giver")
-    job = giver.start(giver.take_in({}))
-    work = saved(giver, job, {"counter": "41"})
-    checkpoint = await giver.offer(job)
+    monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
+    source = Node(tmp_path / "source")
+    job = source.start(source.take_in({}))
+    work = saved(source, job, {"counter": "41"})
+    checkpoint = await source.offer(job)
     assert checkpoint is not None
     (work / "counter").write_text("changed meanwhile")
-    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
-    taker.kept[job.id] = job
-    part = taker.state / "checkpoints" / f"{checkpoint.digest.hex()}.part"
+    destination = Node(tmp_path / "destination", wire=Wire(source.serving))
+    destination.kept[job.id] = job
+    part = destination.state / "checkpoints" / f"{checkpoint.digest.hex()}.part"
 
-    async with taker.running():
-        assert "has changed" in await taker.fetch(job, checkpoint)
-        taker.luggage.fetch(fetch_of(job, checkpoint))  # and its trouble is never heard
+    async with destination.running():
+        assert "has changed" in await destination.fetch(job, checkpoint)
+        destination.receiver.fetch(fetch_of(job, checkpoint))  # and its trouble is never heard
         await trio.sleep(0.3)
         assert part.exists()
-        taker.ahead_seconds += 610.0
+        destination.ahead_seconds += 610.0
         await until(lambda: not part.exists())
 
 
@@ -252,14 +256,14 @@ async def test_checkpoint_with_another_users_files_is_rejected(tmp_path: Path) -
     secrets.mkdir()
     (secrets / "key").write_text("root's")
     shared = {"workdir": str(secrets), "checkpoint": {"class": "app", "shared": True}}
-    giver = Node(tmp_path / "giver")
+    source = Node(tmp_path / "source")
 
-    job = giver.start(giver.take_in(shared, owner=NOBODY))
+    job = source.start(source.take_in(shared, owner=NOBODY))
     with pytest.raises(NoCheckpoint) as caught:
-        await giver.offer(job)
+        await source.offer(job)
     os.chown(secrets, NOBODY.uid, NOBODY.gid)
     with pytest.raises(NoCheckpoint, match="secrets/key: belongs to user 0"):
-        await giver.offer(job)
+        await source.offer(job)
 
     assert str(caught.value) == (
         f"cannot transfer the checkpoint: {secrets}: belongs to user 0, but the job runs as user "
@@ -271,36 +275,38 @@ async def test_checkpoint_with_another_users_files_is_rejected(tmp_path: Path) -
 async def test_error_does_not_leak_contents_of_another_users_directory(
     tmp_path: Path,
 ) -> None:
-    shared, away = tmp_path / "shared", tmp_path / "away"
+    shared = tmp_path / "shared"
+    away = tmp_path / "away"
     shared.mkdir()
     (shared / "counter").write_text("41")
     owned(shared, NOBODY)
     spec = {"workdir": str(shared), "checkpoint": {"class": "app", "shared": True}}
-    giver = Node(tmp_path / "giver")
-    job = giver.start(giver.take_in(spec, owner=NOBODY))
-    checkpoint = await giver.offer(job)
+    source = Node(tmp_path / "source")
+    job = source.start(source.take_in(spec, owner=NOBODY))
+    checkpoint = await source.offer(job)
     assert checkpoint is not None
-    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
-    taker.kept[job.id] = job
+    destination = Node(tmp_path / "destination", wire=Wire(source.serving))
+    destination.kept[job.id] = job
 
-    async with taker.running():
+    async with destination.running():
         shared.rename(away)
         shared.mkdir()
         (shared / "of-root").write_text("secret")
-        told = await taker.fetch(job, checkpoint)
-        assert told.startswith(f"{shared}: belongs to user 0")
+        output = await destination.fetch(job, checkpoint)
+        assert output.startswith(f"{shared}: belongs to user 0")
         (shared / "of-root").unlink()
         shared.rmdir()
         away.rename(shared)
-        assert await taker.fetch(job, checkpoint) == ""
+        assert await destination.fetch(job, checkpoint) == ""
 
 
 async def test_job_directory_is_removed_after_the_job_is_forgotten(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
+    monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
     node = Node(tmp_path)
-    known, forgotten = node.take_in({}), node.take_in({}, number=2)
+    known = node.take_in({})
+    forgotten = node.take_in({}, number=2)
     for job in (known, forgotten):
         saved(node, job, {"counter": "41"})
     node.ahead_seconds += 8 * 86_400.0
@@ -317,7 +323,7 @@ async def test_job_directory_is_removed_after_the_job_is_forgotten(
     assert node.journal.folder.is_dir()
 
 
-async def test_a_shared_checkpoint_that_was_proved_is_still_known_after_a_restart(
+async def test_verified_shared_checkpoint_survives_a_restart(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "shared").mkdir()
@@ -326,25 +332,25 @@ async def test_a_shared_checkpoint_that_was_proved_is_still_known_after_a_restar
         "workdir": str(tmp_path / "shared"),
         "checkpoint": {"class": "app", "shared": True},
     }
-    giver = Node(tmp_path / "giver")
-    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
-    job = giver.start(giver.take_in(spec))
-    taker.kept[job.id] = job
-    checkpoint = await giver.offer(job)
+    source = Node(tmp_path / "source")
+    destination = Node(tmp_path / "destination", wire=Wire(source.serving))
+    job = source.start(source.take_in(spec))
+    destination.kept[job.id] = job
+    checkpoint = await source.offer(job)
     assert checkpoint is not None
-    async with taker.running():
-        assert await taker.fetch(job, checkpoint) == ""
+    async with destination.running():
+        assert await destination.fetch(job, checkpoint) == ""
 
-    anew = Node(tmp_path / "taker")
+    anew = Node(tmp_path / "destination")
 
     async with anew.running():
-        assert anew.luggage.progress_of(checkpoint.digest).is_whole
+        assert anew.receiver.progress_of(checkpoint.digest).is_whole
 
 
 async def test_total_size_of_cached_manifests_is_bounded(tmp_path: Path) -> None:
-    giver = Node(tmp_path / "giver")
-    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
-    job = giver.start(giver.take_in({}))
+    source = Node(tmp_path / "source")
+    destination = Node(tmp_path / "destination", wire=Wire(source.serving))
+    job = source.start(source.take_in({}))
     largest = Checkpoint(
         digest=bytes(32),
         manifest_bytes=MANIFEST_BYTES_MAX,
@@ -352,10 +358,10 @@ async def test_total_size_of_cached_manifests_is_bounded(tmp_path: Path) -> None
         entries_count=1,
         token=bytes(32),
     )
-    taker.kept[job.id] = job
-    async with taker.running():
+    destination.kept[job.id] = job
+    async with destination.running():
         for number in range(3):
-            taker.luggage.fetch(fetch_of(job, replace(largest, digest=bytes([number]) * 32)))
+            destination.receiver.fetch(fetch_of(job, replace(largest, digest=bytes([number]) * 32)))
 
-        assert "try again" in taker.luggage.progress_of(bytes([2]) * 32).trouble
-        assert not taker.luggage.progress_of(bytes([1]) * 32).trouble
+        assert "try again" in destination.receiver.progress_of(bytes([2]) * 32).trouble
+        assert not destination.receiver.progress_of(bytes([1]) * 32).trouble

@@ -1,12 +1,12 @@
-"""What a job takes along, on disks that are silent for a while."""
+"""Checkpoint transfer and restore on disks that hang."""
 
 from collections.abc import Container
 from pathlib import Path
 
 import pytest
 
-from esnode.migration import checkpoint_receiver as luggage_module
-from esnode.migration import verified_checkpoints
+from esnode.migration._transfer import checkpoint_receiver as receiver_module
+from esnode.migration._transfer import verified_checkpoints
 from esnode.migration.checkpoints.blocking import DiskTimeout
 from tests.support.harness.checkpoint_nodes import Node, Wire
 from tests.support.harness.hosts import until
@@ -24,7 +24,7 @@ async def test_disk_unresponsive_at_startup_is_retried(
         return frozenset()
 
     monkeypatch.setattr(verified_checkpoints, "_read", read_proved)
-    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
+    monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
 
     async with Node(tmp_path).running():
         assert not silent
@@ -34,24 +34,24 @@ async def test_timed_out_cleanup_thread_does_not_remove_newer_data(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A disk was silent for longer than anybody waits, and goes on with what it was asked."""
-    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
-    giver = Node(tmp_path / "giver")
-    job = giver.start(giver.take_in({}))
-    saved(giver, job, {"counter": "41"})
-    checkpoint = await giver.offer(job)
+    monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
+    source = Node(tmp_path / "giver")
+    job = source.start(source.take_in({}))
+    saved(source, job, {"counter": "41"})
+    checkpoint = await source.offer(job)
     assert checkpoint is not None
-    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
-    taker.kept[job.id] = job
+    destination = Node(tmp_path / "taker", wire=Wire(source.serving))
+    destination.kept[job.id] = job
     needed: list[Container[bytes]] = []
 
     def collect(referenced: Container[bytes]) -> tuple[str, ...]:
         needed.append(referenced)
         return ()
 
-    monkeypatch.setattr(taker.luggage.staging, "collect", collect)
-    async with taker.running():
+    monkeypatch.setattr(destination.receiver.staging, "collect", collect)
+    async with destination.running():
         await until(lambda: len(needed) > 1)
-        assert await taker.fetch(job, checkpoint) == ""
+        assert await destination.fetch(job, checkpoint) == ""
         count = len(needed)
         await until(lambda: len(needed) > count + 1)
 

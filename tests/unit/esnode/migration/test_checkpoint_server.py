@@ -1,4 +1,4 @@
-"""What a giver answers, and to whom."""
+"""Responses and authorization of the checkpoint server."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -40,8 +40,8 @@ async def bench(tmp_path: Path) -> Bench:
 
 
 def piece(**other: int) -> Pieces:
-    one = Piece(entry=1, chunk=0, offset_bytes=10, size_bytes=90_000)
-    return Pieces(pieces=(replace(one, **other),))
+    piece = Piece(entry=1, chunk=0, offset_bytes=10, size_bytes=90_000)
+    return Pieces(pieces=(replace(piece, **other),))
 
 
 async def ask(
@@ -102,12 +102,12 @@ async def test_request_for_a_nonexistent_piece_is_refused(
         await ask(bench, piece(**other))
 
 
-async def test_a_token_is_for_one_node_job_epoch_and_checkpoint(bench: Bench) -> None:
-    passage = bench.ticket.passage
+async def test_token_is_bound_to_node_job_epoch_and_checkpoint(bench: Bench) -> None:
+    transfer_id = bench.ticket.passage
     others = [
-        replace(passage, epoch=3),
-        replace(passage, job="j-other"),
-        replace(passage, digest=Digest(bytes(32))),
+        replace(transfer_id, epoch=3),
+        replace(transfer_id, job="j-other"),
+        replace(transfer_id, digest=Digest(bytes(32))),
     ]
 
     for other in others:

@@ -1,4 +1,4 @@
-"""Checkpoints that both nodes see, and checkpoints that are laid out for a job."""
+"""Verification of shared checkpoints by hash, and restores."""
 
 import os
 import stat

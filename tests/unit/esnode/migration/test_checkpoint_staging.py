@@ -1,4 +1,4 @@
-"""Room for checkpoints, and what is removed."""
+"""Disk quota and garbage collection of the staging area."""
 
 import os
 from collections.abc import Callable
@@ -61,7 +61,7 @@ def test_claims_share_one_budget(tmp_path: Path) -> None:
         "checkpoint 020202020202 needs 4294971492 bytes but the checkpoint quota has 4294963100 "
         "of 10737418240 left; wait until a checkpoint is released, or raise the quota"
     )
-    assert [one.claim for one in place.held()] == [claim(1, 6 * GIB)]
+    assert [entry.claim for entry in place.held()] == [claim(1, 6 * GIB)]
 
 
 def test_free_space_margin_accounts_for_reservations(tmp_path: Path) -> None:
@@ -87,8 +87,8 @@ def test_only_unreferenced_checkpoints_are_collected(tmp_path: Path) -> None:
     place.settle(place.claim(claim(3)))
     (place.folder / "notes of somebody").write_text("stay")
     (place.folder / f".gone-{'09' * 32}").mkdir()
-    for one in place.folder.iterdir():
-        os.utime(one, (0, 0))
+    for entry in place.folder.iterdir():
+        os.utime(entry, (0, 0))
 
     gone = place.collect([claim(1).digest])
 
@@ -99,7 +99,7 @@ def test_only_unreferenced_checkpoints_are_collected(tmp_path: Path) -> None:
             "03" * 32,
         ]
     )
-    assert sorted(one.name for one in place.folder.iterdir()) == sorted(
+    assert sorted(entry.name for entry in place.folder.iterdir()) == sorted(
         [f"{'01' * 32}.part", "notes of somebody"]
     )
     assert place.collect([claim(1).digest]) == ()
@@ -125,7 +125,7 @@ def test_directory_without_a_claim_is_reset(tmp_path: Path) -> None:
 
     assert place.held() == ()
     assert place.claim(claim(1)) == staged
-    assert [one.name for one in staged.folder.iterdir()] == ["claim"]
+    assert [entry.name for entry in staged.folder.iterdir()] == ["claim"]
 
 
 MANIFEST = Manifest(
@@ -149,7 +149,7 @@ def test_manifest_not_matching_its_claim_is_refused(field: str, tmp_path: Path) 
         filling(tmp_path, **{field: 7}).prepare()
 
 
-def test_the_manifest_of_another_checkpoint_is_refused(tmp_path: Path) -> None:
+def test_manifest_of_another_checkpoint_is_refused(tmp_path: Path) -> None:
     staged = staging(tmp_path).claim(claim(1))
 
     with pytest.raises(CheckpointRefused, match="manifest digest mismatch"):
@@ -168,15 +168,15 @@ def put_folder_link(staged: StagedCheckpoint) -> None:
 
 
 @pytest.mark.parametrize("trick", [put_link, put_folder_link])
-def test_nothing_is_written_through_a_link(
+def test_writer_does_not_follow_links(
     trick: Callable[[StagedCheckpoint], None], tmp_path: Path
 ) -> None:
-    one = filling(tmp_path)
-    one.prepare()
-    trick(one.staged)
+    tree_writer = filling(tmp_path)
+    tree_writer.prepare()
+    trick(tree_writer.staged)
 
     with pytest.raises(CheckpointRefused):
-        one.prepare()
+        tree_writer.prepare()
 
 
 @pytest.mark.parametrize(
@@ -190,11 +190,11 @@ def test_nothing_is_written_through_a_link(
 def test_tree_differing_from_manifest_cannot_be_finished(
     change: Callable[[Path], object], line: str, tmp_path: Path
 ) -> None:
-    one = filling(tmp_path)
-    one.prepare()
-    (one.staged.folder / "tree/d/f").write_bytes(b"123")
-    one.finish()
-    change(one.staged.folder / "tree")
+    tree_writer = filling(tmp_path)
+    tree_writer.prepare()
+    (tree_writer.staged.folder / "tree/d/f").write_bytes(b"123")
+    tree_writer.finish()
+    change(tree_writer.staged.folder / "tree")
 
     with pytest.raises(ManifestMismatch, match=line):
-        one.finish()
+        tree_writer.finish()

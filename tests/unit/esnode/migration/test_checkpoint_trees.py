@@ -1,5 +1,6 @@
-"""What a checkpoint may hold, as it is found on a disk."""
+"""Scanning and hashing of checkpoint directories."""
 
+import contextlib
 import os
 import socket
 from collections.abc import Callable
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from esnode.migration.checkpoints.blocking import DiskThreadPool, DiskTimeout
-from esnode.migration.checkpoints.errors import CheckpointRefused
+from esnode.migration.checkpoints.errors import SHOWN_CHARACTERS_MAX, CheckpointRefused
 from esnode.migration.checkpoints.manifest import (
     FileEntry,
     FolderEntry,
@@ -26,10 +27,10 @@ async def taken(folder: Path) -> HashedTree:
     return await hash_tree(TreeLocation(base=folder), DiskThreadPool())
 
 
-async def test_a_tree_is_described_with_modes_links_and_hashes(tmp_path: Path) -> None:
+async def test_manifest_has_modes_links_and_hashes(tmp_path: Path) -> None:
     found = await taken(some_tree(tmp_path / "source"))
 
-    by_path = {one.path: one for one in found.manifest.entries}
+    by_path = {entry.path: entry for entry in found.manifest.entries}
     assert by_path["logs"] == FolderEntry(path="logs", mode=0o750)
     assert by_path["latest"] == LinkEntry(path="latest", target="model/weights.bin")
     assert by_path["model/empty"] == FileEntry(
@@ -46,10 +47,10 @@ async def test_a_tree_is_described_with_modes_links_and_hashes(tmp_path: Path) -
 
 
 async def test_tree_digest_is_independent_of_location(tmp_path: Path) -> None:
-    one = await taken(some_tree(tmp_path / "one"))
-    two = await taken(some_tree(tmp_path / "two"))
+    first = await taken(some_tree(tmp_path / "one"))
+    second = await taken(some_tree(tmp_path / "two"))
 
-    assert one.digest == two.digest
+    assert first.digest == second.digest
 
 
 @pytest.mark.parametrize(
@@ -65,16 +66,16 @@ async def test_tree_digest_is_independent_of_location(tmp_path: Path) -> None:
 async def test_any_tree_change_alters_the_digest(
     change: Callable[[Path], object], tmp_path: Path
 ) -> None:
-    one = await taken(some_tree(tmp_path / "one"))
+    first = await taken(some_tree(tmp_path / "one"))
     two_folder = some_tree(tmp_path / "two")
     change(two_folder)
 
-    assert (await taken(two_folder)).digest != one.digest
+    assert (await taken(two_folder)).digest != first.digest
 
 
 def listen(path: Path) -> None:
-    with socket.socket(socket.AF_UNIX) as one:
-        one.bind(str(path))
+    with socket.socket(socket.AF_UNIX) as listener, contextlib.chdir(path.parent):
+        listener.bind(path.name)  # a socket address holds only 107 bytes
 
 
 def outside(at: Path) -> None:
@@ -121,7 +122,7 @@ async def test_unsupported_entry_gives_one_line_error(
         await taken(folder)
 
     assert line in str(caught.value)
-    assert str(folder) in str(caught.value)
+    assert str(folder)[: SHOWN_CHARACTERS_MAX // 2] in str(caught.value)  # long paths are elided
     assert "\n" not in str(caught.value)
 
 
@@ -131,7 +132,7 @@ async def test_hard_links_within_the_tree_become_separate_files(tmp_path: Path) 
 
     found = await taken(folder)
 
-    assert [one.path for one in found.manifest.entries] == ["a", "b"]
+    assert [entry.path for entry in found.manifest.entries] == ["a", "b"]
 
 
 async def test_checkpoint_directory_must_not_be_a_symlink(tmp_path: Path) -> None:
@@ -148,7 +149,7 @@ async def test_missing_directory_gives_one_line_error(tmp_path: Path) -> None:
         await taken(tmp_path / "nothing")
 
 
-async def test_a_file_that_grows_while_it_is_described_is_refused(tmp_path: Path) -> None:
+async def test_file_that_grows_during_hashing_is_refused(tmp_path: Path) -> None:
     folder = make_tree(tmp_path / "source", {"a": bytes_of(1, 100), "b": b"2"})
 
     class Growing(DiskThreadPool):

@@ -57,7 +57,7 @@ from tests.support.builders.checkpoint_trees import (
 )
 from tests.support.examples import examples
 
-names = st.text("abcé -.", min_size=1, max_size=6).filter(lambda one: one not in (".", ".."))
+names = st.text("abcé -.", min_size=1, max_size=6).filter(lambda item: item not in (".", ".."))
 paths = st.lists(names, min_size=1, max_size=4).map("/".join)
 
 
@@ -69,11 +69,11 @@ def manifests(draw: st.DrawFn) -> Manifest:
         parts = path.split("/")
         above = ["/".join(parts[:count]) for count in range(1, len(parts))]
         if path in taken or any(
-            not isinstance(taken.get(one), FolderEntry | None) for one in above
+            not isinstance(taken.get(item), FolderEntry | None) for item in above
         ):
             continue
-        for one in above:
-            taken.setdefault(one, FolderEntry(path=one, mode=0o755))
+        for item in above:
+            taken.setdefault(item, FolderEntry(path=item, mode=0o755))
         size_bytes = draw(st.sampled_from([0, 1, 5000, CHUNK_BYTES, CHUNK_BYTES * 1500 + 1]))
         hashes = bytes([draw(st.integers(0, 255))]) * (32 * chunks_of(size_bytes))
         mode = draw(st.integers(0, 0o777))
@@ -83,7 +83,7 @@ def manifests(draw: st.DrawFn) -> Manifest:
             LinkEntry(path=path, target="/".join([".."] * (len(parts) - 1) + ["x"])),
         ]
         taken[path] = draw(st.sampled_from(kinds))
-    return Manifest(entries=tuple(sorted(taken.values(), key=lambda one: one.path.encode())))
+    return Manifest(entries=tuple(sorted(taken.values(), key=lambda item: item.path.encode())))
 
 
 @given(manifests())
@@ -106,8 +106,8 @@ def manifest_of(data: bytes) -> Manifest | None:
 
 
 def framed(*documents: tuple[object, ...]) -> bytes:
-    encoded = [encode_document(one) for one in documents]  # type: ignore[arg-type]  # hostile
-    return b"".join(struct.pack(">I", len(one)) + one for one in encoded)
+    encoded = [encode_document(item) for item in documents]  # type: ignore[arg-type]  # hostile
+    return b"".join(struct.pack(">I", len(item)) + item for item in encoded)
 
 
 values = st.one_of(
@@ -115,7 +115,7 @@ values = st.one_of(
 )
 entry_documents = st.tuples(
     st.sampled_from(["file", "folder", "link", "more", "other"]), values, values, values, values
-).flatmap(lambda one: st.integers(1, 5).map(lambda count: one[:count]))
+).flatmap(lambda item: st.integers(1, 5).map(lambda count: item[:count]))
 
 
 @given(st.lists(entry_documents, max_size=4), st.integers(0, 4), st.integers(0, 10))
@@ -215,7 +215,8 @@ def test_bytes_are_requested_until_received_and_not_after(
         FileEntry(path=f"{n:03}", mode=0o600, size_bytes=size, hashes=bytes(32 * chunks_of(size)))
         for n, size in enumerate(sizes_bytes)
     )
-    manifest, now = Manifest(entries=entries), 0.0
+    manifest = Manifest(entries=entries)
+    now = 0.0
     limits = FetchSettings(window_count=window_count, stall_seconds=1e9, spoils_max=100)
     fetching = FetchState(manifest, [], settings=limits, rng=random.Random(1), now=now)
     flying: list[FetchRequest] = []
@@ -240,12 +241,12 @@ def test_bytes_are_requested_until_received_and_not_after(
         for piece in answer.pieces:
             begin = piece.offset_bytes
             ranges = come.setdefault((piece.entry, piece.chunk), set())
-            assert all(begin + piece.size_bytes <= one or begin >= other for one, other in ranges)
+            assert all(begin + piece.size_bytes <= item or begin >= other for item, other in ranges)
             ranges.add((begin, begin + piece.size_bytes))
         complete = fetching.stored(answer.number)
-        wrong = [one for one in complete if rng.random() < 0.1]
-        for one in wrong:
-            del come[one]
+        wrong = [item for item in complete if rng.random() < 0.1]
+        for item in wrong:
+            del come[item]
         fetching.checked(complete, wrong, now)
 
     for number, file in manifest.files():
@@ -292,8 +293,8 @@ def test_interrupted_and_corrupted_transfer_yields_the_same_tree(
 
 def flip_in(folder: Path, number: int, place: int) -> None:
     """Change a bit of one of the files of a tree; of none where there is none."""
-    found = sorted(one for one in folder.rglob("tree/**/*") if one.is_file())
-    files = [one for one in found if one.stat().st_size]
+    found = sorted(path for path in folder.rglob("tree/**/*") if path.is_file())
+    files = [path for path in found if path.stat().st_size]
     if not files:
         return
     path = files[number % len(files)]
@@ -308,7 +309,7 @@ def flip_in(folder: Path, number: int, place: int) -> None:
 
 @settings(max_examples=examples(12), deadline=None)
 @given(number=st.integers(0, 20), place=st.integers(0, 18 * MIB))
-def test_a_job_is_never_started_from_a_damaged_byte(source: Path, number: int, place: int) -> None:
+def test_corrupt_checkpoint_is_never_restored(source: Path, number: int, place: int) -> None:
     async def play() -> None:
         with tempfile.TemporaryDirectory() as folder:
             bench = await offered(source, Path(folder))

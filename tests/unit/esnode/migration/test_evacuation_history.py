@@ -6,7 +6,7 @@ import trio
 
 from cluster.rack.migration.effects import MigrationStep
 from cluster.rack.migration.policy import HOUR_SECONDS, NodeConditions
-from esnode.migration.evacuation import Evacuator
+from esnode.migration._placement.evacuation import Evacuator
 from esnode.runtime.state_file import StateFile
 
 NOW = 1_000_000.0
@@ -21,7 +21,8 @@ async def run_evacuator(path, *migrations, now=NOW):
     """Run a new evacuator until its first save; return the migration times that it counts."""
     started = trio.Event()
     started.set()
-    file, saved = StateFile(path, list[float]), trio.Event()
+    file = StateFile(path, list[float])
+    saved = trio.Event()
     save = file.save
 
     async def save_and_notify(value):

@@ -6,7 +6,7 @@ import trio
 
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import EvictionRequest, MigrationCandidate, NodeConditions
-from esnode.migration.evictions import BackendLoad, EvictionRefused, Evictions
+from esnode.migration._placement.evictions import BackendLoad, EvictionRefused, Evictions
 from esnode.schedulers.model import Reason
 
 STEADY = NodeConditions(steady_seconds=600.0)
@@ -14,8 +14,11 @@ STEADY = NodeConditions(steady_seconds=600.0)
 
 class Backend:
     def __init__(self, *, without_room=(), moved=(), job_moved=()):
-        self.without_room, self.moved, self.job_moved = without_room, moved, job_moved
-        self.searches, self.active = [], []
+        self.without_room = without_room
+        self.moved = moved
+        self.job_moved = job_moved
+        self.searches = []
+        self.active = []
 
     def load(self):
         return BackendLoad(4, len(self.active), self.moved)
@@ -47,7 +50,8 @@ def proposals(jobs, cause=Cause.POLICY):
 
 
 async def test_concurrent_requests_to_two_back_ends_start_one_migration(autojump_clock):
-    own, slurm = Backend(), Backend()
+    own = Backend()
+    slurm = Backend()
     evictions = make_evictions(own, slurm)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(evictions.request_all, own, proposals("a"))
@@ -73,7 +77,8 @@ async def test_policy_request_obeys_each_limit(conditions, history, message, aut
 
 
 async def test_node_outside_a_cluster_may_migrate_through_its_scheduler(autojump_clock):
-    backend, alone = Backend(), NodeConditions(why_alone="not in a cluster")
+    backend = Backend()
+    alone = NodeConditions(why_alone="not in a cluster")
     evictions = make_evictions(backend, conditions=alone, has_peers=False)
     assert await evictions.request_all(backend, proposals("a")) == ()
 

@@ -13,7 +13,7 @@ from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.structs import replace
 from cluster.rack.migration.messages import WORK_BYTES_MAX
-from esnode.migration.backups import (
+from esnode.migration._recovery.backups import (
     JobBackup,
     decode_backup,
     encode_backup,
@@ -21,9 +21,9 @@ from esnode.migration.backups import (
     public_refusal,
     recovery_records,
 )
-from esnode.workloads.job import Phase
-from esnode.workloads.records import Result
-from esnode.workloads.state import JobTable
+from esnode.workloads._model.job import Phase
+from esnode.workloads._model.records import Result
+from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_backups import JOB, SPEC, backup, job
 from tests.support.examples import examples
 

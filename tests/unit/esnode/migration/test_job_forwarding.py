@@ -11,10 +11,16 @@ from msgspec.structs import replace
 
 from cluster.base.errors import PeerFault
 from cluster.identity.enrolment import add_operator
-from esnode.migration.admission import JobAdmission, LocalAccounts
-from esnode.migration.forwarding import ForwardedRequests, forward
-from esnode.migration.forwarding_wire import JobRequest, Reply, seal, unseal, verify_operator
-from esnode.workloads.state import JobTable
+from esnode.migration._queries.forwarding import ForwardedRequests, forward
+from esnode.migration._queries.forwarding_wire import (
+    JobRequest,
+    Reply,
+    seal,
+    unseal,
+    verify_operator,
+)
+from esnode.migration._transfer.admission import JobAdmission, LocalAccounts
+from esnode.workloads._model.state import JobTable
 from tests.support.builders.identities import Lab
 from tests.support.builders.job_records import JOB, OTHER, submitted
 

@@ -1,4 +1,4 @@
-"""What makes a node decline a job for ever, and what is only so for the moment."""
+"""Permanent and temporary reasons to refuse an inbound job."""
 
 import threading
 from dataclasses import replace
@@ -10,14 +10,19 @@ import trio
 import trio.testing
 
 from cluster.base.ids import NodeId
-from esnode.migration.admission import TAKES_ALL, JobAdmission, LocalAccounts, with_healthy_gpus
-from esnode.migration.job_wire import encode_job
-from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.machine import NodeName
+from esnode.migration._transfer.admission import (
+    TAKES_ALL,
+    JobAdmission,
+    LocalAccounts,
+    with_healthy_gpus,
+)
+from esnode.migration._transfer.job_wire import encode_job
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.state import JobTable
+from esnode.workloads._placement.machine import NodeName
 from esnode.workloads.scheduler.filters import GIB, usable_gpus
 from esnode.workloads.scheduler.request import ResourceRequest
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, NOW
 from tests.support.builders.placing_places import gpu, machine
 
@@ -50,10 +55,10 @@ async def test_missing_prerequisite_is_checked_again(tmp_path: Path) -> None:
     job = Job(id=JOB, epoch=1, phase=Phase.QUEUED, spec=SPEC, owner=Owner(uid=0, gid=0))
     work = encode_job(job, NOW, (str(data),))
     workloads: Any = SimpleNamespace(error="", snapshot=object(), job_table=JobTable())
-    placer: Any = SimpleNamespace(node=NodeName)
-    judge = JobAdmission(
+    local_scheduler: Any = SimpleNamespace(node=NodeName)
+    admission = JobAdmission(
         work=workloads,
-        placer=placer,
+        placer=local_scheduler,
         account=LocalAccounts(own_uid=0, name_of=lambda uid: "root"),
         takes=TAKES_ALL,
         unix_clock=lambda: NOW,
@@ -61,12 +66,12 @@ async def test_missing_prerequisite_is_checked_again(tmp_path: Path) -> None:
         check_room=lambda size_bytes: None,
     )
 
-    await judge.check_files(work)
-    assert "does not exist" in judge.why_never(GIVER, work)
+    await admission.check_files(work)
+    assert "does not exist" in admission.why_never(GIVER, work)
     data.mkdir()
-    await judge.check_files(work)
+    await admission.check_files(work)
 
-    assert judge.why_never(GIVER, work) == ""
+    assert admission.why_never(GIVER, work) == ""
 
 
 async def test_running_lookup_does_not_hide_the_previous_result() -> None:

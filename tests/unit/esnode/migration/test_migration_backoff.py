@@ -1,8 +1,8 @@
-"""How long nobody tries again what came to nothing."""
+"""The backoff after failed migrations."""
 
 import pytest
 
-from esnode.migration.backoff import backoff_remaining_seconds
+from esnode.migration._transfer.backoff import backoff_remaining_seconds
 
 NOW = 1_800_000_000.0
 

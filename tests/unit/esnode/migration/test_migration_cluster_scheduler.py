@@ -1,4 +1,4 @@
-"""Whom the search for a better place asks."""
+"""The search for a better node for a queued job."""
 
 import random
 from dataclasses import dataclass, field, replace
@@ -12,13 +12,13 @@ import trio.testing
 from cluster.base.ids import NodeId
 from cluster.rack.model import NodeState
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration import cluster_scheduler
-from esnode.migration.cluster_scheduler import ClusterScheduler, _brief_reason
-from esnode.migration.machine_wire import encode_machine
+from esnode.migration._placement import cluster_scheduler
+from esnode.migration._placement.cluster_scheduler import ClusterScheduler, _brief_reason
+from esnode.migration._transfer.machine_wire import encode_machine
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.state import JobTable
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.scheduler.machine import NodeCapacity
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, OTHER, SPEC, declined, submitted
 from tests.support.builders.placing_places import gpus, machine, running, with_jobs
 from tests.support.harness.hosts import until
@@ -28,7 +28,7 @@ async def test_unknown_job_gets_no_placement_search() -> None:
     """It was declined, and an operator asks where it could go."""
     unused: Any = None
     neighbours: Any = SimpleNamespace(own=object)
-    seeker = ClusterScheduler(
+    scheduler = ClusterScheduler(
         work=unused,
         placer=unused,
         neighbours=neighbours,
@@ -41,7 +41,7 @@ async def test_unknown_job_gets_no_placement_search() -> None:
     job = JobTable([declined()]).get(JOB)
     assert job is not None
 
-    assert await seeker.rank_nodes(job) == []
+    assert await scheduler.rank_nodes(job) == []
 
 
 @dataclass
@@ -89,13 +89,13 @@ class Bench:
             for number, name in enumerate(("other", "third", "fourth")[: 1 + len(self.more)], 2)
         )
 
-    def seeker(self) -> ClusterScheduler:
+    def scheduler(self) -> ClusterScheduler:
         own = PeerNode(node_id=NodeId(b"\x01" * 16), name="own", rack="r1")
         begun = trio.Event()
         begun.set()
-        book = JobTable([submitted(spec=self.spec)])
+        job_table = JobTable([submitted(spec=self.spec)])
         work: Any = SimpleNamespace(
-            job_table=book, snapshot=object(), error="", started=begun, waits={}
+            job_table=job_table, snapshot=object(), error="", started=begun, waits={}
         )
         work.wake = lambda: None
         neighbours: Any = SimpleNamespace(
@@ -105,15 +105,15 @@ class Bench:
             why_not_now=lambda: "",
             ask=self.ask,
         )
-        placer: Any = SimpleNamespace(machine_with_yields=lambda *_: self.here)
-        mover: Any = SimpleNamespace(
+        local_scheduler: Any = SimpleNamespace(machine_with_yields=lambda *_: self.here)
+        outbound: Any = SimpleNamespace(
             refusal_reason=lambda job: "", begin=self.begin, is_ready=self.is_ready
         )
         return ClusterScheduler(
             work=work,
-            placer=placer,
+            placer=local_scheduler,
             neighbours=neighbours,
-            mover=mover,
+            mover=outbound,
             clock=lambda: self.now,
             unix_clock=lambda: self.now,
             rng=random.Random(1),
@@ -137,53 +137,53 @@ async def test_waiting_job_gets_a_speed_estimate_for_other_nodes(
     there: NodeCapacity,
 ) -> None:
     bench = Bench(spec=PATIENT, there=there, here=SLOW)
-    seeker = bench.seeker()
-    assert "checking other nodes" in seeker.why_held_back()[JOB]  # before anything is known
+    scheduler = bench.scheduler()
+    assert "checking other nodes" in scheduler.why_held_back()[JOB]  # before anything is known
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(seeker.run)
-        await until(lambda: not seeker.why_held_back())
-        pace = seeker.pace_elsewhere(JOB)
+        nursery.start_soon(scheduler.run)
+        await until(lambda: not scheduler.why_held_back())
+        pace = scheduler.pace_elsewhere(JOB)
         assert (pace.work > 0.0, pace.name) == (True, "other")
 
         bench.is_silent = True  # for a moment
         bench.now += 30.0
         asked_count = bench.asked_count
-        seeker.wake()
+        scheduler.wake()
         await until(lambda: bench.asked_count > asked_count)
         await trio.testing.wait_all_tasks_blocked()
-        assert seeker.pace_elsewhere(JOB) == pace
+        assert scheduler.pace_elsewhere(JOB) == pace
         nursery.cancel_scope.cancel()
 
 
 async def test_waiting_job_is_not_held_long_by_silent_nodes() -> None:
     bench = Bench(spec=PATIENT, there=FAST, here=SLOW)
-    seeker = bench.seeker()
-    assert JOB in seeker.why_held_back()
+    scheduler = bench.scheduler()
+    assert JOB in scheduler.why_held_back()
 
     bench.now += 15.0
 
-    assert not seeker.why_held_back()
+    assert not scheduler.why_held_back()
 
 
 async def test_waiting_job_is_held_until_its_first_search() -> None:
     """A machine that has started anew first asks what its rights are worth."""
     bench = Bench(spec=PATIENT, there=FAST, here=SLOW, is_ready=False)
-    seeker = bench.seeker()
+    scheduler = bench.scheduler()
     bench.now += 120.0
-    assert JOB in seeker.why_held_back()
+    assert JOB in scheduler.why_held_back()
 
-    seeker.mover.is_ready = True  # type: ignore[misc]
+    scheduler.outbound.is_ready = True  # type: ignore[misc]
 
-    assert JOB in seeker.why_held_back()
+    assert JOB in scheduler.why_held_back()
     bench.now += 15.0
-    assert not seeker.why_held_back()
+    assert not scheduler.why_held_back()
 
 
 async def test_waiting_job_is_held_while_a_restarted_node_rejoins():
     bench = Bench(spec=PATIENT, there=FAST, here=SLOW)
-    scheduler = bench.seeker()
+    scheduler = bench.scheduler()
     scheduler.peers.own = lambda: None
-    scheduler.mover.refusal_reason = lambda job: "the job's node is not in a cluster"
+    scheduler.outbound.refusal_reason = lambda job: "the job's node is not in a cluster"
 
     assert JOB in scheduler.why_held_back()
     bench.now += 15.0
@@ -203,12 +203,12 @@ async def test_refused_preemption_falls_through_to_other_nodes() -> None:
         here=with_jobs(machine((b"\x01" * 16).hex()), running("b", *range(8))),
         is_refused_there=True,
     )
-    seeker = bench.seeker()
+    scheduler = bench.scheduler()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(seeker.run)
-        await until(lambda: seeker.looked_for(JOB) is not None)
+        nursery.start_soon(scheduler.run)
+        await until(lambda: scheduler.looked_for(JOB) is not None)
         bench.now += 10.0
-        seeker.wake()
+        scheduler.wake()
         await until(lambda: len(bench.sent_to) == 3)
         nursery.cancel_scope.cancel()
 
@@ -218,15 +218,15 @@ async def test_refused_preemption_falls_through_to_other_nodes() -> None:
 async def test_only_queried_nodes_are_listed_as_silent() -> None:
     full = with_jobs(machine("n2"), running("a", *range(8)))
     bench = Bench(spec=replace(SPEC, gpu_count=1), there=full, here=full, is_silent=True)
-    seeker = bench.seeker()
+    scheduler = bench.scheduler()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(seeker.run)
-        await until(lambda: seeker.looked_for(JOB) is not None)
-        first = seeker.looked_for(JOB)
+        nursery.start_soon(scheduler.run)
+        await until(lambda: scheduler.looked_for(JOB) is not None)
+        first = scheduler.looked_for(JOB)
         bench.free_count = 1
-        seeker.wake()
-        await until(lambda: seeker.looked_for(JOB) is not first)
-        then = seeker.looked_for(JOB)
+        scheduler.wake()
+        await until(lambda: scheduler.looked_for(JOB) is not first)
+        then = scheduler.looked_for(JOB)
         nursery.cancel_scope.cancel()
 
     assert first is not None
@@ -239,14 +239,14 @@ async def test_freed_remote_gpus_trigger_a_search_immediately() -> None:
     """And not only when its turn comes again, by a clock that stands still here."""
     full = with_jobs(machine("n2"), running("a", *range(8)))
     bench = Bench(spec=replace(SPEC, gpu_count=1), there=full, here=full)
-    seeker = bench.seeker()
+    scheduler = bench.scheduler()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(seeker.run)
-        await until(lambda: seeker.looked_for(JOB) is not None)
+        nursery.start_soon(scheduler.run)
+        await until(lambda: scheduler.looked_for(JOB) is not None)
         assert bench.asked_count == 0  # it tells that it is full
 
         bench.free_count = 1
-        seeker.wake()
+        scheduler.wake()
         await until(lambda: bench.asked_count == 1)
 
         nursery.cancel_scope.cancel()
@@ -265,8 +265,8 @@ async def test_unplaced_job_goes_to_a_node_that_can_preempt(
     yields: tuple[int | None, int | None], priority: int, is_sent: bool
 ) -> None:
     there, here = (
-        replace(one, gpus=tuple(replace(gpu, yields_above=above) for gpu in one.gpus))
-        for one, above in zip(
+        replace(capacity, gpus=tuple(replace(gpu, yields_above=above) for gpu in capacity.gpus))
+        for capacity, above in zip(
             (
                 with_jobs(machine("n2"), running("a", *range(8))),
                 with_jobs(machine((b"\x01" * 16).hex()), running("b", *range(8))),
@@ -276,13 +276,13 @@ async def test_unplaced_job_goes_to_a_node_that_can_preempt(
         )
     )
     bench = Bench(spec=replace(SPEC, gpu_count=1, priority=priority), there=there, here=here)
-    seeker = bench.seeker()
+    scheduler = bench.scheduler()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(seeker.run)
-        await until(lambda: seeker.looked_for(JOB) is not None)
+        nursery.start_soon(scheduler.run)
+        await until(lambda: scheduler.looked_for(JOB) is not None)
         assert not bench.sent  # others may have a free place for it
         bench.now += 10.0
-        seeker.wake()
+        scheduler.wake()
         await until(lambda: bench.asked_count == 1)
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
@@ -296,7 +296,7 @@ async def test_search_error_for_one_job_does_not_stop_the_scheduler(
 ) -> None:
     """As by what another node says of itself."""
     bench = Bench(spec=replace(SPEC, gpu_count=1), there=FAST, here=SLOW, free_count=8)
-    seeker = bench.seeker()
+    scheduler = bench.scheduler()
 
     def fail(*_: object) -> None:
         raise ZeroDivisionError
@@ -304,40 +304,43 @@ async def test_search_error_for_one_job_does_not_stop_the_scheduler(
     async with trio.open_nursery() as nursery:
         with monkeypatch.context() as broken:
             broken.setattr(cluster_scheduler, "rank", fail)
-            nursery.start_soon(seeker.run)
+            nursery.start_soon(scheduler.run)
             await until(lambda: bench.asked_count == 1)
-            await until(lambda: not seeker.why_held_back())
+            await until(lambda: not scheduler.why_held_back())
         bench.now += 10.0
-        seeker.wake()
-        await until(lambda: seeker.looked_for(JOB) is not None)
+        scheduler.wake()
+        await until(lambda: scheduler.looked_for(JOB) is not None)
         nursery.cancel_scope.cancel()
 
 
 async def test_free_node_goes_to_the_oldest_job_with_the_same_needs() -> None:
     spec = replace(SPEC, gpu_count=1)
     bench = Bench(spec, FAST, with_jobs(SLOW, running("a", *range(8))), free_count=8)
-    seeker, offered = bench.seeker(), []
-    seeker.work.job_table.apply(submitted(OTHER, spec=replace(spec, name="later"), at=NOW + 1))
+    scheduler = bench.scheduler()
+    offered = []
+    scheduler.work.job_table.apply(submitted(OTHER, spec=replace(spec, name="later"), at=NOW + 1))
 
     async def begin(job: Any, *_: object, **__: object) -> None:
         offered.append(job.id)
         raise JobRefused("only tried")
 
-    seeker.mover.begin = begin  # type: ignore[method-assign,assignment]
-    await seeker._seek(OTHER, trio.CapacityLimiter(1))  # the later job's timer fires first
+    scheduler.outbound.begin = begin  # type: ignore[method-assign,assignment]
+    await scheduler._seek(OTHER, trio.CapacityLimiter(1))  # the later job's timer fires first
 
     assert offered == [JOB]
 
 
 async def test_nodes_outside_the_placement_are_not_counted_as_skipped() -> None:
     full = with_jobs(machine("n2"), running("a", *range(8)))
-    seeker = Bench(spec=replace(SPEC, gpu_count=1, nodes=("n9",)), there=full, here=full).seeker()
+    scheduler = Bench(
+        spec=replace(SPEC, gpu_count=1, nodes=("n9",)), there=full, here=full
+    ).scheduler()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(seeker.run)
-        await until(lambda: seeker.looked_for(JOB) is not None)
+        nursery.start_soon(scheduler.run)
+        await until(lambda: scheduler.looked_for(JOB) is not None)
         nursery.cancel_scope.cancel()
 
-    assert seeker.looked_for(JOB).not_asked_count == 0
+    assert scheduler.looked_for(JOB).not_asked_count == 0
 
 
 @pytest.mark.parametrize(
@@ -356,10 +359,10 @@ def test_wait_reason_is_short_and_does_not_repeat_the_node(start: str) -> None:
 async def test_wait_reason_names_a_skipped_node(is_fine, healthy, reason) -> None:
     bench = Bench(spec=replace(SPEC, gpu_count=1, nodes=("other",)), there=SLOW, here=SLOW)
     state = NodeState(agent_version="1", gpu_count=2, gpu_healthy_count=healthy, gpu_busy_count=0)
-    seeker = bench.seeker()
-    seeker.peers.others = lambda: [replace(bench.others()[0], is_fine=is_fine, state=state)]
-    seeker.placer.node = lambda: SimpleNamespace(id="01", name="own", rack="r1")
-    await seeker._seek(JOB, trio.CapacityLimiter(1))
-    seeker._sought[JOB].feasibility = SimpleNamespace(able=["other"], unable={})
+    scheduler = bench.scheduler()
+    scheduler.peers.others = lambda: [replace(bench.others()[0], is_fine=is_fine, state=state)]
+    scheduler.local_scheduler.node = lambda: SimpleNamespace(id="01", name="own", rack="r1")
+    await scheduler._seek(JOB, trio.CapacityLimiter(1))
+    scheduler._sought[JOB].feasibility = SimpleNamespace(able=["other"], unable={})
 
-    assert f"other: {reason}" in seeker.wait_reason(seeker.work.job_table.get(JOB), "")
+    assert f"other: {reason}" in scheduler.wait_reason(scheduler.work.job_table.get(JOB), "")

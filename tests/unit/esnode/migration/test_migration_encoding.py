@@ -1,4 +1,4 @@
-"""What nodes tell each other of jobs and machines: read as it was said, or refused in one line."""
+"""Wire formats of jobs and capacity reports."""
 
 import contextlib
 import json
@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.base.errors import Malformed
-from esnode.migration.job_wire import decode_job, decode_owner, encode_job, encode_owner
-from esnode.migration.machine_wire import decode_machine, encode_machine
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.spec_parser import spec_of
+from esnode.migration._transfer.job_wire import decode_job, decode_owner, encode_job, encode_owner
+from esnode.migration._transfer.machine_wire import decode_machine, encode_machine
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec_parser import spec_of
 from tests.support.builders.placing_places import gpu, machine
 
 OWNER = Owner(uid=1000, gid=1000, groups=(4, 27), user="alice")
@@ -61,7 +61,7 @@ def test_placing_an_unstarted_job_does_not_count_as_migration() -> None:
         ({"uid": 10**400}, "invalid user or group id"),
         ({"spec": HUGE}, "rejects the job spec"),
     ],
-    ids=lambda one: str(one)[:40],
+    ids=lambda value: str(value)[:40],
 )
 def test_invalid_job_gives_one_line_error(change: dict[str, object], words: str) -> None:
     document = json.loads(encode_job(JOB, 1.0)) | change
@@ -77,9 +77,9 @@ def test_job_owner_query_round_trips() -> None:
 
 
 def test_node_description_round_trips_without_jobs() -> None:
-    told = machine("n1", (gpu(0, foreign="python3 (pid 9)"), gpu(1, margin_celsius=None)))
+    output = machine("n1", (gpu(0, foreign="python3 (pid 9)"), gpu(1, margin_celsius=None)))
 
-    assert decode_machine(encode_machine(told)) == told
+    assert decode_machine(encode_machine(output)) == output
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""How an operator names the node to which a job is to go."""
+"""Resolving a destination by name or ID."""
 
 from types import SimpleNamespace
 from typing import Any

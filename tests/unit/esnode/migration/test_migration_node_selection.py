@@ -1,9 +1,9 @@
-"""Whom a node asks for a place, where there are more than can be asked at once."""
+"""Selection of the nodes to query in a large cluster."""
 
 from cluster.base.ids import NodeId
 from cluster.rack.model import NodeState
 from esnode.federation.peers import PeerNode
-from esnode.migration.node_selection import (
+from esnode.migration._placement.node_selection import (
     QUERIED_NODES_MAX,
     TRIGGER_INTERVAL_SECONDS,
     FreeGpus,
@@ -39,7 +39,7 @@ def test_free_gpus_of_any_rack_are_found_by_a_job_that_has_waited() -> None:
     for free in range(1, 9):
         for turn in range(256):
             asked = candidates(need(), OWN, cluster((free,)), turn, are_full_asked=True)
-            assert f"r{free}" in [one.rack for one in asked]
+            assert f"r{free}" in [peer.rack for peer in asked]
             assert len(asked) == QUERIED_NODES_MAX
 
 
@@ -47,9 +47,9 @@ def test_full_racks_are_queried_in_rotation() -> None:
     for free in ((), (2, 5), (1, 2, 3, 4, 5)):
         others = cluster(free)
         asked = [
-            one.rack
+            peer.rack
             for turn in range(256)
-            for one in candidates(need(), OWN, others, turn, are_full_asked=True)
+            for peer in candidates(need(), OWN, others, turn, are_full_asked=True)
         ]
         assert set(asked) == {f"r{rack}" for rack in range(9)}
 
@@ -57,7 +57,7 @@ def test_full_racks_are_queried_in_rotation() -> None:
 def test_nodes_reported_full_are_not_queried_at_first() -> None:
     asked = candidates(need(), OWN, cluster((3,)), 7)
 
-    assert {one.rack for one in asked} == {"r3"}
+    assert {peer.rack for peer in asked} == {"r3"}
 
 
 def test_known_fast_node_is_always_queried() -> None:
@@ -67,7 +67,7 @@ def test_known_fast_node_is_always_queried() -> None:
     for turn in range(256):
         asked = candidates(need(), OWN, others, turn, known=known.node_id.hex())
         assert known in asked
-        assert len(asked) == len({one.node_id for one in asked}) == QUERIED_NODES_MAX
+        assert len(asked) == len({peer.node_id for peer in asked}) == QUERIED_NODES_MAX
 
 
 def test_freed_gpu_notifications_are_rate_limited() -> None:

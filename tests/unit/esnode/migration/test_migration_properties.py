@@ -1,4 +1,4 @@
-"""Any order of events that hypothesis thinks of: more deaths and refusals than can be explored."""
+"""Random event orders, with more crashes and refusals than model checking covers."""
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -45,13 +45,15 @@ def test_every_migration_ends_once_faults_stop(choices: list[int]) -> None:
     for _ in range(12):
         state = _after_a_calm_round(state)
 
-    assert [trip.departure.step for node in state.nodes for trip in node.migrations.values()] == []
+    assert [
+        migration.departure.step for node in state.nodes for migration in node.migrations.values()
+    ] == []
 
 
 def _after_a_calm_round(state: MigrationModelState) -> MigrationModelState:
     """Everybody is up, every message arrives once more, disks keep what they are given."""
     for what in ("restart", "write", "end", "stage", "arrive"):
-        for event in [one for one in WORLD.events(state) if one[0] == what]:
+        for event in [candidate for candidate in WORLD.events(state) if candidate[0] == what]:
             if event in WORLD.events(state):
                 state = WORLD.happen(state, event)
     return state

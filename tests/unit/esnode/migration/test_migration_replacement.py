@@ -13,16 +13,16 @@ import trio
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.ids import NodeId
 from esnode.federation.peers import PeerRequestFailed
-from esnode.migration.outbound import CheckpointProvider
-from esnode.migration.outbound_manager import OutboundManager
-from esnode.migration.replacement import ReplacementStage, Replacer
-from esnode.migration.replicas import ReplacementJobs
+from esnode.migration._transfer.outbound import CheckpointProvider
+from esnode.migration._transfer.outbound_manager import OutboundManager
+from esnode.migration._transfer.replacement import ReplacementStage, Replacer
+from esnode.migration._transfer.replicas import ReplacementJobs
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.records import Ended, HandedOver, Released, Result, Starting
+from esnode.workloads._model.spec_parser import spec_of
 from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.journal import JobJournal
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.records import Ended, HandedOver, Released, Result, Starting
-from esnode.workloads.spec_parser import spec_of
 
 OTHER = NodeId(b"o" * 16)
 NOW = 1_800_000_000.0
@@ -104,8 +104,8 @@ class Pair:
         starting = Starting(job=first.id, epoch=1, attempt=1, boot_id="b", at_unix_seconds=NOW)
         await self.work.deps.journal.add(starting)
         first = self.work.find(first.id)
-        tender: Any = SimpleNamespace(stage="", job=first, wake=lambda: None, seen=None)
-        self.work.tenders[first.id] = tender
+        runner: Any = SimpleNamespace(stage="", job=first, wake=lambda: None, seen=None)
+        self.work.runners[first.id] = runner
         return first
 
     async def begin(self, *, is_away: bool = True, is_confirmed: bool = True) -> tuple[Job, Job]:
@@ -156,7 +156,7 @@ async def test_original_stops_only_after_replacement_is_ready_and_drain_ends(
         pair.says = ("running", "")
         await trio.sleep(30)
         assert (pair.stage(), pair.phase(first)) == (ReplacementStage.DRAINING, Phase.RUNNING)
-        assert pair.work.tenders[first.id].stage == "draining"
+        assert pair.work.runners[first.id].stage == "draining"
 
         pair.drained.set()
         await trio.sleep(5)
@@ -180,7 +180,7 @@ async def test_original_resumes_serving_if_the_replacement_goes_silent(
         await trio.sleep(10)
 
         assert (pair.stage(), pair.phase(first)) == (ReplacementStage.STARTING, Phase.RUNNING)
-        assert pair.work.tenders[first.id].stage == ""
+        assert pair.work.runners[first.id].stage == ""
         nursery.cancel_scope.cancel()
 
 

@@ -3,12 +3,12 @@
 from types import SimpleNamespace
 
 from cluster.rack.migration.effects import MigrationCancelled
-from esnode.migration.outbound import OutboundMigration
-from esnode.workloads.state import JobTable
+from esnode.migration._transfer.outbound import OutboundMigration
+from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_records import JOB, starting, submitted
 
 
-async def test_a_job_that_started_during_the_reservation_keeps_running():
+async def test_job_that_started_during_the_reservation_keeps_running():
     work = SimpleNamespace(job_table=JobTable([submitted(), starting()]))
     source = SimpleNamespace(plan=SimpleNamespace(job=JOB))
     migration = OutboundMigration(SimpleNamespace(work=work), source, cause="placement")

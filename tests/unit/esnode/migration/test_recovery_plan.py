@@ -4,8 +4,8 @@ import pytest
 
 from cluster.base.structs import replace
 from cluster.rack.migration.commands import Reclaim
-from esnode.migration.reclaim import PeerJobRecord, may_take
-from esnode.migration.recovery import HeldBackup, plan_recovery
+from esnode.migration._recovery.reclaim import PeerJobRecord, may_take
+from esnode.migration._recovery.recovery import HeldBackup, plan_recovery
 from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, backup
 
 OFF = [OWNER.hex()]

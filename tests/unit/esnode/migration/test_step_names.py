@@ -1,6 +1,6 @@
 """The names of migration steps."""
 
-from esnode.migration.step_names import step_text
+from esnode.migration._transfer.step_names import step_text
 
 
 def test_queued_job_that_is_sent_to_a_node_is_placed_not_migrated():

@@ -22,7 +22,7 @@ from esnode.overview.logs import parse_line
 from esnode.overview.model import Target
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
-from esnode.workloads.processes import start_ticks
+from esnode.workloads._process.processes import start_ticks
 from tests.support.examples import examples
 
 TOOLS = {"systemctl": "agent", "nvidia-smi": "gpus", "journalctl": "warnings"}

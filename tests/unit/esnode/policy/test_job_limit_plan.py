@@ -8,10 +8,9 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.api.jobs import describe_power_cap
-from esnode.migration.job_speed import estimate_speed
-from esnode.migration.job_wire import encode_job
+from esnode.migration._queries.job_speed import estimate_speed
+from esnode.migration._transfer.job_wire import encode_job
 from esnode.policy.job_limit_plan import has_left, plan_limits
-from esnode.policy.workloads import Workload, list_workloads
 from esnode.readings.gpu import GpuProcess
 from esnode.readings.sample import Reading, Sample, SourceStatus
 from esnode.readings.snapshot import GpuJob
@@ -20,10 +19,11 @@ from esnode.schedulers.jobs import JobTable, TrackedJob
 from esnode.schedulers.model import SchedulerJob
 from esnode.schedulers.slurm.comments import parse_options, parse_power_option
 from esnode.telemetry.derive.allocations import derive_gpu_jobs
-from esnode.workloads.job import Job, Phase
+from esnode.workloads._inventory.workloads import Workload, list_workloads
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.spec_parser import SpecRefused, read_spec
+from esnode.workloads._model.state import decode_stored_spec, encode_stored_spec
 from esnode.workloads.scheduler.curves import default_curve
-from esnode.workloads.spec_parser import SpecRefused, read_spec
-from esnode.workloads.state import decode_stored_spec, encode_stored_spec
 from tests.support.builders.job_records import JOB, NOW
 from tests.support.harness.usage import GPU, UsageNode, pod, slurm
 

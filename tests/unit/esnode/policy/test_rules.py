@@ -11,10 +11,10 @@ from esnode.policy.bindings import BindingTable, Effect
 from esnode.policy.facts import gather_facts
 from esnode.policy.parser import parse_profile
 from esnode.policy.trigger import Trigger
-from esnode.policy.workloads import list_workloads
 from esnode.readings.app import AppReading
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.snapshot import AppState, GpuJob, GpuJobs, GpuState, Snapshot
+from esnode.workloads._inventory.workloads import list_workloads
 from tests.support.builders.profiles import HOT, policy, profile_text, rule
 
 KEY = ("test", "rule", "GPU-1")

@@ -13,7 +13,7 @@ from esnode.policy.service import PolicyService
 async def test_the_agent_survives_when_its_files_were_replaced(nursery, monkeypatch, tmp_path):
     monkeypatch.setitem(sys.modules, "esnode.policy.engine", None)
     service = PolicyService(
-        SimpleNamespace(cluster=SimpleNamespace(more_answers={}), config=Config(), folder=tmp_path)
+        SimpleNamespace(cluster=SimpleNamespace(rpc_handlers={}), config=Config(), folder=tmp_path)
     )
     await nursery.start(service.run)
     with pytest.raises(PolicyRefused, match="restart the agent"):

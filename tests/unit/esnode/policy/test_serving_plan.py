@@ -13,9 +13,8 @@ from esnode.inputs.errors import BadValue
 from esnode.inputs.reserve import parse_reserve
 from esnode.policy.serving_plan import plan_reserves
 from esnode.policy.serving_reserves import ServingReserves
-from esnode.policy.workloads import Workload, list_workloads
 from esnode.readings.app import TokenCount
-from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading
+from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading, ProcessOwner
 from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import AppState, GpuJob, GpuJobs, GpuState, Snapshot
 from esnode.schedulers.jobs import TrackedJob
@@ -24,8 +23,10 @@ from esnode.schedulers.model import SchedulerJob
 from esnode.schedulers.slurm.comments import parse_options, parse_reserve_option
 from esnode.telemetry.collectors.app import parse_exposition
 from esnode.telemetry.collectors.app_dialects import read_samples
-from esnode.workloads.spec_parser import SpecRefused, spec_of
-from esnode.workloads.state import decode_stored_spec, encode_stored_spec
+from esnode.workloads._inventory.current import Inventory
+from esnode.workloads._inventory.workloads import Workload, list_workloads
+from esnode.workloads._model.spec_parser import SpecRefused, spec_of
+from esnode.workloads._model.state import decode_stored_spec, encode_stored_spec
 from tests.support.builders.server_metrics import SGLANG_RECORDED, VLLM_RECORDED
 
 URL = "http://127.0.0.1:8000/metrics"
@@ -41,7 +42,10 @@ def node(app, *users):
     gpus, jobs = [], []
     for index, (unit, name) in enumerate((*users, ("", ""))):
         uuid = f"g{index}"
-        process = GpuProcess(pid=index, kind="compute", name=name, memory_used_bytes=None)
+        owner = ProcessOwner(kind="systemd", name=unit) if unit else None
+        process = GpuProcess(
+            pid=index, kind="compute", name=name, memory_used_bytes=None, keeper=owner
+        )
         identity = GpuIdentity(uuid=uuid, index=index, name="H100", vendor="nvidia")
         reading = GpuReading(identity=identity, processes=(process,) * bool(name))
         gpus.append(GpuState(uuid=uuid, is_up=True, reading=reading))
@@ -115,7 +119,11 @@ def test_job_choice_precedes_the_node_setting_unless_that_is_off(setting, choice
 def test_server_that_misses_scrapes_keeps_its_reserve_for_two_minutes():
     seen, snapshot = [], node(scraped(VLLM_RECORDED), ("a", "python"))
     devices = SimpleNamespace(draws=SimpleNamespace(set_reserves=seen.append))
-    jobs = SimpleNamespace(is_any_held=False, job_table=SimpleNamespace(held=lambda *_: ()))
+    jobs = SimpleNamespace(
+        is_any_held=False,
+        job_table=SimpleNamespace(held=lambda *_: ()),
+        inventory=Inventory(tuple, tuple),
+    )
     power = SimpleNamespace(hardware=SimpleNamespace(devices=devices))
     reserves = ServingReserves(
         lambda: "auto", power=power, jobs=jobs, scheduler=None, executor=None
@@ -236,7 +244,11 @@ def test_token_counters_tell_a_decode_worker(counts, is_decode_only):
 def test_server_without_known_gpus_is_logged_once():
     snapshot = node(scraped(VLLM_RECORDED), ("a", "python"), ("b", "python"))
     devices = SimpleNamespace(draws=SimpleNamespace(set_reserves=len))
-    jobs = SimpleNamespace(is_any_held=False, job_table=SimpleNamespace(held=lambda *_: ()))
+    jobs = SimpleNamespace(
+        is_any_held=False,
+        job_table=SimpleNamespace(held=lambda *_: ()),
+        inventory=Inventory(tuple, tuple),
+    )
     power = SimpleNamespace(hardware=SimpleNamespace(devices=devices))
     reserves = ServingReserves(
         lambda: "auto", power=power, jobs=jobs, scheduler=None, executor=None

@@ -180,3 +180,39 @@ def test_low_first_reading_is_a_fault_only_after_the_lag():
 
     assert [result.state.is_fault for result in results] == [False, False, True]
     assert [result.watts for result in results] == [None] * 3
+
+
+def draws(*phases):
+    """The throttle's input for each second of the phases (seconds, A, B, the node's draw)."""
+    tracker = RackTotalTracker()
+    results = []
+    for seconds, first, second, draw in phases:
+        for elapsed in range(seconds):
+            now = len(results)
+            if first == "silent":
+                meter = report("a", 1000, age=elapsed + 2.0)
+            else:
+                meter = report("a", 1000 if first == "stuck" else first + (now + 1) % 2)
+            reader = node(meter, report("b", second + now % 2), draw=draw)
+            results.append(total(reader, tracker=tracker, now=now).draw())
+    return results
+
+
+@pytest.mark.parametrize("state", ["silent", "stuck"])
+def test_load_that_moves_to_another_feed_counts_once(state):
+    results = draws((30, 1000, 1000, 2000), (30, state, 2000, 2000), (9, 1000, 1000, 2000))
+
+    assert max(result.watts for result in results) < 2010
+
+
+@pytest.mark.parametrize(("first", "second", "seconds"), [(1500, 1500, 1), (1000, 2000, 3)])
+def test_real_rise_counts_once_every_meter_was_read(first, second, seconds):
+    assert draws((30, 1000, 1000, 2000), (seconds, first, second, 2000))[-1].watts >= 3000
+
+
+def test_undeclared_load_counts_while_its_meter_is_lost():
+    last = draws((30, 1000, 1000, 1500), (12, "silent", 1000, 1500))[-1]
+
+    assert last.is_lost
+    assert last.watts == pytest.approx(2000, abs=5)
+    assert last.assumed_watts == pytest.approx(2000, abs=5)

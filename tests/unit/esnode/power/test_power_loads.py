@@ -1,12 +1,15 @@
 """Draws of one moment: what teaches the rest of a machine, and what the whole machine draws."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from esnode.drivers.drm import Amd, DrmDriver
 from esnode.power._legacy import UncappedLoadSampler, held_back_watts
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.snapshot_loads import (
+    _gpu_load,
     device_loads,
     gpus_without_limit,
     node_draw,
@@ -16,10 +19,12 @@ from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.power.plan.split import NodePart
+from esnode.readings._clock_causes import slowest_gpu
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, RaplZoneState, Snapshot
+from tests.support.builders.drm_trees import write_amd
 
 EXACT = Efficiency(points=((0, 1.0),))
 
@@ -244,3 +249,17 @@ def test_a_cap_that_meets_the_demand_does_not_throttle(limit, draw):
     cap = 600 + estimator.wants(devices, 600, is_short=True, now=1.0).demand_watts
 
     assert cap - devices.chassis.rest_watts == 700
+
+
+def test_graphics_clock_stands_in_for_a_missing_sm_clock(tmp_path) -> None:
+    write_amd(tmp_path, 0)
+    folders = {"sysfs": tmp_path / "sys", "procfs": tmp_path / "proc"}
+    driver = DrmDriver(Amd(**folders), **folders)
+    reading = driver.read(driver.discover().gpus[0])
+    reading = replace(reading, throttle_reasons=("sw_power_cap",))
+
+    load = _gpu_load(SimpleNamespace(reading=reading, age_seconds=0.0))
+
+    assert 0 < load.clock_hertz == reading.clock_graphics_hertz
+    assert load.clock_max_hertz == reading.clock_graphics_max_hertz > 0
+    assert slowest_gpu([reading]).clock_megahertz == round(load.clock_hertz / 1e6)

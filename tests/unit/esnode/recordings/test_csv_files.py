@@ -49,6 +49,18 @@ def prefixed(node):
     return "".join(f"{node}: {line}" for line in smi(node).splitlines(keepends=True))
 
 
+def per_gpu(names, cells):
+    """One row per time, with the node's total and other figures beside the GPUs' columns."""
+    header = ",".join(["timestamp,cpu_pct,power_w", *(names.format(g=g) for g in (0, 1))])
+    return {
+        f"{node}.csv": header
+        + "".join(
+            f"\n{at:%FT%T},41,1900" + f",{cells.format(w=w, mw=1000 * w)}" * 2 for at in TIMES
+        )
+        for node, _, w in GPUS
+    }
+
+
 def run(tmp_path, files, *more):
     words = ["power", "capacity", "--budget=3.7kW", "--gpu-min=200", "--gpu-max=700", "--json"]
     for name, text in files.items():
@@ -64,7 +76,11 @@ FORMS = {
         "n1.csv": smi("n1") + smi("n1").replace(" 14:13:", " 14:14:"),
         "n2.csv": smi("n2") + smi("n2").replace(" 14:13:", " 14:14:"),
     },
-    "cut off": {"n1.csv": smi("n1") + "2026/09/21 14:1", "n2.csv": smi("n2")},
+    "several columns per GPU": per_gpu("gpu{g}_util_pct,gpu{g}_temp_c,gpu{g}_power_w", "99,68,{w}"),
+    "milliwatts": per_gpu("power_mw_gpu{g},temp_gpu{g},cpu{g}_power_w", "{mw},68,210"),
+    "limits beside draws": per_gpu("GPU {g} Power Limit [W],GPU {g} Power [W]", "700,{w}"),
+    "numbered": per_gpu("temp_{g},power_{g},mem_power_{g}", "68,{w},40"),
+    "nodes in names": {"panel.csv": wide("{node}_gpu{gpu}_power_w", value=str)},
     "PowerShell": {"n1.csv": smi("n1").encode("utf-16"), "n2.csv": smi("n2").encode("utf-8-sig")},
     "pdsh": {"all.csv": prefixed("n1") + prefixed("n2")},
     "one file per node": {
@@ -108,6 +124,50 @@ def test_every_form_gives_the_same_estimate(tmp_path, form):
     assert document["warnings"] == []
 
 
+def test_named_column_of_one_gpu_selects_that_column_of_every_gpu(tmp_path):
+    expected = json.loads(run(tmp_path, FORMS["nvidia-smi"]).stdout)["rows"]
+
+    result = run(tmp_path, per_gpu("gpu{g}_load,gpu{g}_pw", "99,{w}"), "--columns=power=gpu0_pw")
+
+    assert json.loads(result.stdout)["rows"] == expected
+
+
+def test_columns_beside_bare_legends_are_named_in_a_warning(tmp_path):
+    rows = "".join(f"{at:%FT%TZ},680,680,200,31\n" for at in TIMES)
+
+    document = json.loads(run(tmp_path, {"n1.csv": "Time,GPU 0,GPU 1,CPU 0,inlet\n" + rows}).stdout)
+
+    assert [node["node"] for node in document["demand"]] == ["n1"]
+    assert "CPU 0" in document["warnings"][0]
+    assert "inlet" in document["warnings"][0]
+
+
+@pytest.mark.parametrize("line", [2, 7, 14])
+@pytest.mark.parametrize(
+    "torn",
+    [
+        "2026/09/21 14:1",
+        f"2026/09/21 14:13:30.000, 0, {H100}, 68",
+        f"2026/09/21 14:13:30.000, 0, {H100}, 682026/09/21 14:13:31.000, 1, {H100}, 70 W, 700 W",
+        f"\0\0\0\09/21 14:13:30.000, 0, {H100}, 680 W, 700.00 W",
+        f"2026/09/21 14:13:30.000, 0, {H100}, 6\0\0, 700.00 W",
+        '2026/09/21 14:13:30.000, 0, "NVIDIA H1',
+    ],
+)
+def test_torn_line_is_skipped_and_counted(tmp_path, torn, line):
+    expected = json.loads(run(tmp_path, FORMS["nvidia-smi"]).stdout)["rows"]
+    lines = smi("n1").splitlines()
+    lines.insert(line - 1, torn)
+
+    result = run(tmp_path, {"n1.csv": "\n".join(lines), "n2.csv": smi("n2")})
+
+    document = json.loads(result.stdout)
+    assert document["rows"] == expected
+    assert document["warnings"] == [
+        f"1 torn or unreadable line(s) in {tmp_path}/n1.csv were skipped; the first is line {line}."
+    ]
+
+
 @pytest.mark.parametrize(
     ("text", "error"),
     [
@@ -122,7 +182,7 @@ def test_every_form_gives_the_same_estimate(tmp_path, form):
         (smi("n1").replace("power.draw", "fan.speed"), "line 1: has no column power.draw"),
         (smi("n1").replace("680.125 W", "68 %"), "line 2: '68 %' is not a power"),
         (smi("n1").replace("680.125 W", "[N/A]"), "has no GPU reading"),
-        (smi("n1").replace(", 700.00 W", "", 1), "line 2: has 4 cells, but the header has 5"),
+        (smi("n1").replace(", 700.00 W", ""), "line 2: has 4 cells, but the header has 5"),
         (
             smi("n1").replace("2026/09/21", "09/10/2026"),
             "line 2: '09/10/2026 14:13:20.000' is ambig",

@@ -8,7 +8,7 @@ import pytest
 
 from esnode.drivers.ipmi import ProcessRunner
 from esnode.runtime.syscalls import fixed_size_memfd
-from esnode.workloads.processes import send, start_ticks
+from esnode.workloads._process.processes import send, start_ticks
 
 
 @pytest.fixture(autouse=True, params=["native", "ctypes"])

@@ -14,7 +14,7 @@ from esnode.config import KEYS, Config
 from esnode.config.scheduler_keys import foreign_job_classes
 from esnode.config.values import BadValue
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration.listing_wire import (
+from esnode.migration._queries.listing_wire import (
     ListedJob,
     decode_job_list,
     encode_job_list,

@@ -71,7 +71,8 @@ def test_draw_and_sensors_are_read_by_one_process_each(tmp_path: Path) -> None:
     ]
     assert [(s.sensor, s.temperature_celsius) for s in reading.sensors] == [("Inlet Temp", 23.0)]
     assert [absence.what for absence in reading.absent] == ["ipmi:PS2 Input Power"]
-    assert (tmp_path / "asked").read_text() == "dcmi power reading\nsdr elist full\nsdr type 0x08\n"
+    asked = [line.split()[1] for line in (tmp_path / "asked").read_text().splitlines()]
+    assert asked == ["power", "dump", "type", "elist"]
 
 
 def test_unpowered_supply_is_reported_and_empty_bay_is_not(tmp_path: Path) -> None:
@@ -129,8 +130,17 @@ def test_sensors_that_hang_leave_the_draw(tmp_path: Path) -> None:
 
     assert reading.dcmi is not None
     assert reading.absent[0].reason.endswith(
-        "ipmitool sdr elist full timed out after 1 s and was killed"
+        "ipmitool sdr elist full timed out after 1 s and was killed; "
+        "raise ipmi_deadline if the BMC is only slow"
     )
+    assert [supply.is_ok for supply in reading.supplies] == [True, False]
+
+
+def test_failed_supply_is_reported_without_any_other_reading(tmp_path: Path) -> None:
+    reading = collector(program(tmp_path, "exit 1", "exit 1")).read()
+
+    assert [supply.is_ok for supply in reading.supplies] == [True, False]
+    assert [absence.what for absence in reading.absent] == ["dcmi", "sensors"]
 
 
 def test_hung_bmc_times_out_and_gets_no_further_query(
@@ -174,7 +184,7 @@ def test_a_host_without_a_usable_controller_fails_in_one_line(
     failing = f"echo '{errors}' >&2; exit 1"
 
     with pytest.raises(CollectFailed, match=reason):
-        collector(program(tmp_path, failing, failing)).read()
+        collector(program(tmp_path, failing, failing, failing)).read()
 
 
 def test_a_missing_program_fails_with_the_package_to_install(tmp_path: Path) -> None:
@@ -186,15 +196,18 @@ def test_runner_receives_the_command_and_deadline() -> None:
     asked: list[tuple[tuple[str, ...], float]] = []
 
     def run(command: Sequence[str], deadline_seconds: float) -> ProcessOutcome:
-        asked.append((tuple(command), deadline_seconds))
+        asked.append(
+            (tuple(word for word in command if "esnode-sdr-" not in word), deadline_seconds)
+        )
         return ProcessOutcome(exit_status=0, output="Temp | 30 degrees C | ok\n", errors="")
 
     reading = IpmiCollector(binary="/opt/ipmitool", deadline_seconds=7.0, run=run).read()
 
     assert asked == [
         (("/opt/ipmitool", "dcmi", "power", "reading"), 7.0),
-        (("/opt/ipmitool", "sdr", "elist", "full"), 7.0),
+        (("/opt/ipmitool", "sdr", "dump"), 28.0),
         (("/opt/ipmitool", "sdr", "type", "0x08"), 7.0),
+        (("/opt/ipmitool", "sdr", "elist", "full"), 7.0),
     ]
     assert [s.temperature_celsius for s in reading.sensors] == [30.0]
     assert [absence.what for absence in reading.absent] == ["dcmi", "supplies"]

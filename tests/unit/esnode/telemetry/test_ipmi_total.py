@@ -23,16 +23,19 @@ class Bmc:
         self.sensor, self.commands, self.busy_seconds = sensor, [], 0.0
         self.is_answering_polls, self.records = True, "records"
         self.collector = IpmiTotalCollector(
-            IpmiCollector(run=self.run), listing_seconds=30, clock=lambda: self.now
+            IpmiCollector(run=self.run, clock=lambda: self.now),
+            listing_seconds=30,
+            clock=lambda: self.now,
         )
 
     def run(self, command, deadline):
         self.commands.append(command[1:])
+        is_cached = command[1] == "-S"
         if command[1] == "-S" and Path(command[2]).read_text() == self.records:
             command = command[2:]
         elif command[1:3] == ("sdr", "dump"):
             Path(command[3]).write_text(self.records)
-        seconds = 4.0 if command[1] == "sdr" else self.poll_seconds
+        seconds = (1.0 if is_cached else 4.0) if command[1] == "sdr" else self.poll_seconds
         watts = round(3000 + self.now + seconds / 2)
         self.now, self.busy_seconds = self.now + seconds, self.busy_seconds + seconds
         output = {
@@ -65,7 +68,7 @@ def test_total_is_fresh_and_dated_when_it_was_read(has_dcmi, source):
     assert max(draw.age_seconds for _, draw in draws) < 0.1
     for now, draw in draws:
         assert draw.power_watts == pytest.approx(3000 + now - draw.age_seconds, abs=0.6)
-    assert bmc.commands.count(("sdr", "elist", "full")) == 3
+    assert [command[0] for command in bmc.commands if "elist" in command] == ["-S"] * 3
     assert len(draws) > 30
 
 
@@ -101,10 +104,10 @@ def test_sensor_records_are_cached_until_they_fail():
     bmc.records = "after a firmware update"
 
     assert bmc.collect(20)[-1][1].age_seconds < 0.1
-    assert bmc.commands[-1][0] == "sensor"
-    bmc.collect(600)
-    assert bmc.commands[-1][0] == "-S"
     assert sum("dump" in command for command in bmc.commands) == 2
+    bmc.collect(630)
+    assert bmc.commands[-1][0] == "-S"
+    assert sum("dump" in command for command in bmc.commands) == 3
 
 
 def test_sensor_name_is_never_passed_as_an_option():

@@ -217,8 +217,11 @@ def test_read_failure_gives_one_line_error_and_closes_the_file() -> None:
     assert len(os.listdir("/proc/self/fd")) == before
 
 
-@pytest.mark.skipif(not os.access("/dev/kmsg", os.R_OK), reason="/dev/kmsg may not be read")
 def test_the_log_of_this_machine_is_read_to_its_end() -> None:
+    try:  # with dmesg_restrict, the kernel refuses despite the file's mode
+        os.close(os.open("/dev/kmsg", os.O_RDONLY))
+    except OSError as error:
+        pytest.skip(f"cannot open /dev/kmsg: {error.strerror}")
     log = open_log("/dev/kmsg", "boot", None, CLOCKS)
 
     while log.read().is_more:

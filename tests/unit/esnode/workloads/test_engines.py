@@ -7,8 +7,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from esnode.workloads import draining, engine_health
-from esnode.workloads.spec_parser import spec_notes
+from esnode.workloads import engine_health
+from esnode.workloads._model.spec_parser import spec_notes
+from esnode.workloads._process import draining
 from tests.support.fakes.metrics_servers import send, serve
 from tests.unit.esnode.workloads.test_job_launch import JOB_HERE, SPEC
 

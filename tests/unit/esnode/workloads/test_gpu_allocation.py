@@ -7,15 +7,15 @@ import pytest
 from esnode.drivers.drm import DrmDriver, Intel
 from esnode.readings.gpu import GpuInventory
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.workloads.adapters import JobAllocation
-from esnode.workloads.gpu_environment import gpu_environment
-from esnode.workloads.machine import (
+from esnode.workloads._placement.machine import (
     NodeName,
     PowerHeadroom,
     machine_of,
     resource_request_of,
     runtime_ids_of,
 )
+from esnode.workloads._process.adapters import JobAllocation
+from esnode.workloads._process.gpu_environment import gpu_environment
 from esnode.workloads.scheduler.filters import _taken, _unsuitable
 from tests.support.builders.drm_trees import split_amd, write_amd, write_xe
 from tests.support.builders.samples import bare_gpu

@@ -12,9 +12,9 @@ import time
 
 import pytest
 
-from esnode.workloads import processes
-from esnode.workloads.cgroups import Cgroups
-from esnode.workloads.leftovers import JobEpochs, LeftoverProcesses
+from esnode.workloads._process import processes
+from esnode.workloads._process.cgroups import Cgroups
+from esnode.workloads._process.leftovers import JobEpochs, LeftoverProcesses
 from esnode.workloads.supervisor import processes as by_supervisor
 from esnode.workloads.supervisor.processes import EnvironmentReader
 from tests.support.builders.job_records import JOB

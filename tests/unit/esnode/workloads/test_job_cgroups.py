@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.workloads import cgroups
+from esnode.workloads._process import cgroups
 
 UNIT = "0::/system.slice/esnode.service\n4:memory:/system.slice/esnode.service\n7:freezer:/\n"
 NO_UNIT = "0::/\n4:memory:/\n7:freezer:/\n"
@@ -92,7 +92,10 @@ def test_cgroup_v1_without_freezer_is_unusable(tmp_path):
 
     found = cgroups.probe(tmp_path, NO_UNIT)
 
-    assert found == cgroups.Cgroups(kind="none", reason=f"cannot create a cgroup under {tmp_path}")
+    reason = f"cannot create a cgroup under {tmp_path}"
+    assert found == cgroups.Cgroups(
+        kind="none", reason=reason, why_no_memory_limit=f"the agent {reason}"
+    )
 
 
 def test_unwritable_cgroup_root_gives_kind_none(tmp_path):
@@ -176,3 +179,19 @@ def test_freeze_and_kill_use_version_specific_files(tmp_path):
     assert (v2 / "cgroup.kill").read_text() == "1"
     assert (v2 / "cgroup.freeze").read_text() == "1"
     assert (v1 / "freezer.state").read_text() == "FROZEN"
+
+
+@pytest.mark.parametrize("subgroup", ["", "/agent"])
+def test_memory_is_limited_below_a_unit_only_if_the_agent_is_in_a_subgroup(tmp_path, subgroup):
+    unit = tmp_path / "system.slice" / "esnode.service"
+    (unit / cgroups.PARENT).mkdir(parents=True)
+    (tmp_path / "cgroup.controllers").touch()
+    (unit / "cgroup.subtree_control").touch()
+    if subgroup:  # as the kernel shows it once the unit passes the controllers on
+        (unit / cgroups.PARENT / "cgroup.subtree_control").write_text("cpu memory")
+
+    found = cgroups.probe(tmp_path, f"0::/system.slice/esnode.service{subgroup}\n")
+
+    assert found.parents == (unit / cgroups.PARENT,)
+    assert ("+memory" in (unit / "cgroup.subtree_control").read_text()) is bool(subgroup)
+    assert ("DelegateSubgroup=agent" in found.why_no_memory_limit) is not bool(subgroup)

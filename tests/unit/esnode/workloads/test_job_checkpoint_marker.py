@@ -4,9 +4,9 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from esnode.workloads.job import Job, Phase
-from esnode.workloads.local import LocalProcesses
-from esnode.workloads.spec_parser import spec_of
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._process.local import LocalProcesses
 from tests.support.builders.job_records import JOB
 
 

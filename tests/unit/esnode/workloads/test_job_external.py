@@ -10,11 +10,11 @@ from esnode.readings.app import AppReading, TokenCount
 from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading, ProcessOwner
 from esnode.readings.snapshot import AppState, GpuState, Snapshot
 from esnode.telemetry.registry import with_job_urls
+from esnode.workloads._inventory.external import ExternalWorkloads
+from esnode.workloads._inventory.metering import JobMeter, metrics_urls_of
+from esnode.workloads._inventory.usage_store import NAME, load_usage
+from esnode.workloads._model.state import JobTable
 from esnode.workloads.document import JobView, summarize
-from esnode.workloads.external import ExternalWorkloads
-from esnode.workloads.metering import JobMeter, metrics_urls_of
-from esnode.workloads.state import JobTable
-from esnode.workloads.usage_store import NAME, load_usage
 from tests.support.builders.job_records import JOB, SPEC, starting, submitted
 
 UNIT = ProcessOwner(kind="systemd", name="vllm.service")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.workloads.fencing import Fenced, Run, append, replace
+from esnode.workloads._process.fencing import Fenced, Run, append, replace
 from tests.support.harness.agents import run_esnode
 
 FIRST, SECOND = Run(job="01a", epoch=1), Run(job="01a", epoch=2)

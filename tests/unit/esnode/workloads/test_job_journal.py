@@ -5,8 +5,8 @@ import os
 import pytest
 
 from cluster.base.durable import StorageError
-from esnode.workloads.job import InvalidJobTransition, Phase
-from esnode.workloads.journal import JobJournal, JournalUnusable
+from esnode.workloads._model.job import InvalidJobTransition, Phase
+from esnode.workloads._model.journal import JobJournal, JournalUnusable
 from tests.support.builders.job_records import JOB, NOW, OTHER, ended, starting, stopped, submitted
 
 
@@ -100,7 +100,7 @@ async def test_corrupt_journal_error_warns_that_removal_ends_jobs(tmp_path, dama
 
 
 async def test_compaction_preserves_job_state(tmp_path, monkeypatch):
-    monkeypatch.setattr("esnode.workloads.journal.COMPACT_RECORDS", 4)
+    monkeypatch.setattr("esnode.workloads._model.journal.COMPACT_RECORDS", 4)
     journal = await filled(tmp_path)
     await journal.add(submitted(OTHER))
     await journal.add(ended())

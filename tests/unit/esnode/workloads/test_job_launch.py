@@ -6,9 +6,10 @@ from math import inf
 
 import pytest
 
-from esnode.workloads.adapters import JobAllocation, StartRefused
-from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.launch import (
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._process.adapters import JobAllocation, StartRefused
+from esnode.workloads._process.launch import (
     LAUNCH_SCHEMA,
     ProcessIdentity,
     StateUnreadable,
@@ -16,7 +17,6 @@ from esnode.workloads.launch import (
     read_state,
     visible_devices,
 )
-from esnode.workloads.spec import JobSpec
 from tests.support.builders.job_records import JOB
 
 SPEC = JobSpec(name="work", command=("python", "train.py"), environment=(("A", "b"),))

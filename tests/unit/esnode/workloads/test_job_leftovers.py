@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from esnode.workloads.cgroups import Cgroups
-from esnode.workloads.leftovers import JobEpochs, LeftoverProcesses, is_locked, split_group
+from esnode.workloads._process.cgroups import Cgroups
+from esnode.workloads._process.leftovers import JobEpochs, LeftoverProcesses, is_locked, split_group
 from tests.support.builders.job_records import JOB, OTHER
 
 NO_GROUPS = Cgroups(kind="none")

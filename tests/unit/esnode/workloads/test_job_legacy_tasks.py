@@ -3,7 +3,7 @@
 import pytest
 
 from esnode.api.jobs import job_id_of_key
-from esnode.workloads.ids import is_job_id
+from esnode.workloads._model.ids import is_job_id
 from esnode.workloads.legacy_tasks import job_spec_of, read_task
 
 

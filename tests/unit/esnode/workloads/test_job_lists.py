@@ -5,7 +5,7 @@ import pytest
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.structs import replace
-from esnode.migration.listing_wire import (
+from esnode.migration._queries.listing_wire import (
     RESPONSE_BYTES_MAX,
     ListedJob,
     decode_job_list,
@@ -15,9 +15,9 @@ from esnode.migration.listing_wire import (
     merge_job_lists,
     select,
 )
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.state import JobTable
 from esnode.workloads.document import JobView, summarize
-from esnode.workloads.ids import JobId
-from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, OTHER, ended, handed, starting, submitted
 
 THIRD = JobId("01jd0000000000000000000002")

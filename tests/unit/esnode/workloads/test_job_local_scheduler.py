@@ -8,15 +8,15 @@ from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading
 from esnode.readings.gpu_detail import GpuDetail, GpuNeighbour
 from esnode.readings.host import CpuReading, CpuTimes
 from esnode.readings.snapshot import CpuUsage, GpuState, Snapshot
-from esnode.workloads.decisions import JobActionPermit
-from esnode.workloads.ids import JobId
-from esnode.workloads.job import Phase
-from esnode.workloads.local_scheduler import LocalScheduler
-from esnode.workloads.machine import NodeName, PowerHeadroom, extra_watts
-from esnode.workloads.records import StopPurpose
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Phase
+from esnode.workloads._model.records import StopPurpose
+from esnode.workloads._model.state import JobTable
+from esnode.workloads._placement.decisions import JobActionPermit
+from esnode.workloads._placement.local_scheduler import LocalScheduler
+from esnode.workloads._placement.machine import NodeName, PowerHeadroom, extra_watts
 from esnode.workloads.scheduler.patience import NodeSpeed
 from esnode.workloads.scheduler.preemption import Preemption, PreemptionPolicy
-from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import (
     JOB,
     NOW,
@@ -247,7 +247,7 @@ def test_preemption_reservation_is_dropped_when_its_job_leaves():
 
     made.decide(book(), machine(gpu(0)), NOW)
 
-    assert made._room_for == {}
+    assert made._preempting_nodes == {}
 
 
 def test_node_advertises_the_priority_needed_to_preempt():

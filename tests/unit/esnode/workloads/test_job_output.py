@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from esnode.workloads import output as output_module
-from esnode.workloads.output import NAME, read_output
+from esnode.workloads._process import output as output_module
+from esnode.workloads._process.output import NAME, read_output
 
 
 def turn(folder: Path, text: str) -> None:

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from esnode.workloads import processes
+from esnode.workloads._process import processes
 from esnode.workloads.supervisor import processes as seen_by_supervisor
 from esnode.workloads.supervisor.processes import EnvironmentReader
 from tests.support.harness.agents import wait_until

@@ -9,13 +9,18 @@ import pytest
 from cluster.base.structs import replace
 from esnode.cli.job.options import apply_options
 from esnode.display.jobs import job_state
-from esnode.migration.job_wire import decode_job, encode_job
-from esnode.migration.listing_wire import decode_job_list, describe_listed, encode_job_list, listed
+from esnode.migration._queries.listing_wire import (
+    decode_job_list,
+    describe_listed,
+    encode_job_list,
+    listed,
+)
+from esnode.migration._transfer.job_wire import decode_job, encode_job
+from esnode.workloads._model.records import Result, Resumed, StopPurpose
+from esnode.workloads._model.spec_parser import SpecRefused, document_of, read_spec, spec_of
+from esnode.workloads._model.state import JobTable, encode_stored_spec
+from esnode.workloads._placement.requirements import NO_PROGRAM, missing_files, missing_hardware
 from esnode.workloads.document import JobView, summarize
-from esnode.workloads.records import Result, Resumed, StopPurpose
-from esnode.workloads.requirements import NO_PROGRAM, missing_files, missing_hardware
-from esnode.workloads.spec_parser import SpecRefused, document_of, read_spec, spec_of
-from esnode.workloads.state import JobTable, encode_stored_spec
 from tests.support.builders import job_records as records
 from tests.support.builders.job_records import JOB, NOW, SPEC
 from tests.support.builders.placing_places import gpus, machine

@@ -4,18 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.migration.listing_wire import listed
-from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.document import JobView, describe_job, summarize
-from esnode.workloads.job import Phase
-from esnode.workloads.records import (
+from esnode.migration._queries.listing_wire import listed
+from esnode.workloads._model.job import Phase
+from esnode.workloads._model.records import (
     ReclaimedByPeer,
     Result,
     StopPurpose,
     decode_record,
     encode_record,
 )
-from esnode.workloads.state import JobTable
+from esnode.workloads._model.state import JobTable
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.document import JobView, describe_job, summarize
 from esnode.workloads.stopping import StopRequest, resume_record, stop_record
 from tests.support.builders.job_records import JOB, NOW, ended, starting, stop_asked, submitted
 

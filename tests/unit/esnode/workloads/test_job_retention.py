@@ -5,10 +5,10 @@ import json
 import pytest
 import trio
 
-from esnode.workloads import retention
-from esnode.workloads.journal import JobJournal
-from esnode.workloads.retention import NAME, RetentionClock, expiry_records, run_retention
-from esnode.workloads.state import JobTable
+from esnode.workloads._model import retention
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.retention import NAME, RetentionClock, expiry_records, run_retention
+from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, ended, submitted
 
 HOUR, DAY = 3600.0, 86_400.0

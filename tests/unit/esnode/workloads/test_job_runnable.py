@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from esnode.workloads.runnable import named_paths, why_not_runnable
-from esnode.workloads.spec import JobSpec
-from esnode.workloads.spec_parser import spec_of
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._process.runnable import named_paths, why_not_runnable
 
 
 def spec(*command: str, **more: object) -> JobSpec:

@@ -2,8 +2,14 @@
 
 import pytest
 
-from esnode.workloads.spec import KEYS, JobSpec
-from esnode.workloads.spec_parser import SpecRefused, document_of, read_spec, spec_notes, spec_of
+from esnode.workloads._model.spec import KEYS, JobSpec
+from esnode.workloads._model.spec_parser import (
+    SpecRefused,
+    document_of,
+    read_spec,
+    spec_notes,
+    spec_of,
+)
 
 SMALLEST = 'name: ticker\ncommand: [bash, -c, "echo hi"]\ndevices: {gpu: 1}\n'
 

@@ -11,8 +11,8 @@ import pytest
 import trio
 
 from esnode.workloads import manager
-from esnode.workloads.ids import JobId
-from esnode.workloads.journal import JobJournal
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.journal import JobJournal
 from esnode.workloads.manager import WorkloadManager
 
 

@@ -4,9 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.workloads.job import InvalidJobTransition, Phase
-from esnode.workloads.records import JobExpired, Result, StopPurpose, decode_record, encode_record
-from esnode.workloads.state import JobTable
+from esnode.workloads._model.job import InvalidJobTransition, Phase
+from esnode.workloads._model.records import (
+    JobExpired,
+    Result,
+    StopPurpose,
+    decode_record,
+    encode_record,
+)
+from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_records import (
     JOB,
     NOW,

@@ -6,7 +6,7 @@ import pytest
 
 from esnode.readings.gpu_detail import GpuDetail, GpuNeighbour
 from esnode.readings.snapshot import GpuState
-from esnode.workloads.topology import groups_of
+from esnode.workloads._placement.topology import groups_of
 
 
 def machine(

@@ -3,14 +3,14 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.migration.speeds import speed_of
+from esnode.migration._placement.speeds import speed_of
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.learned_curves import LearnedCurves
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._placement.learned_curves import LearnedCurves
 from esnode.workloads.scheduler.curves import MeasuredCurve
 from esnode.workloads.scheduler.decide import explain_places
-from esnode.workloads.spec_parser import spec_of
 from tests.support.builders.placing_places import machine
 
 SPEC = spec_of({"name": "train", "command": ["true"], "devices": {"gpu": 1}})

@@ -3,10 +3,10 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.workloads.adapters import AttemptStatus
-from esnode.workloads.outcome import AttemptEnd, attempt_end_record
-from esnode.workloads.records import Result, decode_record, encode_record
-from esnode.workloads.state import JobTable
+from esnode.workloads._model.outcome import AttemptEnd, attempt_end_record
+from esnode.workloads._model.records import Result, decode_record, encode_record
+from esnode.workloads._model.state import JobTable
+from esnode.workloads._process.adapters import AttemptStatus
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
 
 

@@ -1,0 +1,132 @@
+"""Finds out whether a command uses the current directory."""
+
+import contextlib
+import glob
+import os
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+
+from esnode.workloads._model.container_command import ContainerCommand, container_command
+from esnode.workloads._process.runnable import _SHELLS, local_scripts, missing_script
+
+_INTERPRETER = re.compile(r"python[\d.]*|(ba|da|z)?sh|torchrun|accelerate|deepspeed|Rscript|julia")
+_PYPROJECT = ("pyproject.toml",)
+_PROJECT_FILES = {
+    "make": ("Makefile", "makefile", "GNUmakefile"),
+    "just": ("justfile", "Justfile", ".justfile"),
+    "uv": (*_PYPROJECT, ".venv", ".python-version"),
+    "poetry": _PYPROJECT,
+    "pdm": _PYPROJECT,
+    "hatch": _PYPROJECT,
+    "pixi": (*_PYPROJECT, "pixi.toml"),
+    "pipenv": ("Pipfile",),
+    "pytest": (*_PYPROJECT, "pytest.ini", "tests"),
+    "tox": (*_PYPROJECT, "tox.ini"),
+    "npm": ("package.json",),
+    "cargo": ("Cargo.toml",),
+    "dvc": ("dvc.yaml",),
+    "snakemake": ("Snakefile", "workflow"),
+    "bentoml": ("service.py", "bentofile.yaml"),
+    "compose": ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"),
+    "git": (".git",),
+}
+"""Programs that read a file of the current directory without being given its name."""
+_MODULE_LOADERS = ("uvicorn", "gunicorn", "hypercorn", "serve", "flask", "celery", "streamlit")
+_WRITES_TO = (">", ">>", "&>", ">&", "tee")
+_BELOW_CURRENT_DIRECTORY = re.compile(r"(?:\$\{?PWD\}?|\$\(pwd\)|`pwd`)/([\w./-]+)")
+_PYTHON_NAMES = re.compile(r"""(?:import|from)\s+(\w+)|["']([^"'\s]+)["']""")
+
+
+def local_references(command: Sequence[str], *, own_folder: str | None = None) -> list[str]:
+    """Return the files of the current directory that a command uses.
+
+    `own_folder` is the job's checkpoint directory. The job fills it, so that a directory of the
+    same name here is no reason to run here.
+    """
+    if container := container_command(command):
+        return list(_container_references(container))
+    found = [os.path.relpath(script) for script in local_scripts(command, ".")]
+    for name in _names(command):
+        is_local = name and not name.startswith(("/", "~")) and os.path.exists(name)
+        if is_local and not (own_folder and _is_within(name, own_folder)):
+            found.append(name)
+    return found
+
+
+def absent_script(command: Sequence[str], folder: str) -> str | None:
+    """Return the script that a command would certainly fail to find in `folder`."""
+    script = missing_script(command, folder)
+    if script is None or script == command[0]:
+        return script
+    before = command[: list(command).index(script)]
+    is_interpreter = _INTERPRETER.fullmatch(os.path.basename(command[0]))
+    has_program = any(
+        word in ("-m", "-c", "--module") or os.path.isfile(os.path.join(folder, word))
+        for word in before[1:]
+    )
+    return script if is_interpreter and not has_program else None
+
+
+def shell_scripts(command: Sequence[str]) -> list[str]:
+    """Return the scripts that a command gives to a shell with -c."""
+    if not any(os.path.basename(word) in _SHELLS for word in command):
+        return []
+    return [word for before, word in pairwise(command) if re.fullmatch("-[a-z]*c", before)]
+
+
+def _names(command: Sequence[str]) -> Iterator[str]:
+    """Yield everything in a command that could be a relative path."""
+    scripts = shell_scripts(command)
+    programs = {os.path.basename(word) for word in command}
+    for before, word in pairwise(("", *command)):
+        if word in ("cd", "pushd"):
+            target = command[list(command).index(word) + 1 :][:1]
+            yield from target
+            return
+        yield from _PROJECT_FILES.get(os.path.basename(word), ())
+        if word in scripts:
+            yield from _script_names(word)
+        elif before == "-c" and any(name.startswith("python") for name in programs):
+            for module, text in _PYTHON_NAMES.findall(word):
+                yield from _module_files(module) if module else (text,)
+        elif before == "-m" and not os.path.exists(word):
+            yield from _module_files(word)
+        elif before and before not in _WRITES_TO:
+            yield word
+            yield from re.split("[=,@]", word)
+            if programs.intersection(_MODULE_LOADERS) and ":" in word:
+                yield from _module_files(word.partition(":")[0])
+
+
+def _script_names(script: str) -> Iterator[str]:
+    yield from _BELOW_CURRENT_DIRECTORY.findall(script)
+    lexer = shlex.shlex(script, posix=True, punctuation_chars=True)
+    lexer.whitespace_split = True
+    with contextlib.suppress(ValueError):  # unbalanced quotes: the shell will report them
+        for name in _names(list(lexer)):
+            is_pattern = "*" in name and name != "*" and not name.startswith("/")
+            yield next(glob.iglob(name), "") if is_pattern else name
+
+
+def _module_files(module: str) -> Iterator[str]:
+    path = module.replace(".", "/")
+    yield from (f"{path}.py", f"{path}/__init__.py", f"{path}/__main__.py")
+
+
+def _container_references(container: ContainerCommand) -> Iterator[str]:
+    """Only the client's options name files of this machine."""
+    mounts = [value.partition(":")[0] for value in container.values("-v", "--volume")]
+    for value in container.values("--mount"):
+        mounts += re.findall(r"(?:^|,)(?:src|source)=([^,]+)", value)
+    paths = [path for path in mounts if path.startswith((".", "/"))]  # others name volumes
+    paths += container.values("--env-file", "--label-file")
+    for path in paths:
+        is_here = os.getcwd() != "/" and _is_within(path, os.curdir)
+        if is_here or not os.path.isabs(path):
+            yield path
+
+
+def _is_within(path: str, folder: str) -> bool:
+    return os.path.relpath(path, folder).split(os.sep)[0] != os.pardir

@@ -1,0 +1,90 @@
+"""Selects the caller's environment variables that a job gets.
+
+A spec is stored on disk and sent to other nodes, so secrets are left out unless they are asked for.
+"""
+
+import contextlib
+import os
+import re
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+from typing import NamedTuple
+
+from esnode.cli.job._caller_directory import local_references, shell_scripts
+from esnode.cli.job._secrets import is_secret
+from esnode.workloads._model.container_command import container_command, is_client_variable
+from esnode.workloads._model.spec_values import RESERVED, RESERVED_PREFIX
+from esnode.workloads._process.launch import PATH
+
+_PASSED = (
+    # Which programs and libraries run
+    "PYTHON*", "VIRTUAL_ENV", "CONDA_*", "MAMBA_*", "PYENV_*", "UV_*", "PIP_*", "PIXI_*",
+    "LD_LIBRARY_PATH", "LD_PRELOAD", "LIBRARY_PATH", "CPATH", "CC", "CXX", "JAVA_HOME", "JULIA_*",
+    "R_LIBS*", "DOCKER_*", "CONTAINER_*", "CONTAINERS_*",
+    # Caches, locale and network
+    "XDG_*_HOME", "TMPDIR", "LANG", "LC_*", "TZ", "*_PROXY", "*_proxy", "SSL_CERT_*",
+    "*_CA_BUNDLE", "AWS_*",
+    # GPU runtimes and communication
+    "CUDA_*", "CUDNN_*", "CUBLAS_*", "NVIDIA_TF32_OVERRIDE", "NVTE_*", "NCCL_*", "GLOO_*", "UCX_*",
+    "OMPI_MCA_*", "FI_*", "ROCM_*", "HSA_*", "MIOPEN_*", "OMP_*", "MKL_*", "OPENBLAS_*",
+    # Frameworks, servers and trackers
+    "TORCH*", "PYTORCH_*", "TRITON_*", "HF_*", "HUGGING*", "TRANSFORMERS_*", "TOKENIZERS_*",
+    "ACCELERATE_*", "DS_*", "PL_*", "TF_*", "XLA_*", "JAX_*", "KERAS_*", "RAY_*", "HYDRA_*",
+    "VLLM_*", "SGLANG_*", "OLLAMA_*", "LLAMA_*", "GGML_*", "WANDB_*", "MLFLOW_*", "COMET_*",
+    "NEPTUNE_*", "CLEARML_*", "NGC_*", "KAGGLE_*", "OPENAI_*",
+)  # fmt: skip
+_SET_BY_AGENT = (
+    *RESERVED, "HIP_VISIBLE_DEVICES", "ZE_AFFINITY_MASK", "HOME", "USER", "LOGNAME", "PWD", "TERM",
+    "OLDPWD", "SHLVL", "_",
+)  # fmt: skip
+_INTERACTIVE_ONLY = ("PYTHONSTARTUP", "PYTHONINSPECT", "CONDA_PROMPT_MODIFIER")
+_SCRIPT_NAME = re.compile(r"(?i)\.(py|sh|bash|sbatch|slurm|R|jl)$|makefile$|justfile$")
+_SCRIPT_CHARACTERS_MAX = 1_000_000
+_VARIABLE_USE = re.compile(r"""\$[{(]?(\w+)|["']([A-Z][A-Z0-9_]+)["']""")
+_SEARCH_PATHS = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH")
+
+
+class CallerEnvironment(NamedTuple):
+    """The variables that a job gets, and the names of the secrets that it may miss."""
+
+    passed: dict[str, str]
+    secrets: list[str]
+
+
+def caller_environment(command: Sequence[str]) -> CallerEnvironment:
+    """Select the variables for a command."""
+    container = container_command(command)
+    asked_for = {"XDG_RUNTIME_DIR", *container.values("-e", "--env")} if container else set()
+    used = set() if container else _names_in_scripts(command)
+    selected = CallerEnvironment({"PATH": _absolute(os.environ.get("PATH") or PATH)}, [])
+    for name, value in sorted(os.environ.items()):
+        if name in (*_SET_BY_AGENT, *_INTERACTIVE_ONLY, "PATH") or name.startswith(RESERVED_PREFIX):
+            continue
+        is_listed = is_client_variable(name) if container else _is_listed(name)
+        if not (is_listed or name in used or name in asked_for) or not name.isidentifier():
+            continue
+        if name not in asked_for and is_secret(name, value):
+            selected.secrets.append(name)
+        else:
+            selected.passed[name] = _absolute(value) if name in _SEARCH_PATHS else value
+    return selected
+
+
+def _is_listed(name: str) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in _PASSED)
+
+
+def _names_in_scripts(command: Sequence[str]) -> set[str]:
+    """Return the variables that the command's own scripts or Makefile may read."""
+    texts = shell_scripts(command)
+    for path in local_references(command):
+        if _SCRIPT_NAME.search(path) and os.path.isfile(path):
+            with contextlib.suppress(OSError), open(path, errors="replace") as file:
+                texts.append(file.read(_SCRIPT_CHARACTERS_MAX))
+    return {"".join(match) for text in texts for match in _VARIABLE_USE.findall(text)}
+
+
+def _absolute(search_path: str) -> str:
+    """A relative entry would mean something else in the job's directory."""
+    folders = filter(None, search_path.split(os.pathsep))
+    return os.pathsep.join(dict.fromkeys(map(os.path.abspath, folders)))

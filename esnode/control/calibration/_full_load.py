@@ -1,0 +1,98 @@
+"""Follows the non-GPU draw under unbroken full load, until it has levelled off. No I/O.
+
+Fans follow the heat over minutes, so steps that alternate leave them at about half load.
+"""
+
+from math import sqrt
+from statistics import fmean, linear_regression
+from typing import NamedTuple
+
+WINDOW_SECONDS = 10.0
+FULL_RATIO = 0.8
+"""A GPU is fully loaded while it draws this part of its default limit, on average over a window."""
+HOLD_SECONDS_MIN = 20.0
+"""A shorter `--hold` asks for a quick run, which omits the full load."""
+_CHECKED_WINDOWS = (30, 45, 60, 90)
+"""The lengths at which the draw is judged. Noise would let one of many checks pass by chance."""
+_WINDOWS_MAX = 120
+_LIGHT_WINDOWS_MAX = 6
+_READINGS_MIN = 5
+_RISE_RATIO_MAX = 0.02
+"""Over the second half. With a time constant of 300 s, the default margin covers what remains."""
+
+
+class _Trend(NamedTuple):
+    rise_watts: float
+    end_watts: float
+    """The fitted end, plus two standard errors."""
+
+
+class FullLoad:
+    """The windows since the load was last broken."""
+
+    def __init__(self) -> None:
+        self._rest_watts: list[float | None] = []
+        self._count = 0
+        self._light_count = 0
+        self.has_levelled_off = False
+        self.hot_gpus: set[str] = set()
+        """The GPUs that reported thermal throttling."""
+
+    def add(self, rest_watts: float | None, *, is_full: bool) -> None:
+        """Record a window. `rest_watts` is None if the meter gave no reading."""
+        self._count += 1
+        if not is_full:
+            self._light_count += 1
+            self._rest_watts = []
+            return
+        self._rest_watts.append(rest_watts)
+        if len(self._rest_watts) in _CHECKED_WINDOWS and (trend := self._trend()):
+            self.has_levelled_off = trend.rise_watts <= _RISE_RATIO_MAX * trend.end_watts
+
+    @property
+    def is_over(self) -> bool:
+        """Whether more windows would not change the outcome."""
+        return (
+            self.has_levelled_off
+            or len(self._rest_watts) >= _CHECKED_WINDOWS[-1]
+            or self._count >= _WINDOWS_MAX
+            or self._light_count >= _LIGHT_WINDOWS_MAX
+        )
+
+    @property
+    def rest_watts(self) -> float | None:
+        """The non-GPU draw at the end; None without enough readings."""
+        trend = self._trend()
+        return trend.end_watts if trend else None
+
+    @property
+    def problem(self) -> str:
+        """Why the fans may not have reached their final speed; empty if they have."""
+        if self.has_levelled_off:
+            return ""
+        if len(self._rest_watts) < _CHECKED_WINDOWS[0]:
+            return (
+                f"The load did not keep every GPU above {FULL_RATIO:.0%} of its default limit for "
+                "five minutes, so the fans may run faster at full load. Use a heavier load "
+                "without pauses."
+            )
+        if self._trend() is None:
+            return "The node meter gave too few readings under full load; see `esnode diagnostics`."
+        return (
+            "Non-GPU draw was still rising under full load, so floor and power_rest_watts may be "
+            "too low. Calibrate again while the node is warm."
+        )
+
+    def _trend(self) -> _Trend | None:
+        """Fit a line to the second half of the windows."""
+        half = self._rest_watts[len(self._rest_watts) // 2 :]
+        times = [index for index, watts in enumerate(half) if watts is not None]
+        readings = [watts for watts in half if watts is not None]
+        if len(readings) < max(_READINGS_MIN, len(half) / 2):
+            return None
+        slope, start = linear_regression(times, readings)
+        errors = (watts - start - slope * at for at, watts in zip(times, readings, strict=True))
+        deviation = sqrt(sum(error**2 for error in errors) / (len(readings) - 2))
+        end_error = 2 * deviation / sqrt(len(readings))  # twice that of the line's middle
+        end_watts = max(fmean(readings), start + slope * len(half))
+        return _Trend(rise_watts=slope * len(half), end_watts=end_watts + 2 * end_error)

@@ -1,0 +1,580 @@
+"""Finds the best node in the cluster for locally queued jobs.
+
+A job is accepted where it is submitted and may migrate before it first starts. Each destination
+reserves its own capacity, so no GPU is assigned twice.
+"""
+
+import random
+import re
+import textwrap
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import field
+
+import structlog
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from esnode.federation.fanout import ask_peers
+from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.migration._placement.feasibility import Feasibility, FeasibilityChecker, by_reason
+from esnode.migration._placement.node_selection import (
+    FreeGpus,
+    NodeOption,
+    better_nodes,
+    can_preempt_on,
+    candidates,
+    fastest_of,
+    preemption_nodes,
+    rank,
+    why_patient,
+)
+from esnode.migration._transfer.job_wire import encode_owner
+from esnode.migration._transfer.machine_wire import decode_machine
+from esnode.migration._transfer.outbound_manager import OutboundManager
+from esnode.migration._transfer.replicas import original_of
+from esnode.runtime.timer import next_aligned_time
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec import newest_field
+from esnode.workloads._placement.learned_curves import LearnedCurves
+from esnode.workloads._placement.local_scheduler import LocalScheduler
+from esnode.workloads._placement.machine import resource_request_of
+from esnode.workloads._placement.requirements import is_selected
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.scheduler.machine import NodeCapacity
+from esnode.workloads.scheduler.patience import NodeSpeed, is_patient
+from esnode.workloads.scheduler.queueing import order
+from esnode.workloads.scheduler.request import ResourceRequest
+
+log = structlog.get_logger("esnode.jobs")
+
+CAPACITY_RPC = "machine"
+"""The peer RPC kind."""
+SEARCHING = "checking other nodes for a better placement"
+POLL_SECONDS = 1.0
+ASK_SECONDS = 1.5
+"""How long a job waits for peer responses before starting locally."""
+RETRY_SECONDS = (5.0, 10.0, 20.0, 30.0)
+"""Delays between placement attempts; the last one repeats."""
+AT_ONCE_MAX = 4
+OFFERS_MAX = 3
+"""Destinations tried in sequence per placement attempt."""
+PATIENT_SECONDS = 5.0
+"""Retry interval for a job that waits for faster GPUs."""
+FIRST_LOOK_SECONDS = 15.0
+"""How long a job with `placement.patience` waits for its first cluster search."""
+BEGIN_SECONDS = 30.0
+"""Time a newly arrived job gets to start before it may be forwarded again."""
+SEARCH_RESULTS_MAX = 500
+"""Limit on retained search results."""
+_REASON_CHARACTERS_MAX = 120
+"""Of one node's reason in a job list; `esnode job explain` has the full text."""
+_PREFLIGHT_SECONDS = 10.0
+STALE_SECONDS = 1.0
+"""Cache lifetime of a peer's capacity report; jobs often arrive in bursts."""
+
+
+@dataclass(slots=True)
+class _SearchState:
+    tries: int = 0
+    next_at: float = 0.0
+    is_looked_for: bool = False
+    """Whether the first search has finished."""
+    pace: NodeSpeed = field(default_factory=NodeSpeed)
+    """Best speed on another node, for a job with patience."""
+    made_no_room: set[str] = field(default_factory=set)
+    """Nodes that refused to preempt for the job."""
+    feasibility: Feasibility | None = None
+    """Known once the job has had to wait."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _CapacityReports:
+    own: NodeCapacity | None = None
+    others: tuple[NodeCapacity, ...] = ()
+    silent: tuple[str, ...] = ()
+    not_asked_count: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PlacementSearch:
+    """The result of a job's last placement search."""
+
+    options: tuple[NodeOption, ...]
+    silent: tuple[str, ...]
+    """Nodes that did not answer."""
+    not_asked_count: int
+    """Nodes skipped as too small, full, or beyond the query limit."""
+    at_seconds: float
+
+
+def _why_skipped(peer: PeerNode) -> str:
+    """Return why a search may skip a live peer that is not full."""
+    if not peer.is_fine:
+        return "degraded or suspect (recent restarts or missed probes)"
+    state = peer.state
+    if state and state.gpu_healthy_count not in (None, state.gpu_count):
+        return f"{state.gpu_healthy_count} of {state.gpu_count} GPUs are healthy"
+    return ""
+
+
+def _brief_reason(node: str, reason: str) -> str:
+    """Shorten a reason that follows its node's name, so that equal reasons are grouped."""
+    subject = rf"{re.escape(node)} (is|cannot start the job:)|job starts are blocked on the node:"
+    reason = re.sub(rf"^({subject}) ", "", reason)
+    reason = re.sub(r"(GPU-[0-9a-f]{8})-[0-9a-f-]{27}", r"\1", reason)
+    return textwrap.shorten(
+        reason, _REASON_CHARACTERS_MAX, placeholder="...", break_on_hyphens=False
+    )
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class ClusterScheduler:
+    """Offers this node's queued jobs to better nodes."""
+
+    work: WorkloadManager
+    placer: LocalScheduler
+    curves: LearnedCurves = field(default_factory=LearnedCurves)
+    neighbours: MigrationPeers
+    mover: OutboundManager
+    clock: Callable[[], float]
+    unix_clock: Callable[[], float]
+    rng: random.Random
+    why_closed: Callable[[], str]
+    """Why this node accepts no new jobs; empty if it does."""
+    checker: FeasibilityChecker | None = None
+    _offering: trio.Lock = field(default_factory=trio.Lock)
+    _sought: dict[JobId, _SearchState] = field(default_factory=dict)
+    _looked: dict[JobId, PlacementSearch] = field(default_factory=dict)
+    """Oldest first."""
+    _free: FreeGpus = field(default_factory=FreeGpus)
+    _asking: dict[JobId, str] = field(default_factory=dict)
+    _busy: set[JobId] = field(default_factory=set)
+    _machines: dict[tuple[NodeId, bytes], tuple[float, NodeCapacity]] = field(default_factory=dict)
+    """Capacity reports, by node and job owner."""
+    _woken: trio.Event = field(default_factory=trio.Event)
+    _ready_at: float | None = None
+    """When outbound migration became available; None until then."""
+    peers = FieldAlias[MigrationPeers]("neighbours")
+    outbound = FieldAlias[OutboundManager]("mover")
+    local_scheduler = FieldAlias[LocalScheduler]("placer")
+
+    def why_held_back(self) -> Mapping[JobId, str]:
+        """Return jobs that must wait for the cluster search before starting, with reasons."""
+        jobs = self.work.job_table.held(Phase.QUEUED)
+        return {
+            **{job.id: SEARCHING for job in jobs if self._awaits_first_query(job)},
+            **self._asking,
+        }
+
+    def pace_elsewhere(self, job: JobId) -> NodeSpeed:
+        """Return the job's best speed on another node, from the last search."""
+        search_state = self._sought.get(job)
+        return NodeSpeed() if search_state is None else search_state.pace
+
+    def looked_for(self, job: JobId) -> PlacementSearch | None:
+        """Return the job's last search result, if any."""
+        return self._looked.get(job)
+
+    def wait_reason(self, job: Job, local_reason: str) -> str:
+        """Return why no node starts a queued job; empty if one can, or only this node counts."""
+        search_state = self._sought.get(job.id)
+        search = self._looked.get(job.id)
+        if (
+            not search_state
+            or not search
+            or not search_state.feasibility
+            or self.outbound.refusal_reason(job)
+        ):
+            return ""
+        if not search_state.feasibility.able:
+            return search_state.feasibility.reason
+        if any(option.score is not None for option in search.options):
+            return ""
+        reasons = {option.name: option.reason for option in search.options}
+        own = self.local_scheduler.node()
+        reasons[own.name] = local_reason
+        if job.spec is not None and not is_selected(job.spec, own.id, own.name, own.rack):
+            del reasons[own.name]
+        reasons |= dict.fromkeys(search.silent, "no answer") | search_state.feasibility.unable
+        reasons = {name: _brief_reason(name, reason) for name, reason in reasons.items()}
+        skipped = {
+            peer.name: reason
+            for peer in self.peers.others()
+            if peer.is_here
+            and (reason := _why_skipped(peer))
+            and peer.name not in reasons
+            and (not job.spec or is_selected(job.spec, peer.node_id.hex(), peer.name, peer.rack))
+        }
+        reasons |= skipped
+        is_restricted = job.spec is not None and (job.spec.nodes or job.spec.racks)
+        rest = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
+        more = f"{rest} more full or not queried" if rest else ""
+        details = "; ".join(filter(None, (by_reason(reasons), more))) or "the nodes are full"
+        return f"no node can start the job now: {details}"
+
+    def wake(self) -> None:
+        """Trigger a search after a submission."""
+        for job in self._due():
+            if job.id not in self._sought:
+                self._hold_back(job)
+        self._woken.set()
+
+    async def run(self) -> None:
+        """Schedule queued jobs until cancelled."""
+        await self.work.started.wait()
+        limiter = trio.CapacityLimiter(AT_ONCE_MAX)
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._woken = trio.Event()
+                if self.work.job_table.held(Phase.QUEUED):
+                    self._retry_on_free_capacity()
+                    for job in self._due():
+                        self._hold_back(job)
+                        self._busy.add(job.id)
+                        nursery.start_soon(self._seek, job.id, limiter)
+                self._forget()
+                with trio.move_on_at(next_aligned_time(POLL_SECONDS)):
+                    await self._woken.wait()
+
+    async def rank_nodes(
+        self, job: Job, *, with_full: bool = False, include: str = ""
+    ) -> list[NodeOption]:
+        """Query candidate nodes for a job and rank them, best first."""
+        if job.spec is None:  # declined jobs have no spec
+            return []
+        reports = await self._ask_about(job, are_full_asked=with_full, known=include)
+        return rank(self.curves.request_of(job), reports.own, reports.others, self.unix_clock())
+
+    async def preflight(self, job: Job, options: Sequence[NodeOption]) -> list[NodeOption]:
+        """Rule out the peers that would refuse the job or its checkpoint; eligible nodes first."""
+        checked = list(options)
+
+        async def check(index: int, option: NodeOption) -> None:
+            node = NodeId(bytes.fromhex(option.node))
+            # A slow check rules out nothing: the migration repeats it before the stop.
+            with trio.move_on_after(_PREFLIGHT_SECONDS):
+                if reason := await self.outbound.checkpoint_of.refusal_reason(job, node):
+                    checked[index] = replace(option, score=None, reason=reason, terms=())
+
+        async with trio.open_nursery() as nursery:
+            for index, option in enumerate(options):
+                if option.score is not None and not option.is_own:
+                    nursery.start_soon(check, index, option)
+        return sorted(checked, key=lambda option: option.score is None)
+
+    async def destinations(self, job: Job) -> tuple[NodeCapacity, ...]:
+        """The current capacity of the other nodes that are candidates for a job."""
+        return (await self._ask_about(job)).others
+
+    async def _ask_about(
+        self, job: Job, *, are_full_asked: bool = False, known: str = ""
+    ) -> _CapacityReports:
+        """Collect capacity reports from candidate peers and, unless draining, this node."""
+        local_node = self.peers.own()
+        if local_node is None:
+            return _CapacityReports()
+        request = self.curves.request_of(job)
+        others = self.peers.others()
+        turn = self.rng.randrange(256)
+        chosen = candidates(
+            request, local_node, others, turn, are_full_asked=are_full_asked, known=known
+        )
+        machines = await self._ask_all(chosen, job.owner)
+        snapshot = self.work.snapshot
+        own_machine = None
+        if snapshot is not None and not self.why_closed():
+            now = self.unix_clock()
+            own_machine = self.local_scheduler.machine_with_yields(
+                self.work.job_table, snapshot, now
+            )
+        reporting_nodes = [node.node for node in machines]
+        spec = job.spec
+        eligible = sum(
+            peer.is_here
+            and (not spec or is_selected(spec, peer.node_id.hex(), peer.name, peer.rack))
+            for peer in others
+        )
+        return _CapacityReports(
+            own=own_machine,
+            others=tuple(machines),
+            silent=tuple(peer.name for peer in chosen if peer.node_id.hex() not in reporting_nodes),
+            not_asked_count=max(0, eligible - len(chosen)),
+        )
+
+    def _due(self) -> list[Job]:
+        """Return queued jobs that are due for a search and may migrate."""
+        local_node = self.peers.own()
+        if local_node is None or self.peers.why_not_now() or self.work.error:
+            return []
+        if not any(peer.is_here for peer in self.peers.others()):
+            return []
+        now = self.clock()
+        return [
+            job
+            for job in self.work.job_table.held(Phase.QUEUED)
+            if job.id not in self._busy
+            and self._sought.get(job.id, _SearchState()).next_at <= now
+            and self._may_leave(job)
+        ]
+
+    def _may_leave(self, job: Job) -> bool:
+        return (
+            not self._has_just_arrived(job)
+            and original_of(job, self.work.job_table) is None
+            and not self.outbound.refusal_reason(job)
+        )
+
+    def _retry_on_free_capacity(self) -> None:
+        """Retry the head of the queue immediately when peers report more free GPUs."""
+        now = self.clock()
+        if not self._free.are_more(self.peers.others(), now):
+            return
+        jobs = [job for job in self.work.job_table.held(Phase.QUEUED) if self._may_leave(job)]
+        for request in order(map(resource_request_of, jobs), self.unix_clock())[:AT_ONCE_MAX]:
+            if (search_state := self._sought.get(JobId(request.job))) is not None:
+                search_state.next_at = min(search_state.next_at, now)
+
+    def _has_just_arrived(self, job: Job) -> bool:
+        """Prevents two equally ranked nodes from passing a job back and forth."""
+        since = self.unix_clock() - job.submitted_unix_seconds
+        return bool(job.from_node) and 0.0 <= since < BEGIN_SECONDS
+
+    def _hold_back(self, job: Job) -> None:
+        """Delay a local start for the first search only."""
+        if job.id not in self._sought and not job.from_node and not job.attempt:
+            self._asking[job.id] = SEARCHING
+
+    def _awaits_first_query(self, job: Job) -> bool:
+        """Return whether a job with patience still awaits its first search."""
+        assert job.spec is not None
+        search_state = self._sought.get(job.id)
+        now = self.unix_clock()
+        if (
+            not is_patient(self.curves.request_of(job), now)
+            or job.spec.is_pinned
+            or self._has_just_arrived(job)
+        ):
+            return False
+        is_ready = self.outbound.is_ready
+        has_joined = self.peers.own() is not None  # until then, no job can migrate
+        if (search_state is not None and search_state.is_looked_for) or (
+            is_ready and has_joined and self.outbound.refusal_reason(job)
+        ):
+            return False
+        if self._ready_at is None and is_ready:
+            self._ready_at = self.clock()
+        ready_seconds = 0.0 if self._ready_at is None else self.clock() - self._ready_at
+        since = min(ready_seconds, now - job.waits_since_unix_seconds)
+        return since < FIRST_LOOK_SECONDS and self.peers.has_others()
+
+    async def _seek(self, job_id: JobId, limiter: trio.CapacityLimiter) -> None:
+        search_state = self._sought.setdefault(job_id, _SearchState())
+        wait = RETRY_SECONDS[min(search_state.tries, len(RETRY_SECONDS) - 1)]
+        search_state.tries += 1
+        search_state.next_at = self.clock() + wait * self.rng.uniform(0.8, 1.2)
+        try:
+            async with limiter:
+                job = self.work.job_table.get(job_id)
+                if job is None or job.phase is not Phase.QUEUED:
+                    return
+                # On retries, include full nodes: the job may be able to preempt there.
+                reports = await self._ask_about(
+                    job, are_full_asked=search_state.tries > 1, known=search_state.pace.node
+                )
+                now = self.unix_clock()
+                search_state.pace = self._pace(
+                    search_state.pace, self.curves.request_of(job), reports.others, now
+                )
+                request = replace(
+                    self.curves.request_of(job),
+                    pace_elsewhere=search_state.pace.work,
+                    fastest_elsewhere=search_state.pace.name,
+                )
+                options = tuple(rank(request, reports.own, reports.others, now))
+                must_wait = not any(
+                    option.is_own and option.score is not None for option in options
+                )
+                if must_wait:
+                    options = await self._without_unable(job, search_state, options)
+                self._looked.pop(job_id, None)
+                self._looked[job_id] = PlacementSearch(
+                    options=options,
+                    silent=reports.silent,
+                    not_asked_count=reports.not_asked_count,
+                    at_seconds=self.clock(),
+                )
+                too_slow, _ = why_patient(request, reports.own, reports.others, now)
+                if too_slow:
+                    search_state.next_at = min(search_state.next_at, self.clock() + PATIENT_SECONDS)
+                search_state.is_looked_for = True
+                fast = [option for option in options if option.node not in too_slow]
+                if must_wait:
+                    await self._send_in_order(job, search_state, better_nodes(fast))
+                else:
+                    await self._send(job_id, better_nodes(fast))
+                if search_state.tries > 1 and all(option.score is None for option in options):
+                    await self._send_to_preempt(job_id, search_state, reports)
+        except Exception:  # one bad job or response must not stop scheduling
+            log.exception("job_not_sought", job=job_id)
+        finally:
+            self._asking.pop(job_id, None)
+            self._busy.discard(job_id)
+            self.work.wake()
+
+    async def _without_unable(
+        self, job: Job, search_state: _SearchState, options: tuple[NodeOption, ...]
+    ) -> tuple[NodeOption, ...]:
+        """Rule out the nodes that could never run the job, so that it is not offered to them."""
+        if self.checker is None or job.spec is None:
+            return options
+        eligible = [option.name for option in options if option.score is not None]
+        search_state.feasibility = await self.checker.check(job.spec, job.owner, include=eligible)
+        unable = search_state.feasibility.unable
+        return tuple(
+            replace(option, score=None, reason=unable[option.name], terms=())
+            if option.name in unable
+            else option
+            for option in options
+        )
+
+    async def _send_in_order(
+        self, job: Job, search_state: _SearchState, options: Sequence[NodeOption]
+    ) -> None:
+        """Give the nodes found for a job to the first job in the queue with the same needs.
+
+        Each job searches on its own timer, so a later job would otherwise overtake.
+        """
+        if not options:
+            return
+        async with self._offering:
+            needs = _needs(job)
+            equivalent = [
+                resource_request_of(other)
+                for other in self.work.job_table.held(Phase.QUEUED)
+                if other.id == job.id or (_needs(other) == needs and self._may_leave(other))
+            ]
+            for first in order(equivalent, self.unix_clock())[:1]:
+                await self._send(JobId(first.job), options)
+                if first.job != job.id and self._is_leaving(JobId(first.job)):
+                    search_state.next_at = self.clock()  # there may be room for this job too
+
+    def _is_leaving(self, job_id: JobId) -> bool:
+        job = self.work.job_table.get(job_id)
+        return job is None or bool(self.outbound.refusal_reason(job))
+
+    def _pace(
+        self,
+        before: NodeSpeed,
+        request: ResourceRequest,
+        others: Sequence[NodeCapacity],
+        now: float,
+    ) -> NodeSpeed:
+        """Return the best speed on any peer if idle; keep the last value of a live, silent peer."""
+        if not is_patient(request, now):
+            return NodeSpeed()
+        speed = fastest_of(request, others, now)
+        here = [peer.node_id.hex() for peer in self.peers.others() if peer.is_here]
+        is_silent = before.node in here and before.node not in [node.node for node in others]
+        return before if is_silent and before.work > speed.work else speed
+
+    async def _send_to_preempt(
+        self, job_id: JobId, search_state: _SearchState, reports: _CapacityReports
+    ) -> None:
+        """Send a job, at most once, to a node where it can preempt, unless it can do so locally."""
+        job = self.work.job_table.get(job_id)
+        if job is None or job.from_node:
+            return
+        request = self.curves.request_of(job)
+        if reports.own is not None and can_preempt_on(request, reports.own):
+            return
+        unable = search_state.feasibility.unable if search_state.feasibility else {}
+        preempting = preemption_nodes(request, [n for n in reports.others if n.name not in unable])
+        preempting.sort(key=lambda node: node.node in search_state.made_no_room)
+        for machine in preempting[:OFFERS_MAX]:
+            reason = f"can preempt lower-priority jobs on {machine.shown}"
+            if await self._offer(job_id, machine.node, reason, is_room_wanted=True):
+                return
+            search_state.made_no_room.add(machine.node)
+
+    async def _send(self, job_id: JobId, options: Sequence[NodeOption]) -> None:
+        """Send the job to the best node that grants a reservation, if any."""
+        for option in options[:OFFERS_MAX]:
+            reason = f"better placement on {option.name}"
+            if self.work.waits.get(job_id):
+                reason = f"capacity available on {option.name}"
+            if await self._offer(job_id, option.node, reason):
+                return
+
+    async def _offer(
+        self, job_id: JobId, node: str, reason: str, *, is_room_wanted: bool = False
+    ) -> bool:
+        """Offer the job to a node; return False if the next node should be tried."""
+        job = self.work.job_table.get(job_id)
+        if job is None or job.phase is not Phase.QUEUED or self.outbound.refusal_reason(job):
+            return True
+        try:
+            to = NodeId(bytes.fromhex(node))
+            migration = await self.outbound.begin(
+                job, to, cause="placement", reason=reason, is_room_wanted=is_room_wanted
+            )
+        except (JobRefused, ValueError) as refused:
+            log.debug("job_not_sent", job=job_id, detail=str(refused))
+            return True
+        self._asking.pop(job_id, None)  # the migration now holds the job back
+        await migration.reserved.wait()
+        return not migration.departure.is_over
+
+    async def _ask_all(self, peers: Sequence[PeerNode], owner: Owner) -> list[NodeCapacity]:
+        question = encode_owner(owner)
+        oldest = self.clock() - STALE_SECONDS
+        found = {
+            peer.node_id: cached[1]
+            for peer in peers
+            if (cached := self._machines.get((peer.node_id, question))) and cached[0] > oldest
+        }
+        due = [peer for peer in peers if peer.node_id not in found]
+        results = await ask_peers(
+            self.peers,
+            due,
+            CAPACITY_RPC,
+            question,
+            lambda reply: (self.clock(), decode_machine(reply)),
+            all_seconds=ASK_SECONDS,
+            concurrency=len(due),
+        )
+        for peer in due:
+            if isinstance(result := results[peer.node_id], PeerRequestFailed):
+                log.debug("machine_unknown", node=peer.name, detail=str(result))
+            else:  # use the roster's identity, not the self-reported one
+                found[peer.node_id] = _named(result[1], peer)
+                self._machines[peer.node_id, question] = result[0], found[peer.node_id]
+        return [found[node_id] for node_id in sorted(found)]
+
+    def _forget(self) -> None:
+        """Drop state of dequeued jobs and stale capacity reports."""
+        waiting = {job.id for job in self.work.job_table.held(Phase.QUEUED)}
+        self._sought = {job: state for job, state in self._sought.items() if job in waiting}
+        while len(self._looked) > SEARCH_RESULTS_MAX:
+            del self._looked[next(iter(self._looked))]
+        oldest = self.clock() - STALE_SECONDS
+        self._machines = {key: entry for key, entry in self._machines.items() if entry[0] > oldest}
+
+
+def _needs(job: Job) -> object:
+    """Return a value that is equal for jobs that every node accepts or rejects alike."""
+    spec = job.spec
+    if spec is None or job.history.attempts:  # the size of a checkpoint matters too
+        return job.id
+    request = replace(resource_request_of(job), job="", name="", waiting_since_seconds=0.0)
+    paths = [word for word in spec.command if word.startswith("/") or "=/" in word]
+    scripts = [word for word in spec.command if word.endswith((".py", ".sh"))]
+    where = spec.workdir, dict(spec.environment).get("PATH"), spec.command[0], paths, scripts
+    return request, job.owner, where, newest_field(spec)
+
+
+def _named(machine: NodeCapacity, peer: PeerNode) -> NodeCapacity:
+    return replace(machine, node=peer.node_id.hex(), name=peer.name, rack=peer.rack)

@@ -1,0 +1,317 @@
+"""The migration back end for esnode's own jobs, and the loop that requests their evacuation.
+
+Every cause except an operator's drain needs a permit from the guardrails.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Protocol
+
+import structlog
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack.migration.causes import Cause
+from cluster.rack.migration.effects import MigrationStep
+from cluster.rack.migration.policy import (
+    HOUR_SECONDS,
+    BlockedMigration,
+    EvictionRequest,
+    MigrationCandidate,
+    MigrationProposal,
+    NodeConditions,
+    propose,
+    why_not_worth,
+)
+from esnode.migration._placement.cluster_scheduler import ClusterScheduler
+from esnode.migration._placement.evictions import (
+    Authorize,
+    BackendLoad,
+    EvictionRefused,
+    Evictions,
+    Outcome,
+)
+from esnode.migration._placement.local_restarts import LocalRestarts
+from esnode.migration._placement.node_selection import NodeOption
+from esnode.migration._placement.speeds import speed_of, speed_there
+from esnode.migration._transfer.outbound import BY, OutboundMigration
+from esnode.migration._transfer.outbound_manager import OutboundManager, why_immovable
+from esnode.migration._transfer.replicas import original_of
+from esnode.runtime.state_file import StateFile
+from esnode.runtime.timer import sleep_aligned
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._placement.decisions import JobActionPermit
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.manager import WorkloadManager
+
+log = structlog.get_logger("esnode.jobs")
+
+POLL_SECONDS = 2.0
+RETRY_SECONDS = 15.0
+"""Retry delay after finding no destination."""
+_SEARCHES_PER_RETRY = 4
+"""With more waiting jobs than this, the delay grows, which bounds the requests to peers."""
+AUTOMATIC_CAUSES = tuple(c.word for c in (Cause.FAULT, Cause.HEAT, Cause.SHORTAGE, Cause.POLICY))
+"""Causes of automatic migrations, which are rate limited per hour."""
+MOVE_SECONDS = 30.0
+"""Assumed migration duration until one has been measured."""
+
+
+class EvacuationGuardrails(Protocol):
+    """Authorizes evacuations and audits their outcome."""
+
+    async def ask(self, wish: MigrationProposal, job: Job, to: str) -> JobActionPermit:
+        """Request a permit to migrate the job to the named node."""
+        ...
+
+    async def follow(
+        self, leave: JobActionPermit, trip: OutboundMigration | None, why_not: str
+    ) -> None:
+        """Wait for the outcome and record it; `trip` is None if the migration never started."""
+        ...
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Evacuator:
+    """Evaluates node conditions and starts evacuations."""
+
+    work: WorkloadManager
+    mover: OutboundManager
+    seeker: ClusterScheduler
+    condition: Callable[[], NodeConditions]
+    rules: EvacuationGuardrails
+    clock: Callable[[], float]
+    unix_clock: Callable[[], float]
+    held: tuple[BlockedMigration, ...] = ()
+    """Blocked evacuations, with reasons."""
+    history_file: StateFile[list[float]] | None = None
+    """Keeps the start times of the last hour's automatic migrations across restarts."""
+    is_enforcing: Callable[[], bool] = lambda: True
+    """Whether the migration controller may act. If not, no marker is written to shared storage."""
+    restarts: LocalRestarts | None = None
+    evictions: Evictions = field(init=False)
+    """Shared with the scheduler integration and policies."""
+    _restored_unix_seconds: list[float] = field(default_factory=list, init=False)
+    _nursery: trio.Nursery | None = field(default=None, init=False)
+    outbound = FieldAlias[OutboundManager]("mover")
+    scheduler = FieldAlias[ClusterScheduler]("seeker")
+
+    def __post_init__(self) -> None:
+        self.evictions = Evictions(
+            self.condition, lambda: self.outbound.peers.has_others(), self.clock, self.unix_clock
+        )
+        self.evictions.backends.append(self)
+
+    async def run(self) -> None:
+        """Evacuate jobs as needed until cancelled."""
+        await self.work.started.wait()
+        async with trio.open_nursery() as self._nursery:
+            if self.history_file:
+                stored = await self.history_file.load()
+                self._restored_unix_seconds = [min(at, self.unix_clock()) for at in stored]
+                self._nursery.start_soon(self._persist_history, self.history_file)
+            while True:
+                jobs = [self._describe(job) for job in self._jobs()]
+                proposals = propose(self.condition(), jobs) if jobs else []
+                refused = await self.evictions.request_all(self, proposals)
+                self.held = tuple(request.as_blocked(reason) for request, reason in refused)
+                await sleep_aligned(POLL_SECONDS)
+
+    async def _persist_history(self, file: StateFile[list[float]]) -> None:
+        logged_error = ""
+        while True:
+            if file.error and file.error != logged_error:
+                log.warning("migration_history_unusable", detail=file.error)
+            logged_error = file.error
+            since = self.unix_clock() - HOUR_SECONDS
+            await file.save([at for at in self._moved_unix_seconds() if at > since])
+            await sleep_aligned(POLL_SECONDS)
+
+    def load(self) -> BackendLoad:
+        """Count the jobs and migrations."""
+        active_count = self.outbound.leaving_count
+        if self.restarts is not None:
+            active_count += len(self.restarts.active)
+        return BackendLoad(len(self._jobs()), active_count, self._moved_unix_seconds())
+
+    def _moved_unix_seconds(self) -> list[float]:
+        return self._restored_unix_seconds + [
+            move.began_unix_seconds
+            for move in (*self.outbound.past, *self.outbound.migrations.values())
+            if move.cause in AUTOMATIC_CAUSES
+            and not move.departure.may_be_given_up
+            and move.departure.outcome in (None, MigrationStep.RELEASED)
+        ]
+
+    def candidate(self, proposal: EvictionRequest) -> MigrationCandidate:
+        """Describe the job, with any reason that it cannot move."""
+        job = self.work.job_table.get(JobId(proposal.job))
+        if job is None or job.spec is None:
+            return MigrationCandidate(job=proposal.job, why_fixed="the job has left this node")
+        candidate = self._describe(job)
+        if self.restarts is not None and job.id in self.restarts.active:
+            return replace(candidate, why_fixed="the job is restarting on other GPUs of its node")
+        if self._may_restart(job, proposal.cause):  # needs no cluster and no transfer
+            return replace(candidate, why_fixed="")
+        return candidate
+
+    def why_held(self, job_id: JobId) -> str:
+        """Return what prevents a move that the node's conditions call for; empty if nothing."""
+        is_restarting = self.restarts is not None and job_id in self.restarts.active
+        if is_restarting or job_id in self.outbound.migrations:
+            return ""
+        return next((blocked.reason for blocked in self.held if blocked.job == job_id), "")
+
+    def _may_restart(self, job: Job, cause: Cause) -> bool:
+        return (
+            cause in (Cause.HEAT, Cause.FAULT)
+            and job.id not in self.outbound.migrations
+            and self.restarts is not None
+            and self.restarts.may_restart(job)
+        )
+
+    def _why_no_migration(self, job: Job) -> str:
+        if job.phase is Phase.RUNNING and (reason := why_immovable(job)):
+            return reason
+        return self.outbound.refusal_reason(job) or self.outbound.why_paused(job.id)
+
+    def retry_seconds(self) -> float:
+        """Return the delay after a failed `start`."""
+        return RETRY_SECONDS * max(1.0, len(self.held) / _SEARCHES_PER_RETRY)
+
+    async def start(self, proposal: EvictionRequest, authorize: Authorize | None) -> Outcome:
+        """Start a migration to the best peer, else a local restart, or raise `EvictionRefused`."""
+        job = self.work.job_table.get(JobId(proposal.job))
+        cause = proposal.cause
+        assert job is not None
+        assert self._nursery is not None
+        try:
+            destination = await self._destination(job, cause)
+        except EvictionRefused as refused:
+            if not self._may_restart(job, cause):
+                raise
+            return await self._restart(job, proposal, str(refused))
+        permit = JobActionPermit()
+        if authorize:
+            await authorize()
+        elif (
+            permit := await self.rules.ask(proposal.as_proposal(), job, destination.name)
+        ).refusal:
+            raise EvictionRefused(permit.refusal)
+        try:
+            move = await self.outbound.begin(
+                job,
+                NodeId(bytes.fromhex(destination.node)),
+                cause=cause.word,
+                reason=f"{cause.word}: {proposal.evidence}",
+                by=f"policy {proposal.evidence}" if cause is Cause.POLICY else BY,
+            )
+        except (JobRefused, ValueError) as refused:
+            await self.rules.follow(permit, None, str(refused))
+            raise EvictionRefused(str(refused)) from None
+        self._nursery.start_soon(self.rules.follow, permit, move, "")
+        await move.reserved.wait()
+        if move.departure.is_over and move.departure.outcome is not MigrationStep.RELEASED:
+            raise EvictionRefused(move.departure.reason)
+        return partial(_outcome, move, f"job {job.name} migrated to {destination.name}")
+
+    async def _restart(self, job: Job, proposal: EvictionRequest, why_no_peer: str) -> Outcome:
+        """Start a restart on other local GPUs, or raise `EvictionRefused`."""
+        restarts = self.restarts
+        assert restarts is not None
+        assert self._nursery is not None
+        conditions = self.condition()
+        avoided = {*conditions.hot, *conditions.failing}
+        try:
+            gpus = restarts.choose_gpus(job, avoided)
+        except EvictionRefused as refused:
+            raise EvictionRefused(f"{refused}; {why_no_peer}") from None
+        target = f"GPU {', '.join(str(gpu.index) for gpu in gpus)} of this node"
+        permit = await self.rules.ask(proposal.as_proposal(), job, target)
+        if permit.refusal:
+            raise EvictionRefused(permit.refusal)
+        try:  # again: another job may have started while the permit was audited
+            restarts.reserve(job, restarts.choose_gpus(job, avoided))
+        except EvictionRefused as refused:
+            await self.rules.follow(permit, None, str(refused))
+            raise
+        reason = f"{proposal.cause.word}: {proposal.evidence}"
+        results, outcome = trio.open_memory_channel[tuple[bool, str]](1)
+
+        async def restart() -> None:
+            results.send_nowait(await restarts.restart(job, reason, permit))
+
+        self._nursery.start_soon(restart)
+        return outcome.receive
+
+    async def _destination(self, job: Job, cause: Cause) -> NodeOption:
+        if reason := self._why_no_migration(job):
+            raise EvictionRefused(reason)
+        options = [option for option in await self.scheduler.rank_nodes(job) if not option.is_own]
+        best = self._best_option(job, cause, options)
+        if cause in (Cause.DRAIN, Cause.POLICY) or self.is_enforcing():
+            best = self._best_option(job, cause, await self.scheduler.preflight(job, options))
+        return best
+
+    def _best_option(self, job: Job, cause: Cause, options: list[NodeOption]) -> NodeOption:
+        best = next((option for option in options if option.score is not None), None)
+        if best is None:
+            reasons = "; ".join(f"{option.name}: {option.reason}" for option in options[:3])
+            raise EvictionRefused(f"no other node can run the job{reasons and ': '}{reasons}")
+        if cause is Cause.SHORTAGE:
+            if job.gpus and all(map(self.work.deps.is_own_limit_binding, job.gpus)):
+                raise EvictionRefused("the job runs at its own power limit, so no node is faster")
+            since = self.condition().short_since_seconds
+            if reason := why_not_worth(
+                speed_here=speed_of(job, self.work.snapshot, self.scheduler.curves.curve_of(job)),
+                speed_there=speed_there(best),
+                job=self._describe(job),
+                short_seconds=0.0 if since is None else self.clock() - since,
+            ):
+                raise EvictionRefused(reason)
+        return best
+
+    def _jobs(self) -> list[Job]:
+        return [
+            job
+            for job in self.work.job_table.held(Phase.QUEUED, Phase.RUNNING, Phase.STOPPING)
+            if job.spec is not None and original_of(job, self.work.job_table) is None
+        ]
+
+    def _describe(self, job: Job) -> MigrationCandidate:
+        assert job.spec is not None
+        now = self.clock()
+        unix_now = self.unix_clock()
+        moves = list(job.moved_unix_seconds)
+        if self.restarts is not None:
+            moves += self.restarts.restart_times(job.id)
+        return MigrationCandidate(
+            job=job.id,
+            gpus=job.gpus,
+            priority=job.spec.priority,
+            is_running=job.is_live,
+            why_fixed=self._why_no_migration(job),
+            moved_at_seconds=tuple(now - (unix_now - at) for at in moves),
+            move_seconds=self._move_seconds(),
+            work_seconds_lost=self.work.unsaved_seconds(job),
+        )
+
+    def _move_seconds(self) -> float:
+        """Estimate migration duration, including the stop, from recent migrations."""
+        took = [
+            sum(migration.step_seconds.values())
+            for migration in self.outbound.past
+            if migration.departure.outcome == "released"
+            and migration.down_since_unix_seconds is not None
+        ]
+        return max(MOVE_SECONDS / 3, sum(took[-5:]) / len(took[-5:])) if took else MOVE_SECONDS
+
+
+async def _outcome(move: OutboundMigration, success: str) -> tuple[bool, str]:
+    await move.decided.wait()
+    has_moved = move.departure.outcome is MigrationStep.RELEASED
+    return has_moved, success if has_moved else move.departure.reason

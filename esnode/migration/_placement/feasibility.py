@@ -1,0 +1,206 @@
+"""Asks nodes whether they could ever run a job. Advisory: the destination decides on admission."""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import field
+from typing import TYPE_CHECKING
+
+import msgspec
+import trio
+
+from cluster.base.structs import dataclass
+from cluster.identity.chains import NodeIdentity
+from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.fanout import AT_ONCE, UNSUPPORTED, ask_peers, json_parts
+from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.inputs.errors import shortened_list
+from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
+from esnode.migration._transfer.job_wire import (
+    decode_job,
+    encode_for_check,
+    why_newer_agent_is_needed,
+)
+from esnode.workloads._model.job import Owner
+from esnode.workloads._model.spec import JobSpec, newest_field
+from esnode.workloads._placement.requirements import is_selected, missing_files, missing_hardware
+
+if TYPE_CHECKING:
+    from cluster.base.ids import NodeId
+
+FEASIBILITY_RPC = "job-check/1"
+_CACHE_SECONDS = 25.0
+_NODE_SECONDS = 2.0
+"""Below `FILES_SECONDS`, so that a hung user lookup counts as no answer, not as a refusal."""
+_ALL_SECONDS = 8.0
+_REASONS_MAX = 3
+
+
+class _Verdict(msgspec.Struct, frozen=True):
+    """A node's answer. An empty reason means that it could run the job."""
+
+    reason: str = ""
+    is_certain: bool = True
+
+
+@dataclass(slots=True, kw_only=True)
+class Feasibility:
+    """The answers of the queried nodes, by node name."""
+
+    able: list[str] = field(default_factory=list)
+    unable: dict[str, str] = field(default_factory=dict)
+    unknown: dict[str, str] = field(default_factory=dict)
+    """Nodes that did not answer, or that may join again."""
+    placement_error: str = ""
+    """Which names in the job's placement match no node."""
+
+    @property
+    def is_impossible(self) -> bool:
+        """Whether certainly no node can run the job."""
+        return not self.able and not self.unknown
+
+    @property
+    def reason(self) -> str:
+        """Why no node is known to be able to run the job; empty if one is."""
+        if self.able:
+            return ""
+        parts = (self.placement_error, by_reason(self.unable), by_reason(self.unknown))
+        which = "no node" if self.is_impossible else "no responding node"
+        details = "; ".join(filter(None, parts)) or "no node matches its placement"
+        return f"{which} can run the job: {details}"
+
+
+def by_reason(reasons: Mapping[str, str]) -> str:
+    """Join the reasons of nodes into one line, naming each reason once."""
+    groups: dict[str, list[str]] = {}
+    for name in sorted(reasons):
+        groups.setdefault(reasons[name], []).append(name)
+    parts = []
+    for reason, names in list(groups.items())[:_REASONS_MAX]:
+        parts.append(f"{shortened_list(names)}: {reason}")
+    if rest := sum(map(len, list(groups.values())[_REASONS_MAX:])):
+        parts.append(f"{rest} more for other reasons")
+    return "; ".join(parts)
+
+
+class FeasibilityChecker:
+    """Queries and answers feasibility requests."""
+
+    def __init__(self, admission: JobAdmission, peers: ClusterPeers, *, is_sending: bool) -> None:
+        self._admission = admission
+        self._peers = peers
+        self._is_sending = is_sending
+        self._cache: dict[tuple[NodeId, bytes], tuple[float, _Verdict]] = {}
+
+    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+        """Serve a peer's request. Raises `Malformed`."""
+        job = decode_job(request)
+        await self._admission.resolve_user(job.owner.uid)
+        if refusal := self._admission.why_not_as(job.owner):
+            return json_parts(_Verdict(refusal))
+        return json_parts(await self._own_verdict(job.spec, job.paths))
+
+    async def check(
+        self, spec: JobSpec, owner: Owner, *, include: Collection[str] = (), is_fresh: bool = False
+    ) -> Feasibility:
+        """Query this node and the nodes named in `include`, then others until one is able."""
+        own = self._admission.scheduler.node()
+        members = self._members()
+        result = Feasibility(placement_error=self._placement_error(spec, members))
+        if is_selected(spec, own.id, own.name, own.rack):
+            _record(result, own.name or "this node", await self._own_verdict(spec, ()))
+        if spec.is_pinned or not self._is_sending:
+            return result
+        if self._peers.own() is None and self._peers.has_others():
+            result.unknown["other nodes"] = self._peers.why_not_now()
+        waiting = [p for p in members if is_selected(spec, p.node_id.hex(), p.name, p.rack)]
+        batch = [peer for peer in waiting if peer.name in include]
+        waiting = [peer for peer in waiting if peer.name not in include]
+        if not batch and (result.able or not waiting):
+            return result
+        with trio.move_on_after(_ALL_SECONDS):
+            request = await encode_for_check(spec, owner)
+            while request and (batch or (waiting and not result.able)):
+                await self._query(result, batch, request, spec, is_fresh=is_fresh)
+                batch = [] if result.able else waiting[:AT_ONCE]
+                waiting = waiting[AT_ONCE:]
+        if not result.able:
+            result.unknown |= {peer.name: "not queried" for peer in (*batch, *waiting)}
+        return result
+
+    def _members(self) -> list[PeerNode]:
+        """Return the peers that run jobs, and admitted nodes that have not been heard from."""
+        seen = self._peers.members()
+        workers = self._peers.others()
+        skipped = {peer.node_id for peer in seen} - {peer.node_id for peer in workers}
+        return [p for p in self._peers.roster() if p.node_id not in skipped and not p.is_replaced]
+
+    def _placement_error(self, spec: JobSpec, members: Sequence[PeerNode]) -> str:
+        own = self._admission.scheduler.node()
+        names = {own.name, own.id, *(n for p in members for n in (p.name, p.node_id.hex()))}
+        racks = {own.rack, *(peer.rack for peer in members)}
+        errors = [f"unknown node {name}" for name in spec.nodes if name not in names]
+        errors += [f"unknown rack {name}" for name in spec.racks if name not in racks]
+        return ", ".join(errors)
+
+    async def _query(
+        self,
+        result: Feasibility,
+        peers: Sequence[PeerNode],
+        request: bytes,
+        spec: JobSpec,
+        *,
+        is_fresh: bool,
+    ) -> None:
+        now = trio.current_time()
+        self._cache = {key: entry for key, entry in self._cache.items() if entry[0] > now}
+        cached = {} if is_fresh else self._cache
+        known = {p.node_id: hit[1] for p in peers if (hit := cached.get((p.node_id, request)))}
+        replies = await ask_peers(
+            self._peers,
+            [peer for peer in peers if peer.node_id not in known],
+            FEASIBILITY_RPC,
+            request,
+            msgspec.json.Decoder(_Verdict).decode,
+            node_seconds=_NODE_SECONDS,
+        )
+        for node_id, reply in replies.items():
+            known[node_id] = _failed(reply, spec) if isinstance(reply, PeerRequestFailed) else reply
+            self._cache[node_id, request] = now + _CACHE_SECONDS, known[node_id]
+        for peer in peers:
+            _record(result, peer.name, known[peer.node_id])
+
+    async def _own_verdict(self, spec: JobSpec, paths: tuple[str, ...]) -> _Verdict:
+        work = self._admission.work
+        if (snapshot := work.snapshot) is None:
+            return _Verdict("the node has no telemetry yet", is_certain=False)
+        machine = self._admission.scheduler.machine(
+            work.job_table, snapshot, work.deps.unix_clock()
+        )
+        if reason := missing_hardware(spec, machine):
+            inventory = snapshot.gpu_inventory
+            is_unread = bool(inventory and inventory.lost) or any(
+                source.collector == "gpu" and source.state not in ("ok", "unavailable")
+                for source in snapshot.sources
+            )
+            return _Verdict(reason, is_certain=not (spec.gpu_count and is_unread))
+        with trio.move_on_after(FILES_SECONDS):
+            return _Verdict(
+                await trio.to_thread.run_sync(missing_files, spec, paths, abandon_on_cancel=True)
+            )
+        return _Verdict("checking the job's files timed out", is_certain=False)
+
+
+def _failed(error: PeerRequestFailed, spec: JobSpec) -> _Verdict:
+    if error.is_refused and (key := newest_field(spec)):
+        reason = f"the agent does not support `{key.path}` and {UNSUPPORTED}"
+        return _Verdict(reason, is_certain=False)
+    if error.is_refused and (reason := why_newer_agent_is_needed(spec)):
+        return _Verdict(reason, is_certain=False)
+    reason = f"the agent {UNSUPPORTED}" if error.is_refused else error.code or "unreachable"
+    return _Verdict(f"unknown ({reason})", is_certain=False)
+
+
+def _record(result: Feasibility, name: str, verdict: _Verdict) -> None:
+    if not verdict.reason:
+        result.able.append(name)
+    else:
+        (result.unable if verdict.is_certain else result.unknown)[name] = verdict.reason[:300]

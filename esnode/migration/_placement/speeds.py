@@ -1,0 +1,51 @@
+"""Job speed estimates, in reference GPUs, to judge whether migrating for power is worthwhile."""
+
+from esnode.migration._placement.node_selection import NodeOption
+from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+from esnode.readings.snapshot import Snapshot
+from esnode.workloads._model.job import Job
+from esnode.workloads._placement.running_curve import running_curve
+from esnode.workloads.scheduler.curves import PowerCurve, peak_work
+
+SPEED = "speed"
+"""The name of the scoring term."""
+
+
+def speed_of(
+    job: Job, snapshot: Snapshot | None, learned: PowerCurve | None = None
+) -> float | None:
+    """Estimate speed at current power limits, bounded by the slowest GPU; None if unknown."""
+    if snapshot is None or job.spec is None or not job.gpus:
+        return None
+    readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus}
+    slowest: float | None = None
+    for uuid in job.gpus:
+        reading = readings.get(uuid)
+        if reading is None:
+            return None
+        limit = reading.power_limit_enforced_watts
+        highest = reading.power_limit_max_watts
+        peak = peak_work(reading.identity.name, job.spec.load)
+        if peak is None or limit is None or not highest:
+            return None
+        curve = learned or running_curve(job, [reading], None)
+        speed = peak * curve.work_ratio(limit / highest)
+        slowest = speed if slowest is None else min(slowest, speed)
+    return None if slowest is None else slowest * len(job.gpus)
+
+
+def speed_ratio(reading: GpuReading, curve: PowerCurve) -> float | None:
+    """Estimate a GPU's speed relative to its speed without a power cap; None if unknown."""
+    limit = reading.power_limit_enforced_watts
+    highest = reading.power_limit_max_watts
+    if limit is None or not highest:
+        return None
+    is_unhindered = reading.throttle_reasons is not None and (
+        SW_POWER_CAP not in reading.throttle_reasons
+    )
+    return 1.0 if is_unhindered else min(1.0, curve.work_ratio(limit / highest))
+
+
+def speed_there(option: NodeOption) -> float | None:
+    """Return the estimated speed on a candidate node."""
+    return next((row.raw for row in option.terms if row.term == SPEED), None)

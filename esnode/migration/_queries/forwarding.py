@@ -1,0 +1,192 @@
+"""Forwards job requests to the node that owns the job, and serves such requests from peers.
+
+A request may outlast a peer RPC, and the stream client may repeat an RPC. The owner therefore runs
+each request once, in the background, and the sender repeats the RPC until it gets the reply.
+"""
+
+import hashlib
+import re
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import field
+from math import inf
+
+import msgspec
+import structlog
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.errors import PeerFault
+from cluster.base.ids import WORK, NodeId
+from cluster.base.structs import dataclass
+from cluster.identity.chains import NodeIdentity
+from cluster.transport.stream_frames import BODY_BYTES_MAX
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.migration._queries.forwarding_wire import (
+    VALID_SECONDS,
+    Envelope,
+    JobRequest,
+    Reply,
+    unseal,
+)
+from esnode.migration._transfer.admission import JobAdmission
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job
+from esnode.workloads.manager import WorkloadManager
+
+log = structlog.get_logger("esnode.jobs")
+
+FORWARD = "job-request"
+"""The RPC kind. An empty response means that the request is still running."""
+REQUEST_SECONDS = 55.0
+POLL_SECONDS = 1.0
+PER_PEER_MAX = 1000
+"""Requests of one peer that are running, or whose reply is kept."""
+_JOB_PATH = re.compile(
+    r"/v1/jobs/([0-9a-z]+)(/(stop|resume|move|logs|explain|options|trace|audit))?(\?[\w=&%]*)?",
+    re.ASCII,
+)
+_PUBLIC_PATH = re.compile(
+    r"/v1/(aiops|migrations|scheduler|control/rules|jobs/[0-9a-z]+/whereabouts)"
+)
+
+
+@dataclass(slots=True, eq=False)
+class _Call:
+    done: trio.Event = field(default_factory=trio.Event)
+    reply: bytes = b""
+    expires_at: float = inf
+
+
+async def forward(neighbours: MigrationPeers, to: NodeId, envelope: Envelope) -> Reply:
+    """Send a request to a peer and return its reply.
+
+    Raises:
+        PeerRequestFailed: the peer is unreachable or refuses the RPC.
+    """
+    data = msgspec.json.encode(envelope)
+    reply = b""
+    try:
+        with trio.fail_after(REQUEST_SECONDS):
+            while not reply:
+                reply = await neighbours.ask(to, FORWARD, data)
+        return msgspec.json.decode(reply, type=Reply)
+    except trio.TooSlowError:
+        raise PeerRequestFailed(f"no reply within {REQUEST_SECONDS:g} s") from None
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise PeerRequestFailed(f"invalid reply: {error}") from None
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class ForwardedRequests:
+    """Authorizes and runs the requests that peers forward to this node."""
+
+    work: WorkloadManager
+    neighbours: MigrationPeers
+    judge: JobAdmission
+    verify_operator: Callable[[Envelope, JobRequest], str]
+    """Returns the signer's name, or raises `PeerFault`."""
+    execute: Callable[[JobRequest, str], Awaitable[Reply]]
+    """Runs an authorized request on behalf of the named caller."""
+    _nursery: trio.Nursery | None = None
+    _calls: dict[tuple[NodeId, bytes], _Call] = field(default_factory=dict)
+    peers = FieldAlias[MigrationPeers]("neighbours")
+    admission = FieldAlias[JobAdmission]("judge")
+
+    async def run(self) -> None:
+        """Run requests until cancelled."""
+        await self.work.started.wait()
+        async with trio.open_nursery() as self._nursery:
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._nursery = None
+
+    async def answer(self, peer: NodeIdentity, data: bytes) -> Iterable[bytes]:
+        """Serve one RPC.
+
+        Raises:
+            PeerFault: the request is malformed or misdirected, or the peer sends too many.
+        """
+        envelope, request = unseal(data)
+        local_node = self.peers.own()
+        if local_node is None or self._nursery is None:
+            raise PeerFault("the agent is starting or stopping")
+        if (request.via, request.to) != (peer.node_id.hex(), local_node.node_id.hex()):
+            raise PeerFault("the request was made for other nodes")
+        now = trio.current_time()
+        self._calls = {key: call for key, call in self._calls.items() if call.expires_at > now}
+        key = peer.node_id, hashlib.sha256(envelope.request).digest()
+        call = self._calls.get(key)
+        if call is None:
+            if sum(sender == peer.node_id for sender, _ in self._calls) >= PER_PEER_MAX:
+                raise PeerFault("too many forwarded requests; retry in a few minutes")
+            call = self._calls[key] = _Call()
+            self._nursery.start_soon(self._run, call, local_node.name, peer, envelope, request)
+        with trio.move_on_after(POLL_SECONDS):
+            await call.done.wait()
+        if call.reply and request.body is None:
+            call.expires_at = now  # repeating a read changes nothing, and logs are large
+        starts = range(0, len(call.reply), BODY_BYTES_MAX)
+        return [call.reply[start : start + BODY_BYTES_MAX] for start in starts]
+
+    async def _run(
+        self, call: _Call, node: str, peer: NodeIdentity, envelope: Envelope, request: JobRequest
+    ) -> None:
+        try:
+            with trio.fail_after(REQUEST_SECONDS):
+                reply = await self._serve(node, peer, envelope, request)
+        except Exception:  # one request must not stop the agent
+            log.exception("forwarded_request_failed", peer=peer.name, path=request.path)
+            reply = _error(500, "failed", f"The request failed on {node}; see its agent's log.")
+        call.reply = msgspec.json.encode(reply)
+        # Kept for as long as the signature is valid, so that a replay has no effect.
+        call.expires_at = trio.current_time() + 2 * VALID_SECONDS
+        call.done.set()
+
+    async def _serve(
+        self, node: str, peer: NodeIdentity, envelope: Envelope, request: JobRequest
+    ) -> Reply:
+        if request.body is None and _PUBLIC_PATH.fullmatch(request.path):
+            return await self.execute(request, "")
+        if request.path == "/v1/scheduler/migrate":
+            refusal = (
+                f"{node} migrates scheduler jobs for remote callers only if they are operators"
+            )
+            return await self._as_operator(refusal, node, peer, envelope, request)
+        path = _JOB_PATH.fullmatch(request.path)
+        if path is None:
+            return _error(403, "not-allowed", "Only requests about one job can be forwarded.")
+        job = self.work.job_table.get(JobId(path[1]))
+        if job is None:
+            return _error(404, "no-such-job", f"{node} has no record of job {path[1]}.")
+        if refusal := await self._why_not_owner(job, peer, envelope):
+            refusal = f"{node} denied access to job {job.name}: {refusal}"
+            return await self._as_operator(refusal, node, peer, envelope, request)
+        return await self.execute(request, f"{envelope.user} via {peer.name}")
+
+    async def _as_operator(
+        self, refusal: str, node: str, peer: NodeIdentity, envelope: Envelope, request: JobRequest
+    ) -> Reply:
+        if not envelope.signature:
+            advice = f"Use an operator key (--operator-dir), or run the command on {node}."
+            return _error(403, "not-allowed", f"{refusal}. {advice}")
+        try:
+            operator = self.verify_operator(envelope, request)
+        except PeerFault as fault:
+            return _error(403, "not-allowed", f"{refusal}, and {fault}.")
+        return await self.execute(request, f"operator {operator} via {peer.name}")
+
+    async def _why_not_owner(self, job: Job, peer: NodeIdentity, envelope: Envelope) -> str:
+        """A peer is trusted for a user only if it could also start that user's jobs here."""
+        user = job.owner.user or str(job.owner.uid)
+        if (envelope.uid, envelope.user) != (job.owner.uid, user):
+            return f"the job belongs to {user}"
+        await self.admission.resolve_user(job.owner.uid)
+        if WORK not in peer.roles or self.admission.why_not_as(job.owner):
+            setting = f'jobs_from_peers = "{self.admission.takes}"'
+            return f"{user} on {peer.name} is not trusted ({setting})"
+        return ""
+
+
+def _error(status: int, code: str, message: str) -> Reply:
+    return Reply(status=status, body=msgspec.json.encode({"error": message, "code": code}))

@@ -1,0 +1,116 @@
+"""Lists the GPUs of all nodes, with the jobs that use them."""
+
+from collections.abc import Iterable
+
+import trio
+
+from cluster.identity.chains import NodeIdentity
+from cluster.rack.migration.messages import printable
+from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.fanout import ask_all, json_parts
+from esnode.migration._queries.listing import CACHE_SECONDS, JobLister
+from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
+from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.telemetry._gpu_problems import faulty_gpus
+from esnode.workloads._inventory.holders import owner_of
+from esnode.workloads._inventory.workloads import UNMANAGED
+
+GPU_LIST_RPC = "gpu-list/1"
+_SCHEMA = "esnode.cluster_gpus/1"
+
+
+class GpuLister:
+    """Queries and serves GPU listings. Outside a cluster, the listing is this node's."""
+
+    def __init__(self, jobs: JobLister, peers: ClusterPeers) -> None:
+        self._jobs = jobs
+        self._peers = peers
+        self._querying = trio.Lock()
+        self._cache: tuple[float, ClusterGpus] | None = None
+
+    async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+        """Serve this node's GPUs to a peer."""
+        return json_parts(self._own_rows())
+
+    async def list_gpus(self) -> ClusterGpus:
+        """Return the GPUs of all nodes, and name the nodes that did not answer."""
+        async with self._querying:
+            started_at = self._jobs.clock()
+            if self._cache is None or started_at >= self._cache[0]:
+                document = await self._query()
+                now = self._jobs.clock()
+                self._cache = now + max(CACHE_SECONDS, now - started_at), document
+            return self._cache[1]
+
+    async def _query(self) -> ClusterGpus:
+        members = [peer for peer in self._peers.members() if not peer.has_left]
+        replies, unreachable = await ask_all(self._peers, members, GPU_LIST_RPC, b"", list[GpuRow])
+        rows = self._own_rows()
+        for peer, peer_rows in replies:
+            for row in peer_rows:
+                row["node_name"] = peer.name  # a node cannot report another node's GPUs
+            rows += peer_rows
+        rows.sort(key=lambda row: (row["node_name"], row["index"] is None, row["index"] or 0))
+        warning = self._jobs.why_only_local()
+        return {"schema": _SCHEMA, "gpus": rows, "unreachable": unreachable, "warning": warning}
+
+    def _own_rows(self) -> list[GpuRow]:
+        snapshot = self._jobs.work.snapshot
+        if snapshot is None:
+            return []
+        faulty = faulty_gpus(snapshot)
+        node_name = self._peers.own_name()
+        rows = [_row(node_name, gpu, self._holders(snapshot, gpu.uuid)) for gpu in snapshot.gpus]
+        for row in rows:
+            if row["uuid"] in faulty and row["state"] != "down":
+                row["state"] = "faulty"
+        return rows
+
+    def _holders(self, snapshot: Snapshot, gpu: str) -> list[str]:
+        work = self._jobs.work
+        names = []
+        for workload in work.inventory.workloads(snapshot):
+            if gpu not in workload.gpus or work.others.is_remnant(workload, gpu):
+                continue
+            if workload.job:
+                names.append(workload.name or workload.id)
+            elif workload.tracked:
+                names.append(printable(workload.tracked.job.name[:128]) or workload.id)
+            elif workload.kind == UNMANAGED:
+                names += [entry.name for entry in workload.processes if entry.gpu == gpu]
+            else:
+                names.append(owner_of(workload).line)
+        return names
+
+
+def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
+    reading = gpu.reading
+    identity = reading.identity if reading else gpu.last_identity
+    down = "down" if gpu.is_up is False else "unknown"
+    return {
+        "node_name": node_name,
+        "index": gpu.index,
+        "uuid": gpu.uuid,
+        "name": identity.name if identity else None,
+        "state": _state(reading, has_jobs=bool(jobs)) if reading else down,
+        "power_watts": reading.power_watts if reading else None,
+        "cap_watts": reading.power_limit_enforced_watts if reading else None,
+        "utilization_ratio": reading.utilization_ratio if reading else None,
+        "temperature_celsius": reading.temperature_celsius if reading else None,
+        "memory_used_bytes": reading.memory_used_bytes if reading else None,
+        "memory_total_bytes": reading.memory_total_bytes if reading else None,
+        # Process names can hold bytes that are not UTF-8.
+        "jobs": [name.encode(errors="replace").decode() for name in jobs],
+    }
+
+
+def _state(reading: GpuReading, *, has_jobs: bool) -> str:
+    if not has_jobs and reading.utilization_ratio is None:
+        return "unknown"
+    if not has_jobs and not reading.has_work:
+        return "idle"
+    limit = reading.power_limit_enforced_watts
+    highest = reading.power_limit_max_watts
+    is_lowered = limit is not None and highest is not None and limit < highest
+    return "capped" if is_lowered and SW_POWER_CAP in (reading.throttle_reasons or ()) else "busy"

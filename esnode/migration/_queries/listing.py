@@ -1,0 +1,288 @@
+"""Cluster-wide job listing, with bounded concurrency, timeouts and a short cache."""
+
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import field
+
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from cluster.rack.migration.messages import printable
+from esnode.federation.fanout import AT_ONCE, ask_peers
+from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.migration._queries.job_speed import estimate_speed
+from esnode.migration._queries.listing_wire import (
+    ListedJob,
+    decode_job_list,
+    encode_job_list,
+    listed,
+    merge_job_lists,
+    select,
+)
+from esnode.migration._recovery.recovery import HeldBackup
+from esnode.readings._clock_causes import clock_cause, slowest_gpu
+from esnode.readings.totals import sum_if_complete
+from esnode.workloads._inventory.holders import allocation_source
+from esnode.workloads._inventory.workloads import Workload
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import LIVE
+from esnode.workloads._placement.learned_curves import LearnedCurves
+from esnode.workloads._placement.running_curve import running_curve
+from esnode.workloads.manager import WorkloadManager
+
+LISTING = "job-list"
+"""The peer RPC kind."""
+NODE_SECONDS = 2.0
+"""Timeout per node."""
+ALL_SECONDS = 5.0
+"""Timeout for the whole listing."""
+CACHE_SECONDS = 1.0
+"""Minimum cache lifetime."""
+_FAILED_SECONDS = 0.5
+"""Timeout for the nodes that were declared failed."""
+_FORMAT = 1
+_REMOVED = "the node is down or was removed"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeJobs:
+    """One node's job listing."""
+
+    node: PeerNode
+    jobs: tuple[ListedJob, ...] = ()
+    more_count: int = 0
+    """Jobs omitted because of the size limit."""
+    trouble: str = ""
+    """Why the listing failed; empty on success. `jobs` then come from other nodes' backups."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterJobs:
+    """The cluster's deduplicated jobs and each node's listing."""
+
+    jobs: tuple[tuple[NodeId, ListedJob], ...]
+    nodes: tuple[NodeJobs, ...]
+    """The local node first, then by name."""
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class JobLister:
+    """Queries and serves job listings."""
+
+    work: WorkloadManager
+    neighbours: MigrationPeers
+    clock: Callable[[], float]
+    scheduler_jobs: Callable[[bool], list[ListedJob]] = lambda is_all: []
+    """Returns this node's Slurm jobs or pods."""
+    answering_scheduler: Callable[[], str] = lambda: ""
+    """Returns the scheduler for which `scheduler_jobs` is complete; empty if there is none."""
+    held_jobs: Callable[[Collection[NodeId]], Awaitable[list[HeldBackup]]] | None = None
+    """Returns the backups of the jobs on these nodes and on removed nodes."""
+    curves: LearnedCurves = field(default_factory=LearnedCurves)
+    uncapped_ratio: Callable[[str], float | None] = lambda uuid: None
+    own_limit: Callable[[str], int | None] = lambda uuid: None
+    """Returns the limit that a GPU's job asked for."""
+    _querying: trio.Lock = field(default_factory=trio.Lock)
+    _cache: dict[bool, tuple[float, ClusterJobs]] = field(default_factory=dict)
+    """Expiry time and cached result, by `is_all`."""
+    peers = FieldAlias[MigrationPeers]("neighbours")
+
+    def attach_scheduler(
+        self, jobs: Callable[[bool], list[ListedJob]], answering: Callable[[], str] = lambda: ""
+    ) -> None:
+        """Also list Slurm's or Kubernetes' jobs."""
+        self.scheduler_jobs = jobs
+        self.answering_scheduler = answering
+
+    def answer(self, body: bytes) -> bytes:
+        """Serve this node's job list to a peer. Raises `Malformed`."""
+        match decode_document(body):
+            case (1, bool() as is_all, *_):
+                return encode_job_list(*self.own_jobs(is_all=is_all))
+            case _:
+                raise Malformed("malformed job list request")
+
+    def own_jobs(self, *, is_all: bool) -> tuple[list[ListedJob], int]:
+        """Return this node's jobs, and the number omitted because of the size limit."""
+        views = self.work.views()
+        scheduled = [*self.scheduler_jobs(is_all), *self._observed_jobs()]
+        return select(views, is_all=is_all, scheduled=scheduled, with_usage=self._with_usage)
+
+    def running_jobs(self) -> list[ListedJob]:
+        """Return the jobs that may use this node's GPUs, including Slurm jobs and pods."""
+        own = [listed(self.work.view(job.id)) for job in self.work.job_table.held(*LIVE)]
+        return [*own, *self.scheduler_jobs(False), *self._observed_jobs()]
+
+    def _observed_jobs(self) -> list[ListedJob]:
+        """Return the Slurm jobs and pods that only telemetry knows."""
+        snapshot = self.work.snapshot
+        if snapshot is None:
+            return []
+        return [
+            _observed_job(workload)
+            for workload in self.work.inventory.workloads(snapshot)
+            if workload.is_scheduled
+            and not workload.tracked
+            and workload.manager != self.answering_scheduler()
+        ]
+
+    def why_only_local(self) -> str | None:
+        """Return why a member of a cluster cannot query its peers; None if it can, or has none."""
+        is_cut_off = self.peers.own() is None and self.peers.has_others()
+        return self.peers.why_not_now() if is_cut_off else None
+
+    def _with_usage(self, row: ListedJob) -> ListedJob:
+        """Add the draw of a running job's GPUs, and the speed of the slowest."""
+        if not row.gpu_uuids or self.work.snapshot is None:
+            return row
+        gpus = self.work.snapshot.gpus
+        readings = [gpu.reading for gpu in gpus if gpu.uuid in row.gpu_uuids and gpu.reading]
+        if len(readings) < len(row.gpu_uuids):
+            return row
+        job = self.work.job_table.get(JobId(row.job))
+        measured = job and self.curves.measured_curve_of(job)
+        draw_ratio = self.uncapped_ratio(row.gpu_uuids[0])
+        curve = measured or running_curve(job, readings, draw_ratio, self.curves.site)
+        is_known = measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
+        watts = sum_if_complete([reading.power_watts for reading in readings])
+        speed = estimate_speed(readings, curve, None, lambda uuid: "rack", self.own_limit)
+        if any(clock_cause(reading) in ("brake", "heat", "hardware") for reading in readings):
+            speed = None  # the estimate covers only power limits
+        return replace(
+            row,
+            power_watts=None if watts is None else round(watts),
+            speed_percent=None if speed is None else round(100 * speed.ratio),
+            is_demand_assumed=bool(speed and speed.is_capped and not is_known),
+            slowest_gpu=slowest_gpu(readings),
+        )
+
+    async def list_jobs(self, *, is_all: bool) -> ClusterJobs:
+        """List the jobs of all nodes; `is_all` includes ended jobs.
+
+        Raises:
+            PeerRequestFailed: this node is not in a cluster.
+        """
+        async with self._querying:
+            local_node = self.peers.own()
+            if local_node is None:
+                raise PeerRequestFailed(self.peers.why_not_now())
+            started_at = self.clock()
+            until, listing = self._cache.get(is_all, (0.0, None))
+            if listing is None or started_at >= until:
+                listing = await self._query_all_nodes(local_node, is_all=is_all)
+                now = self.clock()
+                # Cache slow listings longer, so that querying takes at most half the time.
+                self._cache[is_all] = now + max(CACHE_SECONDS, now - started_at), listing
+            return listing
+
+    async def _query_all_nodes(self, local_node: PeerNode, *, is_all: bool) -> ClusterJobs:
+        jobs, more_count = self.own_jobs(is_all=is_all)
+        jobs_by_node = {
+            local_node.node_id: NodeJobs(node=local_node, jobs=tuple(jobs), more_count=more_count)
+        }
+        others = sorted(self.peers.others(), key=lambda peer: (peer.name, peer.node_id))
+        results = await ask_peers(
+            self.peers,
+            others,
+            LISTING,
+            encode_document((_FORMAT, is_all)),
+            decode_job_list,
+            node_seconds=NODE_SECONDS,
+            all_seconds=ALL_SECONDS,
+            concurrency=AT_ONCE,
+        )
+        for peer in others:
+            if isinstance(result := results[peer.node_id], PeerRequestFailed):
+                jobs_by_node[peer.node_id] = NodeJobs(node=peer, trouble=str(result))
+            else:
+                jobs_by_node[peer.node_id] = NodeJobs(
+                    node=peer, jobs=tuple(result[0]), more_count=result[1]
+                )
+        down = [node_id for node_id, node in jobs_by_node.items() if node.trouble]
+        backups = await self.held_jobs(down) if self.held_jobs else ()
+        owners = {held.backup.node for held in backups}
+        running = await self._query_failed_nodes(
+            [peer for peer in others if peer.node_id.hex() in owners], is_all
+        )
+        jobs_by_node |= running
+        for held in backups:
+            if (node_id := NodeId.parse(held.backup.node)) in running:
+                continue
+            removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_here=False)
+            node = jobs_by_node.get(node_id) or NodeJobs(node=removed, trouble=_REMOVED)
+            if held.has_spec or is_all or node.trouble != _REMOVED:
+                jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, _held_job(held)))
+        merged = merge_job_lists({node_id: node.jobs for node_id, node in jobs_by_node.items()})
+        with_jobs = {node_id for node_id, _ in merged}
+        return ClusterJobs(
+            jobs=tuple(merged),
+            nodes=tuple(
+                node
+                for node_id, node in jobs_by_node.items()
+                if node_id in with_jobs or not (node.node.is_replaced or node.trouble == _REMOVED)
+            ),
+        )
+
+    async def _query_failed_nodes(
+        self, peers: list[PeerNode], is_all: bool
+    ) -> dict[NodeId, NodeJobs]:
+        """List the jobs of the failed peers that answer on TCP. Those jobs need no recovery."""
+        failed = [
+            replace(peer, is_here=True) for peer in peers if not (peer.is_here or peer.has_left)
+        ]
+        results = await ask_peers(
+            self.peers,
+            failed,
+            LISTING,
+            encode_document((_FORMAT, is_all)),
+            decode_job_list,
+            all_seconds=_FAILED_SECONDS,
+        )
+        return {
+            peer.node_id: NodeJobs(node=peer, jobs=tuple(result[0]), more_count=result[1])
+            for peer in failed
+            if not isinstance(result := results[peer.node_id], PeerRequestFailed)
+        }
+
+
+def _observed_job(workload: Workload) -> ListedJob:
+    labels = workload.labels
+    return ListedJob(
+        job=printable(workload.id),
+        epoch=1,
+        phase="running",
+        state="running",
+        name=printable(labels.get("pod", workload.name)),
+        user=printable(labels.get("namespace") or labels.get("user", "")),
+        priority=None,
+        gpu_count=len(workload.gpus),
+        submitted_unix_seconds=None,
+        started_unix_seconds=None,
+        ended_unix_seconds=None,
+        why=allocation_source(workload),
+        scheduler=workload.manager,
+        gpu_uuids=workload.gpus,
+    )
+
+
+def _held_job(held: HeldBackup) -> ListedJob:
+    backup = held.backup
+    node = backup.node_name or backup.node[:8]
+    why = f"if the node is off for good: esnode cluster recover {node} --powered-off"
+    return ListedJob(
+        job=backup.job,
+        epoch=backup.epoch,
+        phase="held",
+        state="held",
+        name=backup.name,
+        user=backup.user or str(backup.uid),
+        priority=backup.priority,
+        gpu_count=backup.gpu_count,
+        submitted_unix_seconds=backup.submitted_unix_seconds,
+        started_unix_seconds=None,
+        ended_unix_seconds=None,
+        why=why if held.has_spec else f"unprotected: {backup.unprotected_reason}",
+    )

@@ -1,0 +1,303 @@
+"""The wire format of job listings, and merging across nodes.
+
+Exposes only what `GET /v1/jobs` shows publicly: no command and no environment.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.structs import dataclass, replace
+from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
+from cluster.rack.migration.ownership import read_epoch, read_job
+from esnode.readings._clock_causes import SlowestGpu
+from esnode.runtime.times import optional_utc_text
+from esnode.workloads._model.job import HELD, LIVE, Phase
+from esnode.workloads._model.records import Result
+from esnode.workloads.document import JobView, state_word
+
+Node = TypeVar("Node")
+
+RESPONSE_BYTES_MAX = 56 * 1024
+"""A response must fit in one document: a few hundred jobs."""
+RESPONSE_JOBS_MAX = 1000
+OPEN = (*HELD, Phase.HANDED)
+"""Phases of jobs that have neither ended nor finished migrating away."""
+_NAME_CHARACTERS_MAX = 256
+_NUMBER_MAX = 2**32
+_UNIX_SECONDS_MAX = 2**37
+"""Keeps timestamps within the range of printable dates."""
+_FORMAT = 1
+_COMMON_FIELDS = 12
+_USAGE_FIELD = 15
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ListedJob:
+    """A job in a list. Times are whole seconds of the Unix clock."""
+
+    job: str
+    epoch: int
+    phase: str
+    state: str
+    """The state as displayed to users."""
+    name: str
+    user: str
+    priority: int | None
+    gpu_count: int | None
+    submitted_unix_seconds: int | None
+    started_unix_seconds: int | None
+    ended_unix_seconds: int | None
+    why: str
+    """The error, else the pending reason, else the reason for the current state."""
+    scheduler: str = ""
+    """``slurm`` or ``kubernetes``. Such a job has one row per node, and its power priority."""
+    energy_joules: int | None = None
+    capped_seconds: int | None = None
+    power_watts: int | None = None
+    """The draw of the job's GPUs."""
+    speed_percent: int | None = None
+    """Estimated, relative to the speed without a power cap."""
+    is_cancelled: bool = False
+    has_own_limit: bool | None = None
+    """Whether the job runs with a power limit that it asked for; None from older agents."""
+    slowest_gpu: SlowestGpu | None = None
+    is_demand_assumed: bool = False
+    """The job was never seen uncapped, so its speed rests on a default demand."""
+    gpu_uuids: tuple[str, ...] = ()
+    """Of a running job of this node; not sent to peers."""
+
+
+def select(
+    views: Iterable[JobView],
+    *,
+    is_all: bool,
+    scheduled: Sequence[ListedJob] = (),
+    with_usage: Callable[[ListedJob], ListedJob] = lambda job: job,
+) -> tuple[list[ListedJob], int]:
+    """Return the jobs that fit in a response and the number omitted.
+
+    Running jobs come first, then queued jobs (oldest first), then interrupted jobs or, with
+    `is_all`, all ended jobs (newest first). Migrated jobs are listed by their destination.
+    """
+    live = []
+    waiting = []
+    ended = []
+    for view in views:
+        phase = view.job.phase
+        if phase in LIVE:
+            live.append(view)
+        elif phase in OPEN:
+            waiting.append(view)
+        elif phase is Phase.ENDED and (is_all or view.job.result is Result.INTERRUPTED):
+            ended.append(view)
+    current = [job for job in scheduled if job.phase != Phase.ENDED]
+    past = [job for job in scheduled if job.phase == Phase.ENDED]
+    candidates: list[JobView | ListedJob] = [*live, *current, *waiting, *past, *reversed(ended)]
+    selected = []
+    size = 0
+    for entry in candidates[:RESPONSE_JOBS_MAX]:
+        job = with_usage(entry if isinstance(entry, ListedJob) else listed(entry))
+        size += len(encode_document(_row(job)))
+        if size > RESPONSE_BYTES_MAX:
+            break
+        selected.append(job)
+    return selected, len(candidates) - len(selected)
+
+
+def listed(view: JobView) -> ListedJob:
+    """Return the public fields of a job."""
+    job = view.job
+    spec = view.job.spec
+    reason = view.trouble or "".join(view.waits[:1]) or job.public_reason
+    own_limit = view.power_limit_status if job.is_live else ""
+    reason = "; ".join(filter(None, (reason, own_limit)))
+    if len(reason) > REASON_CHARACTERS_MAX:
+        reason = f"{reason[: REASON_CHARACTERS_MAX - 3].rsplit(' ', 1)[0]}..."
+    return ListedJob(
+        job=job.id,
+        epoch=job.epoch,
+        phase=str(job.phase),
+        state=state_word(view),
+        name=_text(job.name, _NAME_CHARACTERS_MAX),
+        user=_text(job.owner.user or str(job.owner.uid), _NAME_CHARACTERS_MAX),
+        priority=None if spec is None else spec.priority,
+        gpu_count=None if spec is None else spec.gpu_count,
+        submitted_unix_seconds=_whole(job.first_submitted_unix_seconds),
+        started_unix_seconds=_whole(job.started_unix_seconds),
+        ended_unix_seconds=_whole(job.ended_unix_seconds),
+        why=_text(reason, REASON_CHARACTERS_MAX),
+        is_cancelled=job.is_cancelled,
+        has_own_limit=bool(own_limit),
+        gpu_uuids=job.gpus if job.is_live else (),
+    )
+
+
+def encode_job_list(told: Sequence[ListedJob], more_count: int) -> bytes:
+    """Encode a job list response. Scheduler jobs come last, where older agents ignore them."""
+    jobs = told
+    own = tuple(_row(job) for job in jobs if not job.scheduler)
+    scheduled = tuple(_row(job) for job in jobs if job.scheduler)
+    return encode_document((_FORMAT, own, more_count, *([scheduled] if scheduled else [])))
+
+
+def decode_job_list(data: bytes) -> tuple[list[ListedJob], int]:
+    """Decode a job list response. Raises `Malformed`."""
+    match decode_document(data):
+        case (1, tuple(rows), int() as more_count, *rest) if 0 <= more_count < _NUMBER_MAX:
+            scheduled = rest[0] if rest and isinstance(rest[0], tuple) else ()
+            return [*map(_read_row, rows), *map(_read_scheduler_row, scheduled)], more_count
+        case _:
+            raise Malformed("malformed job list")
+
+
+def merge_job_lists(told: Mapping[Node, Iterable[ListedJob]]) -> list[tuple[Node, ListedJob]]:
+    """Return each job once with its owning node, oldest first.
+
+    Two nodes can list a job during a migration or after a reclaim. The higher epoch wins; the
+    source is shown until the destination has accepted the job.
+    """
+    jobs_by_node = told
+    merged: dict[str, tuple[Node, ListedJob]] = {}
+    scheduled = []
+    for node, jobs in jobs_by_node.items():
+        for job in jobs:
+            if job.scheduler:
+                scheduled.append((node, job))
+            elif job.job not in merged or _rank(job) > _rank(merged[job.job][1]):
+                merged[job.job] = node, job
+    scheduled.sort(key=lambda row: (row[1].started_unix_seconds or 0, row[1].job))
+    return [merged[job] for job in sorted(merged)] + scheduled  # ids begin with their time
+
+
+def describe_listed(one: ListedJob) -> dict[str, Any]:
+    """Describe a listed job, as a reduced form of the local job summary."""
+    job = one
+    usage = {"energy_joules": job.energy_joules, "capped_seconds": job.capped_seconds}
+    return {
+        "id": job.job,
+        "name": job.name,
+        "epoch": job.epoch,
+        "state": job.state,
+        "phase": job.phase,
+        "why": job.why,
+        "user": job.user,
+        "priority": job.priority,
+        "gpu_count": job.gpu_count,
+        "submitted_at": optional_utc_text(job.submitted_unix_seconds),
+        "started_at": optional_utc_text(job.started_unix_seconds),
+        "ended_at": optional_utc_text(job.ended_unix_seconds),
+        "is_cancelled": job.is_cancelled,
+        "has_own_limit": job.has_own_limit,
+        "power_watts": job.power_watts,
+        "speed_ratio": None if job.speed_percent is None else job.speed_percent / 100,
+        **({"is_demand_assumed": True} if job.is_demand_assumed else {}),
+        **({"slowest_gpu": job.slowest_gpu._asdict()} if job.slowest_gpu else {}),
+        **({"scheduler": job.scheduler, **usage} if job.scheduler else {}),
+    }
+
+
+def _rank(job: ListedJob) -> tuple[int, bool]:
+    return job.epoch, job.phase not in (Phase.HANDED, "held")
+
+
+def _row(job: ListedJob) -> tuple[str | int | None, ...]:
+    """Encode positionally; new fields may only be appended."""
+    newer = (job.power_watts, job.speed_percent, job.is_cancelled or None)
+    last: tuple[str | int | None, ...] = job.slowest_gpu or ()
+    if job.is_demand_assumed:
+        last = (*(last or (None, None, None)), True)
+    newest = (job.has_own_limit, *last) if job.has_own_limit is not None or last else ()
+    has_newer = any(value is not None for value in (*newer, *newest))
+    is_long = job.scheduler or has_newer
+    return (
+        job.job,
+        job.epoch,
+        job.phase,
+        job.state,
+        job.name,
+        job.user,
+        job.why,
+        job.priority,
+        job.gpu_count,
+        job.submitted_unix_seconds,
+        job.started_unix_seconds,
+        job.ended_unix_seconds,
+        *((job.scheduler, job.energy_joules, job.capped_seconds) if is_long else ()),
+        *(newer if has_newer else ()),
+        *newest,
+    )
+
+
+def _read_scheduler_row(row: object) -> ListedJob:
+    match row[_COMMON_FIELDS:] if isinstance(row, tuple) else ():
+        case (str() as scheduler, joules, seconds, *_) if scheduler:
+            return replace(
+                _read_row(row, lambda job: _text(job, 2 * _NAME_CHARACTERS_MAX)),
+                scheduler=_text(scheduler, _NAME_CHARACTERS_MAX),
+                energy_joules=_read_number(joules, _NUMBER_MAX**2),
+                capped_seconds=_read_number(seconds),
+            )
+        case _:
+            raise Malformed("malformed scheduler job entry")
+
+
+def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJob:
+    match row:
+        case (
+            str() as job, int() as epoch, str() as phase, str() as state, str() as name,
+            str() as user, str() as reason, priority, gpu_count, submitted, started, ended, *_,
+        ):  # fmt: skip
+            padded = (*row[_USAGE_FIELD:], None, None, None)  # older agents send fewer fields
+            watts, speed, is_cancelled, *newest = padded
+            return ListedJob(
+                job=read_id(job),
+                epoch=read_epoch(epoch),
+                phase=_text(phase, _NAME_CHARACTERS_MAX),
+                state=_text(state, _NAME_CHARACTERS_MAX),
+                name=_text(name, _NAME_CHARACTERS_MAX),
+                user=_text(user, _NAME_CHARACTERS_MAX),
+                why=_text(reason, REASON_CHARACTERS_MAX),
+                priority=_read_number(priority),
+                gpu_count=_read_number(gpu_count),
+                submitted_unix_seconds=_read_number(submitted, _UNIX_SECONDS_MAX),
+                started_unix_seconds=_read_number(started, _UNIX_SECONDS_MAX),
+                ended_unix_seconds=_read_number(ended, _UNIX_SECONDS_MAX),
+                power_watts=_read_number(watts),
+                speed_percent=_read_number(speed, 101),
+                is_cancelled=is_cancelled is True,
+                has_own_limit=_read_flag(*newest),
+                slowest_gpu=_read_slowest_gpu(newest[1:]),
+                is_demand_assumed=bool(_read_flag(*newest[4:])),
+            )
+        case _:
+            raise Malformed("malformed job list entry")
+
+
+def _read_flag(value: object = None, *later: object) -> bool | None:
+    return value if isinstance(value, bool) else None
+
+
+def _read_slowest_gpu(values: Sequence[object]) -> SlowestGpu | None:
+    match values:
+        case (int() as index, int() as megahertz, str() as cause, *_):
+            return SlowestGpu(index, megahertz, _text(cause, _NAME_CHARACTERS_MAX))
+        case _:
+            return None
+
+
+def _read_number(value: object, limit: int = _NUMBER_MAX) -> int | None:
+    if value is None:
+        return None
+    if type(value) is not int or not 0 <= value < limit:
+        raise Malformed("invalid number in job list entry")
+    return value
+
+
+def _text(text: str, characters_max: int) -> str:
+    return printable(text[:characters_max])
+
+
+def _whole(unix_seconds: float | None) -> int | None:
+    return None if unix_seconds is None else int(unix_seconds)

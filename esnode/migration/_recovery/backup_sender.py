@@ -1,0 +1,410 @@
+"""Keeps a backup of each of this node's jobs on a peer that would accept the job.
+
+A job does not start until a peer has persisted its spec, or the first search for a peer has failed.
+The spec goes only to a peer that accepts its user. If no peer does, one stores the job's name.
+A peer in another rack is preferred, because a rack's nodes can lose power together. If only
+the job's own rack accepts the spec, another rack stores the name too.
+
+When a job ends, its closing record is repeated until every holder has confirmed it. A recovery asks
+every member, so the record also goes to one peer that is up, in case the holders are not.
+"""
+
+import hashlib
+import math
+from collections.abc import Sequence
+from dataclasses import field
+
+import msgspec
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.migration._recovery.backups import (
+    BACKUP_RPC,
+    JobBackup,
+    backup_of,
+    encode_backup,
+    public_refusal,
+)
+from esnode.migration._recovery.outdated import ALREADY_ENDED, OUTDATED_JOURNAL
+from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
+from esnode.runtime.timer import next_aligned_time
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import HELD, Job, Phase
+from esnode.workloads._process.runnable import named_paths
+from esnode.workloads._process.runner import TERMINAL_PURPOSES
+from esnode.workloads.manager import WorkloadManager
+
+_POLL_SECONDS = 5.0
+_PEER_SECONDS = 4.0
+_SEARCH_SECONDS = 10.0
+_WAIT_SECONDS = 3.0
+"""How long a submission waits for the backup; shorter than the client's timeout."""
+_RUNNING_SECONDS = 60.0
+"""Refresh interval of a running job's backup, which carries its energy."""
+_QUEUED_SECONDS = 600.0
+_PEERS_PER_SEARCH = 8
+_BATCH = 16
+_CLOSING_MAX = 2000
+_RECENT_SECONDS = 60.0
+"""After a restart, jobs that ended this recently are closed again. Holders poll for older ones."""
+_UNSUPPORTED = "its agent needs an upgrade"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Sent:
+    """The result of the latest search for a holder."""
+
+    backup: JobBackup
+    """Without the spec."""
+    holder: NodeId | None = None
+    reason: str = ""
+    informed: frozenset[NodeId] = frozenset()
+    """The peers that must be told when the job ends."""
+    present: frozenset[NodeId] = frozenset()
+    failures: int = 0
+    searches: int = 0
+    due_at: float = 0.0
+
+
+@dataclass(slots=True, kw_only=True)
+class _Closing:
+    """A closing record that is not confirmed yet."""
+
+    record: JobBackup
+    holders: set[NodeId]
+    needs_witness: bool
+    attempts: int = 0
+    due_at: float = 0.0
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class BackupSender:
+    """Sends, refreshes and closes the backups of this node's jobs."""
+
+    work: WorkloadManager
+    peers: MigrationPeers
+    _sent: dict[JobId, _Sent] = field(default_factory=dict)
+    _closing: dict[JobId, _Closing] = field(default_factory=dict)
+    _woken: trio.Event = field(default_factory=trio.Event)
+    _finished: trio.Event = field(default_factory=trio.Event)
+
+    async def run(self) -> None:
+        """Maintain the backups until cancelled."""
+        await self.work.started.wait()
+        self._remember_earlier_jobs()
+        while True:
+            self._woken = trio.Event()
+            if not await self._send_batch():
+                with trio.move_on_at(next_aligned_time(_POLL_SECONDS)):
+                    await self._woken.wait()
+
+    def wake(self) -> None:
+        """Handle a change to a job."""
+        self._woken.set()
+
+    def why_waiting(self) -> dict[JobId, str]:
+        """Return the queued jobs that must not start yet, with the reason."""
+        if not self.peers.has_others():
+            return {}
+        waiting = {}
+        for job in self.work.job_table.held(Phase.QUEUED):
+            sent = self._current(job)
+            # After a boot, the first search can precede the first contact with a peer.
+            is_unsent = sent is None or (not sent.present and self._ranked_peers())
+            if is_unsent and not _has_just_arrived(job):
+                waiting[job.id] = "backing up the job's spec on a peer"
+            elif sent is not None and sent.reason == OUTDATED_JOURNAL:
+                waiting[job.id] = sent.reason
+        return waiting
+
+    def status(self, job: Job) -> tuple[str, str]:
+        """Return the name of the peer that holds a job's spec, or else why no peer does."""
+        if not job.is_held or _has_ended(job):
+            return "", ""
+        if not self.peers.has_others():
+            return "", "the node has no peers"
+        if (sent := self._current(job)) is None:
+            return "", "no peer has confirmed the backup yet"
+        return ("", sent.reason) if sent.holder is None else (self.peers.name_of(sent.holder), "")
+
+    async def wait(self, job: Job) -> None:
+        """Wait briefly for the first search for a holder."""
+        with trio.move_on_after(_WAIT_SECONDS):
+            while self.peers.has_others():
+                job = self.work.job_table.get(job.id) or job
+                if not job.is_held or _has_ended(job) or self._current(job) is not None:
+                    return
+                await self._finished.wait()
+
+    def _current(self, job: Job) -> _Sent | None:
+        sent = self._sent.get(job.id)
+        if sent is None or sent.backup.version[:3] != (job.epoch, job.resumes_count, False):
+            return None
+        return sent
+
+    def _remember_earlier_jobs(self) -> None:
+        """Prepare to close the backups from before a restart, whose holders are not known."""
+        since = self.work.deps.unix_clock() - _RECENT_SECONDS
+        for job in self.work.job_table.held(*HELD, Phase.ENDED) if self.peers.has_others() else ():
+            if job.is_held or (job.ended_unix_seconds or 0.0) > since:
+                record = JobBackup(
+                    job=job.id, node="", epoch=job.epoch, resumes=job.resumes_count, is_closed=True
+                )
+                self._sent[job.id] = _Sent(backup=record)
+
+    def _due_closings(self, present: frozenset[NodeId]) -> list[_Closing]:
+        """Start closing the jobs that are over, and return the records to send now."""
+        for job_id, sent in list(self._sent.items()):
+            job = self.work.job_table.get(job_id)
+            has_ended = job is not None and _has_ended(job)
+            if job is None or has_ended or job.phase not in (*HELD, Phase.HANDED):
+                del self._sent[job_id]
+                self._closing[job_id] = _Closing(
+                    record=sent.backup.closed(), holders=set(sent.informed), needs_witness=has_ended
+                )
+        members = {peer.node_id for peer in self.peers.others() if not peer.has_left}
+        for closing in self._closing.values():
+            closing.holders &= members
+        pending = [
+            (job, closing)
+            for job, closing in self._closing.items()
+            if closing.holders or closing.needs_witness
+        ]
+        self._closing = dict(pending[-_CLOSING_MAX:])
+        return [
+            closing
+            for closing in self._closing.values()
+            if closing.due_at <= trio.current_time()
+            and (present if closing.needs_witness else closing.holders & present)
+        ][:_BATCH]
+
+    async def _close(self, closing: _Closing, peers: Sequence[PeerNode]) -> None:
+        own = self.peers.own()
+        witness = peers[closing.attempts % len(peers)].node_id
+        closing.attempts += 1
+        closing.due_at = trio.current_time() + _POLL_SECONDS / 2
+        if own is None:
+            return
+        body = encode_backup(msgspec.structs.replace(closing.record, node=own.node_id.hex()))
+
+        async def send(node: NodeId) -> None:
+            refusal = await self._request(node, body)
+            if refusal in ("", _UNSUPPORTED):
+                closing.holders.discard(node)
+            if node == witness and (
+                not refusal or (refusal == _UNSUPPORTED and len(peers) <= closing.attempts)
+            ):
+                closing.needs_witness = False
+
+        async with trio.open_nursery() as nursery:
+            for node in (peer.node_id for peer in peers):
+                if node in closing.holders or (closing.needs_witness and node == witness):
+                    nursery.start_soon(send, node)
+
+    async def _send_batch(self) -> bool:
+        """Send the most urgent backups; return whether there were any."""
+        held = self.work.job_table.held(*HELD) if self.peers.has_others() else ()
+        if not (held or self._sent or self._closing):
+            self._finish()
+            return False
+        peers = self._ranked_peers()
+        present = frozenset(peer.node_id for peer in peers)
+        remote = frozenset(peer.node_id for peer in peers if self._is_remote(peer))
+        due = [job for job in held if not _has_ended(job) and self._is_due(job, present, remote)]
+        due.sort(
+            key=lambda job: (
+                self._current(job) is not None,
+                job.spec and -job.spec.priority,
+                job.id,
+            )
+        )
+        finished = self._due_closings(present)
+        results: dict[JobId, _Sent] = {}
+
+        async def back_up(job: Job) -> None:
+            results[job.id] = await self._back_up(job, peers)
+
+        async with trio.open_nursery() as nursery:
+            for closing in finished:
+                nursery.start_soon(self._close, closing, peers)
+            for job in due[:_BATCH]:
+                nursery.start_soon(back_up, job)
+        # Released together, so that response times do not reorder the queue.
+        is_any_new = not all(sent and sent.present for sent in map(self._current, due[:_BATCH]))
+        self._sent |= results
+        self._finish()
+        if is_any_new:
+            self.work.wake()
+        return bool(due or finished)
+
+    def _finish(self) -> None:
+        finished = self._finished
+        self._finished = trio.Event()
+        finished.set()
+
+    def _is_due(self, job: Job, present: frozenset[NodeId], remote: frozenset[NodeId]) -> bool:
+        sent = self._current(job)
+        if sent is not None and sent.reason == OUTDATED_JOURNAL:
+            return False  # another peer would accept the backup, and let the job start
+        if sent is None or sent.backup.attempts != job.history.attempts:
+            return True
+        is_changed = sent.holder not in present if sent.holder else bool(present - sent.present)
+        may_leave_rack = sent.holder not in remote and bool(remote - sent.present)
+        return is_changed or may_leave_rack or trio.current_time() >= sent.due_at
+
+    def _is_remote(self, peer: PeerNode) -> bool:
+        own = self.peers.own()
+        return own is not None and peer.rack != own.rack
+
+    def _ranked_peers(self) -> list[PeerNode]:
+        """Rank other racks first. The order is stable, so a node's backups share few holders."""
+        own = self.peers.own()
+        if own is None:
+            return []
+        return sorted(
+            (peer for peer in self.peers.others() if peer.is_here),
+            key=lambda peer: (
+                not peer.is_fine,
+                peer.rack == own.rack,
+                hashlib.sha256(own.node_id + peer.node_id).digest(),
+            ),
+        )
+
+    async def _back_up(self, job: Job, peers: Sequence[PeerNode]) -> _Sent:
+        own = self.peers.own()
+        before = self._sent.get(job.id)
+        work, reason = await self._encode(job)
+        node, name = ("", "") if own is None else (own.node_id.hex(), own.name)
+        backup = backup_of(job, node, name, work)
+        informed = set(before.informed if before else ())
+        if job.from_node:
+            informed.add(NodeId.parse(job.from_node))
+        failures = before.failures if before else 0
+        holder = None
+        searches = before.searches if before else 0
+        if work:
+            groups = [
+                _candidates(
+                    job,
+                    [peer for peer in peers if self._is_remote(peer) is is_remote],
+                    informed,
+                    searches,
+                )
+                for is_remote in (True, False)
+            ]
+            holder, reason = await self._find_holder(
+                backup, groups, before.holder if before else None
+            )
+            if peers and not any(groups):
+                reason = "the job's placement.nodes or placement.racks allows no reachable peer"
+        if holder is not None:
+            informed.add(holder)
+        remote = [peer.node_id for peer in peers if self._is_remote(peer)]
+        if (peers and holder is None) or (remote and holder not in remote):
+            witnesses = remote or [peer.node_id for peer in peers]
+            witness = next((node for node in witnesses if node in informed), witnesses[0])
+            lost = f"it has no backup; the last attempt ended with: {reason}" if work else reason
+            if holder:
+                lost = f"its only backup was on {self.peers.name_of(holder)}"
+            if await self._request(witness, encode_backup(backup.public(lost))) == ALREADY_ENDED:
+                reason = OUTDATED_JOURNAL
+            informed.add(witness)
+        interval = _RUNNING_SECONDS if job.is_live else _QUEUED_SECONDS
+        if holder is None and work:
+            interval = min(_QUEUED_SECONDS, _POLL_SECONDS * 2.0 ** min(failures, 10))
+        return _Sent(
+            backup=backup.public(),
+            holder=holder,
+            reason=reason,
+            informed=frozenset(informed),
+            present=frozenset(peer.node_id for peer in peers),
+            failures=0 if holder else failures + 1,
+            searches=searches + 1,
+            due_at=trio.current_time() + interval if peers else math.inf,
+        )
+
+    async def _encode(self, job: Job) -> tuple[bytes, str]:
+        """Return the encoded job with its usage so far, or else why it cannot be backed up."""
+        assert job.spec is not None
+        if job.spec.is_pinned:
+            return b"", "the job is pinned to its node"
+        own = self.peers.own()
+        nodes = set(job.spec.nodes)
+        if own is not None and nodes and nodes <= {own.name, own.node_id.hex()}:
+            return b"", f"the job may run only on {own.name} (--node or placement.nodes)"
+        paths = None
+        with trio.move_on_after(_PEER_SECONDS):
+            paths = await trio.to_thread.run_sync(named_paths, job.spec, abandon_on_cancel=True)
+        if paths is None:
+            return b"", "checking the paths in the job's command timed out"
+        usage = self.work.deps.meter.use_of(job)
+        if job.is_live and usage.energy_joules is not None:
+            job = replace(job, energy_joules=(job.energy_joules or 0.0) + usage.energy_joules)
+        if job.is_live and usage.tokens is not None:
+            job = replace(job, tokens=(job.tokens or 0.0) + usage.tokens)
+        try:
+            return encode_job(job, self.work.deps.unix_clock(), paths), ""
+        except JobTooLarge as error:
+            return b"", str(error)
+
+    async def _find_holder(
+        self, backup: JobBackup, groups: Sequence[Sequence[PeerNode]], holder: NodeId | None
+    ) -> tuple[NodeId | None, str]:
+        """Try each group of candidates in turn, with a timeout of its own."""
+        refusals = []
+        probe = encode_backup(backup, is_probe=True)
+        for candidates in groups:
+            with trio.move_on_after(_SEARCH_SECONDS):
+                for peer in sorted(candidates, key=lambda peer: peer.node_id != holder):
+                    node = peer.node_id
+                    refusal = "" if node == holder else await self._request(node, probe)
+                    refusal = refusal or await self._request(node, encode_backup(backup))
+                    if not refusal:
+                        return node, ""
+                    if refusal == ALREADY_ENDED:
+                        return None, OUTDATED_JOURNAL
+                    refusals.append(f"{peer.name}: {refusal}")
+        if not any(groups):
+            return None, "no peer that could run the job is reachable"
+        return None, f"no peer accepts the job ({refusals[0] if refusals else 'timed out'})"
+
+    async def _request(self, node: NodeId, body: bytes) -> str:
+        """Return why a peer did not accept a request; empty if it did."""
+        refusal = "no answer"
+        with trio.move_on_after(_PEER_SECONDS):
+            try:
+                refusal = (await self.peers.ask(node, BACKUP_RPC, body)).decode(errors="replace")
+            except PeerRequestFailed as failed:
+                refusal = _UNSUPPORTED if failed.is_refused else refusal
+        return public_refusal(refusal)
+
+
+def _has_ended(job: Job) -> bool:
+    """Return whether the job has ended, or is being stopped for good."""
+    is_final = job.stop is not None and job.stop.purpose in TERMINAL_PURPOSES
+    return job.phase is Phase.ENDED or (job.phase is Phase.STOPPING and is_final)
+
+
+def _has_just_arrived(job: Job) -> bool:
+    """Return whether the job has yet to start after a migration; its source holds the spec."""
+    return bool(job.from_node) and job.epoch == job.came_epoch and not job.attempt
+
+
+def _candidates(
+    job: Job, peers: Sequence[PeerNode], informed: set[NodeId], searches: int
+) -> list[PeerNode]:
+    """Return earlier holders, then a few other peers; each search moves on to the next."""
+    spec = job.spec
+    assert spec is not None
+    allowed = [
+        peer
+        for peer in peers
+        if (not spec.nodes or peer.name in spec.nodes or peer.node_id.hex() in spec.nodes)
+        and (not spec.racks or peer.rack in spec.racks)
+    ]
+    others = [peer for peer in allowed if peer.node_id not in informed]
+    first = searches * _PEERS_PER_SEARCH % max(1, len(others))
+    known = [peer for peer in allowed if peer.node_id in informed]
+    return known + (others[first:] + others[:first])[:_PEERS_PER_SEARCH]

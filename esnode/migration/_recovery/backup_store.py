@@ -1,0 +1,262 @@
+"""Stores the backups of other nodes' jobs, and closes each backup when its job is over.
+
+The files are outside the job journal, which an older agent must still be able to read.
+"""
+
+import contextlib
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import field
+from pathlib import Path
+
+import structlog
+import trio
+
+from cluster.base.errors import Malformed, PeerFault
+from cluster.base.files import CredentialsError, replace_file, sync_folder
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.migration._recovery.backups import (
+    JobBackup,
+    backup_of,
+    decode_backup,
+    encode_backup,
+    merged,
+    public_refusal,
+)
+from esnode.migration._recovery.outdated import ALREADY_ENDED
+from esnode.migration._recovery.reclaim import OwnershipMonitor, PeerJobRecord
+from esnode.migration._transfer.admission import JobAdmission
+from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
+from esnode.runtime.timer import sleep_aligned
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import HELD, Job, Owner, Phase
+
+log = structlog.get_logger("esnode.jobs")
+
+_FOLDER = "backups"
+_POLL_SECONDS = 30.0
+_APPEARANCE_SECONDS = 2.0
+"""How often to look for owners that have become reachable."""
+_ORPHAN_SECONDS = 7 * 86_400.0
+"""How long a backup outlives the removal of its node, or the node's record of the job."""
+_OPEN_PER_NODE_MAX = 5000
+_CLOSED_MAX = 2000
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class BackupStore:
+    """The backups that this node holds. A node can write only the backups of its own jobs."""
+
+    ownership: OwnershipMonitor
+    admission: JobAdmission
+    roster: Callable[[], Sequence[PeerNode]]
+    loaded: trio.Event = field(default_factory=trio.Event)
+    _backups: dict[str, dict[str, JobBackup]] = field(default_factory=dict)
+    """By job and node; the job with the oldest change comes first."""
+    _orphaned_at: dict[tuple[str, str], float] = field(default_factory=dict)
+    _reconciled: set[str] = field(default_factory=set)
+    """The nodes that have answered since they last became reachable."""
+    _writing: trio.Lock = field(default_factory=trio.Lock)
+    _nursery: trio.Nursery | None = None
+
+    def __iter__(self) -> Iterator[JobBackup]:
+        return (backup for by_node in self._backups.values() for backup in by_node.values())
+
+    def latest(self, job: str) -> JobBackup | None:
+        """Return the latest backup of a job."""
+        backups = self._backups.get(job, {}).values()
+        return max(backups, key=lambda backup: backup.version, default=None)
+
+    async def run(self) -> None:
+        """Load the backups, then compare them with their nodes' records until cancelled."""
+        await self.ownership.work.started.wait()
+        for backup in await trio.to_thread.run_sync(_load, self._folder, abandon_on_cancel=True):
+            self._backups.setdefault(backup.job, {})[backup.node] = backup
+        self.loaded.set()
+        async with trio.open_nursery() as self._nursery:
+            due_at = trio.current_time() + _POLL_SECONDS
+            while True:
+                with contextlib.suppress(CredentialsError, OSError):  # retried at the next poll
+                    await self._reconcile_appeared()
+                    if trio.current_time() >= due_at:
+                        due_at = trio.current_time() + _POLL_SECONDS
+                        orphans = await self._reconcile(list(self))
+                        now = trio.current_time()
+                        self._orphaned_at = {
+                            key: self._orphaned_at.get(key, now) for key in orphans
+                        }
+                        await self._expire()
+                await sleep_aligned(_APPEARANCE_SECONDS)
+
+    async def answer(self, sender: NodeId, body: bytes) -> bytes:
+        """Persist a peer's backup; return why it is refused, or nothing. Raises `PeerFault`."""
+        backup, is_probe = decode_backup(body)
+        if backup.node != sender.hex():
+            raise PeerFault("a node can back up only its own jobs")
+        if not self.loaded.is_set():
+            return b"its agent is starting"
+        stored = self._backups.get(backup.job, {}).get(backup.node)
+        if stored and stored.is_closed and not backup.is_closed and stored.version > backup.version:
+            return ALREADY_ENDED.encode()
+        if is_probe:
+            await self.admission.resolve_user(backup.uid)
+            return self.admission.why_not_as(
+                Owner(uid=backup.uid, gid=0, user=backup.user)
+            ).encode()
+        if backup.work:
+            await self.admission.check_files(backup.work)
+            if refusal := self.admission.why_never(sender, backup.work):
+                return public_refusal(refusal).encode()
+        if (
+            backup.job not in self._backups
+            and self._open_counts()[backup.node] >= _OPEN_PER_NODE_MAX
+        ):
+            return f"it already holds {_OPEN_PER_NODE_MAX} backups of this node".encode()
+        if backup.is_closed and self._is_reclaimed(backup):
+            return b""  # the old node gave the job up, and the new node may still need the spec
+        try:
+            await self._put(backup)
+        except (CredentialsError, OSError) as error:
+            log.warning("job_backup_not_stored", job=backup.job, detail=str(error))
+            return b"it cannot write the backup"
+        return b""
+
+    def keep_migrated(self, job_id: JobId) -> None:
+        """Back up a job that has just left this node, so that its destination need not wait."""
+        job = self.ownership.work.job_table.get(job_id)
+        backup = None if job is None else sent_backup(job)
+        if backup is not None and self._nursery is not None:
+            self._nursery.start_soon(self._put_or_log, backup)
+
+    async def _put_or_log(self, backup: JobBackup) -> None:
+        try:
+            await self._put(backup)
+        except (CredentialsError, OSError) as error:
+            log.warning("job_backup_not_stored", job=backup.job, detail=str(error))
+
+    @property
+    def _folder(self) -> Path:
+        return self.ownership.work.deps.journal.folder / _FOLDER
+
+    def _path(self, backup: JobBackup) -> Path:
+        return self._folder / f"{backup.job}.{backup.node}"
+
+    def _open_counts(self) -> Counter[str]:
+        return Counter(backup.node for backup in self if not backup.is_closed)
+
+    def _is_reclaimed(self, backup: JobBackup) -> bool:
+        command = self.ownership.peers.decrees().reclaimed.get(backup.job)
+        return command is not None and command.epoch > backup.epoch
+
+    async def _put(self, new: JobBackup) -> None:
+        async with self._writing:
+            stored = self._backups.get(new.job, {}).get(new.node)
+            if (backup := merged(stored, new)) == stored:
+                return
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(_write, self._path(backup), encode_backup(backup))
+            self._backups[new.job] = self._backups.pop(new.job, {}) | {new.node: backup}
+
+    async def _reconcile_appeared(self) -> None:
+        """Ask the owners that were out of reach at once, because they may fail before a poll."""
+        if backups := [backup for backup in self if not backup.is_closed]:
+            present = {peer.node_id.hex() for peer in self.ownership.peers.others() if peer.is_here}
+            self._reconciled &= present
+            appeared = present - self._reconciled
+            if due := [
+                backup
+                for backup in backups
+                if backup.node in appeared and not self._is_reclaimed(backup)
+            ]:
+                await self._reconcile(due)
+
+    async def _reconcile(self, held: Sequence[JobBackup]) -> set[tuple[str, str]]:
+        """Close the backups whose end this node missed; return those that no node knows."""
+        if all(backup.is_closed for backup in held):
+            return set()
+        peers = {peer.node_id.hex(): peer for peer in self.roster()}
+        present = [peer for peer in peers.values() if peer.is_here]
+        by_node: dict[str, list[JobBackup]] = {}
+        for backup in held:
+            if not backup.is_closed:
+                peer = peers.get(backup.node)
+                is_current = peer is not None and peer.is_here and not self._is_reclaimed(backup)
+                by_node.setdefault(backup.node if is_current else "", []).append(backup)
+        orphans: set[tuple[str, str]] = set()
+        for node, backups in by_node.items():
+            # The job of an absent node may have moved to any other.
+            asked = [peers[node]] if node else present
+            found = await self.ownership.records_of(asked, [backup.job for backup in backups])
+            answers = {
+                peer.hex(): records
+                for peer, records in found.items()
+                if not isinstance(records, PeerRequestFailed)
+            }
+            for backup in backups:
+                records = {
+                    at: rows[backup.job] for at, rows in answers.items() if backup.job in rows
+                }
+                if any(_closes(backup, at, record) for at, record in records.items()):
+                    await self._put(backup.closed())
+                elif backup.node not in peers or backup.node in answers.keys() - records.keys():
+                    orphans.add((backup.job, backup.node))
+            self._reconciled |= answers.keys() & {node}
+        return orphans
+
+    async def _expire(self) -> None:
+        now = trio.current_time()
+        jobs = self.ownership.work.job_table
+        for (job, node), since in self._orphaned_at.items():
+            if now - since > _ORPHAN_SECONDS:
+                await self._put(self._backups[job][node].closed())
+        async with self._writing:
+            # The journal's record of a migrated job says nothing about its end.
+            closed = [
+                backup
+                for backup in self
+                if backup.is_closed and jobs.get(JobId(backup.job)) is None
+            ]
+            for backup in closed[:-_CLOSED_MAX]:
+                await trio.Path(self._path(backup)).unlink(missing_ok=True)
+                del self._backups[backup.job][backup.node]
+                if not self._backups[backup.job]:
+                    del self._backups[backup.job]
+
+
+def sent_backup(job: Job) -> JobBackup | None:
+    """Return the backup that a source can derive from its record of a migrated job."""
+    if job.spec is None or job.phase not in (Phase.HANDED, Phase.GONE):
+        return None
+    try:
+        work = job.handed_work.encode() or encode_job(job, job.ended_unix_seconds or 0.0)
+    except JobTooLarge:
+        return None
+    return backup_of(job, job.to_node, job.to_name, work)
+
+
+def _closes(backup: JobBackup, node: str, record: PeerJobRecord) -> bool:
+    """Return whether a node's record shows that the job has ended or has a later owner."""
+    if node != backup.node:
+        return record.epoch > backup.epoch and record.phase in (*HELD, Phase.ENDED)
+    if record.epoch < backup.epoch or record.reclaimed_epoch > backup.epoch:
+        return False
+    return record.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED)
+
+
+def _write(path: Path, data: bytes) -> None:
+    if not path.parent.exists():
+        path.parent.mkdir(mode=0o700)
+        sync_folder(path.parent.parent)
+    replace_file(path, data)
+
+
+def _load(folder: Path) -> list[JobBackup]:
+    backups = []
+    for path in sorted(folder.glob("[0-9a-z]*")):
+        try:
+            backups.append(decode_backup(path.read_bytes())[0])
+        except (OSError, Malformed) as error:
+            log.warning("job_backup_unreadable", path=str(path), detail=str(error))
+    return backups

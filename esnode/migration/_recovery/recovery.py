@@ -1,0 +1,339 @@
+"""Finds the jobs of dead nodes in the cluster's backups, and plans where each job resumes."""
+
+import contextlib
+import math
+import os
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Annotated, Any
+
+import msgspec
+import trio
+
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from cluster.rack.migration._cancellation import is_cancellation
+from cluster.rack.migration.commands import Reclaim
+from esnode.federation.fanout import ask_peers, json_parts
+from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.migration._recovery.backup_store import BackupStore, sent_backup
+from esnode.migration._recovery.backups import JobBackup, public_refusal, restarts_by_itself
+from esnode.migration._recovery.reclaim import PeerJobRecord
+from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
+from esnode.migration._transfer.job_wire import decode_job
+from esnode.workloads._model.job import HELD, Phase
+from esnode.workloads._model.spec import JobSpec
+
+BACKUPS_RPC = "job-backups"
+"""The RPC kind. The request is a JSON `_Query`, and the response a list of `HeldBackup`."""
+SCHEMA = "esnode.recovery_plan/1"
+_EPOCHS_AHEAD = 1000
+"""Added to the highest known epoch, in case dead nodes migrated the job further."""
+
+
+class _Query(msgspec.Struct, frozen=True):
+    nodes: Annotated[list[str], msgspec.Meta(max_length=1000)]
+    """Asked for in addition to the nodes that are down in the holder's view."""
+    is_checked: bool = False
+    """Whether to check that each job can run on the holder, which reads the disk."""
+
+
+class HeldBackup(msgspec.Struct, frozen=True, kw_only=True):
+    """A holder's description of a backup, without the spec."""
+
+    backup: JobBackup
+    has_spec: bool
+    is_confirmed: bool = True
+    """False if the holder only sent the job to that node, and would not have learned of its end."""
+    refusal: str = ""
+    resumes_from: str = ""
+    """``checkpoint``, ``start``, or ``interrupted`` if only its user may restart the job."""
+    waiting: str = ""
+    """Why the holder has not applied a reclaim of the job yet."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobRecovery:
+    """The plan for one job of a dead node."""
+
+    backup: JobBackup
+    to_node: NodeId | None = None
+    """None if the job cannot be recovered."""
+    epoch: int = 0
+    resumes_from: str = ""
+    is_signed: bool = False
+    """The operator log already has this reclaim."""
+    reason: str = ""
+
+
+def plan_recovery(
+    held: Sequence[tuple[NodeId, HeldBackup]],
+    records: Mapping[NodeId, PeerJobRecord],
+    reclaim: Reclaim | None,
+    off: Collection[str],
+) -> JobRecovery | None:
+    """Plan the recovery of one job; None if the job is over or is not on a node in `off`.
+
+    `held` has the job's backups by holder, and `records` the responding nodes' records of it.
+    """
+    latest = _latest(copy for _, copy in held)
+    backup = latest.backup
+    if reclaim is not None and reclaim.epoch <= backup.epoch:
+        reclaim = None
+    if reclaim is not None and reclaim.to_node.hex() in off:  # it died before making a backup
+        backup = msgspec.structs.replace(backup, node=reclaim.to_node.hex())
+    if backup.is_closed or backup.node not in off:
+        return None
+    if any(_has_job(record, backup, off) for record in records.values()):
+        return None
+    if not latest.is_confirmed:
+        reason = f"it may have ended; if not, run `esnode job reclaim {backup.job}` on its source"
+        return JobRecovery(backup=backup, reason=reason)
+    holders = [(node, copy) for node, copy in held if copy.has_spec]
+    for node, copy in holders:
+        if reclaim is not None and reclaim.to_node == node:
+            return JobRecovery(
+                backup=backup,
+                to_node=node,
+                epoch=reclaim.epoch,
+                resumes_from=copy.resumes_from,
+                is_signed=True,
+                reason=copy.waiting,
+            )
+    able = [(node, copy) for node, copy in holders if not copy.refusal]
+    if not able:
+        reason = backup.unprotected_reason or "no responding node holds its spec"
+        if holders:
+            reason = f"the node that holds its spec cannot run it: {holders[0][1].refusal}"
+        return JobRecovery(backup=backup, reason=reason)
+    node, copy = max(
+        able,
+        key=lambda pair: (pair[1].resumes_from == "checkpoint", pair[1].backup.version, pair[0]),
+    )
+    epochs = [max(record.epoch, record.reclaimed_epoch) for record in records.values()]
+    epoch = max(backup.epoch, reclaim.epoch if reclaim else 0, *epochs) + _EPOCHS_AHEAD
+    return JobRecovery(backup=backup, to_node=node, epoch=epoch, resumes_from=copy.resumes_from)
+
+
+def _latest(held: Iterable[HeldBackup]) -> HeldBackup:
+    return max(held, key=lambda copy: (copy.backup.epoch, copy.is_confirmed, copy.backup.version))
+
+
+def _has_job(record: PeerJobRecord, backup: JobBackup, powered_off: Collection[str]) -> bool:
+    """Return whether a responding node owns the job, saw it end, or sent it to a live node."""
+    if record.phase in HELD:
+        return True
+    if record.phase == Phase.ENDED:
+        return record.epoch >= backup.epoch
+    is_sent = record.phase == Phase.HANDED or (
+        record.phase == Phase.GONE and backup.epoch < record.epoch != record.reclaimed_epoch
+    )
+    return is_sent and record.epoch >= backup.epoch and record.to_node not in ("", *powered_off)
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class RecoveryPlanner:
+    """Queries and serves the backups of nodes that are down."""
+
+    store: BackupStore
+    admission: JobAdmission
+    """Ignores a drain: a drained node passes a recovered job on."""
+
+    async def answer(self, body: bytes) -> list[bytes]:
+        """Serve a peer's query. Raises `PeerFault`."""
+        try:
+            query = msgspec.json.decode(body, type=_Query)
+        except (msgspec.DecodeError, ValueError, RecursionError):
+            raise Malformed("malformed job backup query") from None
+        return json_parts(await self._held(query))
+
+    async def held_jobs(self, down: Collection[NodeId]) -> list[HeldBackup]:
+        """Return the latest backup of each unfinished job on these nodes or on removed nodes."""
+        roster = self.store.roster()
+        up = [peer for peer in roster if peer.is_here and peer.node_id not in down]
+        local_node = self.store.ownership.peers.own()
+        skipped = {peer.node_id.hex() for peer in (*up, local_node) if peer}
+        by_job, _ = await self._collect(up, _Query(nodes=[node.hex() for node in down][:1000]))
+        latest = [
+            msgspec.structs.replace(
+                _latest(copy for _, copy in held), has_spec=any(copy.has_spec for _, copy in held)
+            )
+            for held in by_job.values()
+        ]
+        unfinished = [
+            copy
+            for copy in latest
+            if copy.is_confirmed and not copy.backup.is_closed and copy.backup.node not in skipped
+        ]
+        recovered = await self._recovered([copy.backup for copy in unfinished], up)
+        return [copy for copy in unfinished if copy.backup.job not in recovered]
+
+    async def _recovered(self, backups: Iterable[JobBackup], up: Iterable[PeerNode]) -> set[str]:
+        """Return the jobs that a new node has taken. Their backups stay open until a poll."""
+        ownership = self.store.ownership
+        reclaims = ownership.peers.decrees().reclaimed
+        reclaimed = {
+            backup.job: backup
+            for backup in backups
+            if backup.job in reclaims and reclaims[backup.job].epoch > backup.epoch
+        }
+        targets = {reclaims[job].to_node for job in reclaimed}
+        asked = [peer for peer in up if peer.node_id in targets]
+        return {
+            job
+            for records in (await ownership.records_of(asked, list(reclaimed))).values()
+            if isinstance(records, dict)
+            for job, backup in reclaimed.items()
+            if job in records and _has_job(records[job], backup, [backup.node])
+        }
+
+    async def plan(self, nodes: Sequence[NodeId]) -> dict[str, Any]:
+        """Describe every member, and the recovery of the jobs on `nodes`.
+
+        Raises:
+            PeerRequestFailed: this node is not in a cluster.
+        """
+        ownership = self.store.ownership
+        local_node = ownership.peers.own()
+        if local_node is None:
+            raise PeerRequestFailed(ownership.peers.why_not_now())
+        roster = self.store.roster()
+        powered_off = [node.hex() for node in nodes]
+        # A recovery relies on silence, so ask every member, even one declared failed.
+        asked = [replace(peer, is_here=True) for peer in roster if not peer.has_left]
+        by_job, errors = await self._collect(
+            asked, _Query(nodes=powered_off, is_checked=bool(powered_off))
+        )
+        latest = {job: _latest(backup for _, backup in held).backup for job, held in by_job.items()}
+        by_job = {
+            job: held for job, held in by_job.items() if powered_off and not latest[job].is_closed
+        }
+        found = await ownership.records_of(
+            [peer for peer in asked if peer.node_id not in errors], list(by_job)
+        )
+        answers = {node: rows for node, rows in found.items() if isinstance(rows, dict)}
+        errors |= {node: str(error) for node, error in found.items() if node not in answers}
+        reclaims = ownership.peers.decrees().reclaimed
+        plans = [
+            plan_recovery(
+                held,
+                {node: rows[job] for node, rows in answers.items() if job in rows},
+                reclaims.get(job),
+                powered_off,
+            )
+            for job, held in sorted(by_job.items())
+        ]
+        return {
+            "schema": SCHEMA,
+            "node": local_node.node_id.hex(),
+            "members": [_describe_member(peer, errors) for peer in (local_node, *roster)],
+            "names": {
+                backup.node: backup.node_name for backup in latest.values() if backup.node_name
+            },
+            "jobs": [_describe_job(plan, ownership.peers.name_of) for plan in plans if plan],
+        }
+
+    async def _collect(
+        self, peers: Sequence[PeerNode], query: _Query
+    ) -> tuple[dict[str, list[tuple[NodeId, HeldBackup]]], dict[NodeId, str]]:
+        """Return the backups by job, and the errors of the peers that did not respond."""
+        cluster = self.store.ownership.peers
+        decode: Callable[[bytes], list[HeldBackup]] = partial(
+            msgspec.json.decode, type=list[HeldBackup]
+        )
+        limits: dict[str, Any] = {"node_seconds": 2.0, "all_seconds": 5.0}
+        if query.is_checked:
+            limits = {"node_seconds": math.inf, "all_seconds": math.inf, "concurrency": 64}
+        results = await ask_peers(
+            cluster, peers, BACKUPS_RPC, msgspec.json.encode(query), decode, **limits
+        )
+        if (local_node := cluster.own()) is not None:
+            results[local_node.node_id] = await self._held(query)
+        by_job: dict[str, list[tuple[NodeId, HeldBackup]]] = {}
+        errors = {}
+        for node, result in results.items():
+            if not isinstance(result, PeerRequestFailed):
+                for copy in result:
+                    by_job.setdefault(copy.backup.job, []).append((node, copy))
+            elif not result.is_refused:  # an older agent holds no backups
+                errors[node] = str(result)
+        reclaims = cluster.decrees().reclaimed
+        return {
+            job: held for job, held in by_job.items() if not is_cancellation(reclaims.get(job))
+        }, errors
+
+    async def _held(self, query: _Query) -> list[HeldBackup]:
+        with trio.move_on_after(FILES_SECONDS):
+            await self.store.loaded.wait()
+        ownership = self.store.ownership
+        up = {peer.node_id.hex() for peer in self.store.roster() if peer.is_here} - {*query.nodes}
+        backups = [(backup, True) for backup in self.store if backup.node not in up]
+        for job in ownership.work.job_table.held(Phase.HANDED, Phase.GONE):
+            stored = self.store.latest(job.id)
+            is_known = stored is not None and stored.epoch >= job.epoch
+            if job.to_node not in up and not is_known and (backup := sent_backup(job)):
+                backups.append((backup, job.phase is Phase.HANDED))
+        held = []
+        for backup, is_confirmed in backups:
+            is_checked = query.is_checked and backup.work
+            refusal, resumes_from = await self._check(backup) if is_checked else ("", "")
+            held.append(
+                HeldBackup(
+                    backup=backup.public(),
+                    has_spec=bool(backup.work),
+                    is_confirmed=is_confirmed,
+                    refusal=refusal,
+                    resumes_from=resumes_from,
+                    waiting=ownership.waiting.get(backup.job, ""),
+                )
+            )
+        return held
+
+    async def _check(self, backup: JobBackup) -> tuple[str, str]:
+        """Return why a job cannot run on this node, and what it would resume from."""
+        await self.admission.check_files(backup.work)
+        if refusal := self.admission.why_never(NodeId.parse(backup.node), backup.work):
+            return public_refusal(refusal), ""
+        spec = decode_job(backup.work).spec
+        if not restarts_by_itself(spec):
+            return "", "interrupted"
+        with trio.move_on_after(FILES_SECONDS):
+            if await trio.to_thread.run_sync(_has_checkpoint, spec, abandon_on_cancel=True):
+                return "", "checkpoint"
+        return "", "start"
+
+
+def _has_checkpoint(spec: JobSpec) -> bool:
+    path = os.path.join(spec.workdir or "", spec.checkpoint_path)
+    if spec.checkpoint == "app" and os.path.isabs(path):
+        with contextlib.suppress(OSError), os.scandir(path) as entries:
+            return any(True for _ in entries)
+    return False
+
+
+def _describe_member(peer: PeerNode, errors: Mapping[NodeId, str]) -> dict[str, Any]:
+    return {
+        "id": peer.node_id.hex(),
+        "name": peer.name,
+        "rack": peer.rack,
+        "serial": None if peer.serial is None else f"{peer.serial:x}",
+        "has_left": peer.has_left,
+        "is_responding": not peer.has_left and peer.node_id not in errors,
+    }
+
+
+def _describe_job(plan: JobRecovery, name_of: Callable[[NodeId], str]) -> dict[str, Any]:
+    backup = plan.backup
+    return {
+        "id": backup.job,
+        "name": backup.name,
+        "user": backup.user or str(backup.uid),
+        "from_node": backup.node,
+        "to_node": None if plan.to_node is None else plan.to_node.hex(),
+        "to_name": None if plan.to_node is None else name_of(plan.to_node),
+        "epoch": plan.epoch or None,
+        "resumes_from": plan.resumes_from or None,
+        "is_signed": plan.is_signed,
+        "reason": plan.reason,
+    }

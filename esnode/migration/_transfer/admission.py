@@ -1,0 +1,229 @@
+"""Admission checks for jobs from other nodes: user policy, files, disk space and capacity."""
+
+from collections.abc import Callable
+from dataclasses import field
+
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from cluster.rack.migration.ownership import digest_of
+from esnode.migration._transfer.job_wire import MigratingJob, decode_job
+from esnode.migration.checkpoints.errors import CheckpointRefused
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._placement.local_scheduler import LocalScheduler
+from esnode.workloads._placement.machine import resource_request_of
+from esnode.workloads._process.runnable import why_not_runnable
+from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.scheduler.filters import usable_gpus
+from esnode.workloads.scheduler.machine import NodeCapacity
+from esnode.workloads.scheduler.request import ResourceRequest
+
+FILES_SECONDS = 3.0
+CACHE_ENTRIES_MAX = 64
+TAKES_NONE = "none"
+TAKES_USERS = "users"
+TAKES_ALL = "all"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalAccounts:
+    """The agent's uid and the local user database."""
+
+    own_uid: int
+    name_of: Callable[[int], str | None]
+    """Maps a uid to a user name; None if the user does not exist."""
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class JobAdmission:
+    """Decides whether this node accepts a remote job, and reserves capacity for it."""
+
+    work: WorkloadManager
+    placer: LocalScheduler
+    account: LocalAccounts
+    takes: str
+    """The `jobs_from_peers` policy: `TAKES_NONE`, `TAKES_USERS` (all but root) or `TAKES_ALL`."""
+    unix_clock: Callable[[], float]
+    why_closed: Callable[[], str]
+    """Why this node accepts no new jobs; empty if it does."""
+    check_room: Callable[[int], None]
+    """Raises `CheckpointRefused` if a checkpoint of the given size in bytes does not fit."""
+    _names: dict[int, str | None] = field(default_factory=dict)
+    _lacking: dict[bytes, str] = field(default_factory=dict)
+    """Missing-file errors, by job digest."""
+    _crowded: dict[bytes, str] = field(default_factory=dict)
+    """Disk space errors, by job digest."""
+    scheduler = FieldAlias[LocalScheduler]("placer")
+
+    async def resolve_user(self, uid: int) -> None:
+        """Resolve and cache a user name, with a timeout because directory services can hang."""
+        with trio.move_on_after(FILES_SECONDS) as lookup:
+            name = await trio.to_thread.run_sync(self.account.name_of, uid, abandon_on_cancel=True)
+        # Only now: a concurrent check of the same user still needs the previous result.
+        self._names.pop(uid, None)
+        if not lookup.cancelled_caught:
+            self._names[uid] = name
+        while len(self._names) > CACHE_ENTRIES_MAX:
+            del self._names[next(iter(self._names))]
+
+    async def check_files(self, work: bytes) -> None:
+        """Check that the job's files exist and cache the result for the admission check."""
+        try:
+            decoded = decode_job(work)
+        except Malformed:
+            return  # `why_never` rejects the job
+        await self.resolve_user(decoded.owner.uid)
+        reason = "checking the job's files on the destination timed out"
+        with trio.move_on_after(FILES_SECONDS):
+            reason = await trio.to_thread.run_sync(
+                why_not_runnable, decoded.spec, decoded.paths, abandon_on_cancel=True
+            )
+        _remember(self._lacking, work, reason)
+
+    async def check_disk_space(self, work: bytes) -> None:
+        """Check for checkpoint disk space before the source stops the job; cache the result."""
+        try:
+            saved_bytes = decode_job(work).saved_bytes
+        except Malformed:
+            return
+        reason = ""
+        if saved_bytes:
+            reason = "checking disk space for the checkpoint on the destination timed out"
+            with trio.move_on_after(FILES_SECONDS):
+                reason = await trio.to_thread.run_sync(
+                    self._why_no_disk_space, saved_bytes, abandon_on_cancel=True
+                )
+        _remember(self._crowded, work, reason)
+
+    def _why_no_disk_space(self, saved_bytes: int) -> str:
+        try:
+            self.check_room(saved_bytes)
+        except CheckpointRefused as refused:
+            return str(refused)
+        return ""
+
+    async def preflight(self, source: NodeId, work: bytes) -> str:
+        """Return why a reservation would fail even with free capacity; empty if it would not."""
+        await self.check_files(work)
+        await self.check_disk_space(work)
+        return self._why_refused(source, work)
+
+    def _why_refused(self, source: NodeId, work: bytes) -> str:
+        return self.why_never(source, work) or self._crowded.get(digest_of(work), "")
+
+    def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
+        """Reserve capacity for a job; return the reason on failure, else an empty string."""
+        if refusal := self._why_refused(giver, work):
+            return refusal
+        if not self.work.deps.gate.is_open:
+            return f"job starts are blocked on the node: {self.work.deps.gate.reason}"
+        decoded = decode_job(work)
+        stored_job = Job(
+            id=JobId(job),
+            epoch=1,
+            phase=Phase.RUNNING,
+            spec=decoded.spec,
+            owner=decoded.owner,
+            waits_since_unix_seconds=decoded.waits_since_unix_seconds,
+        )
+        now = self.unix_clock()
+        job_table = self.work.job_table
+        snapshot = self.work.snapshot
+        refusals = self.scheduler.keep_place(stored_job, job_table, snapshot, now)
+        if refusals and decoded.is_room_wanted:
+            refusals = self.scheduler.promise_room(stored_job, job_table, snapshot, now)
+        return "; ".join(refusals)
+
+    def why_never(self, giver: NodeId, work: bytes) -> str:
+        """Return why the job cannot run here even with free capacity; empty if it can."""
+        if self.work.error:
+            return f"the destination is not accepting jobs: {self.work.error}"
+        closed = self.why_closed()
+        if closed:
+            return closed
+        try:
+            decoded = decode_job(work)
+        except Malformed as malformed:
+            return str(malformed)
+        file_error = self._lacking.get(digest_of(work), "")
+        return self.why_not_as(decoded.owner) or self._why_not_here(decoded) or file_error
+
+    def why_not_as(self, owner: Owner) -> str:
+        """Return why this user's remote jobs are rejected; empty if they are accepted."""
+        account = self.account
+        if self.takes == TAKES_NONE:
+            return 'the destination rejects remote jobs (jobs_from_peers = "none")'
+        if owner.uid == 0 and self.takes != TAKES_ALL:
+            return (
+                "the destination rejects remote jobs that run as root; set "
+                'jobs_from_peers = "all" there and restart its agent'
+            )
+        if account.own_uid not in (0, owner.uid):
+            return (
+                f"the destination's agent can only run jobs as its own user, uid {account.own_uid}"
+            )
+        if owner.uid not in self._names:
+            return f"lookup of user {owner.uid} failed on the destination"
+        name = self._names[owner.uid]
+        if name is None:
+            return f"user {owner.uid} ({owner.user}) does not exist on the destination"
+        if owner.user and name != owner.user:
+            return f"user {owner.uid} is {owner.user} on the source but {name} on the destination"
+        return ""
+
+    def drop_place(self, job: str) -> None:
+        """Release the job's reservation."""
+        self.scheduler.drop_place(JobId(job))
+
+    def _why_not_here(self, work: MigratingJob) -> str:
+        spec = work.spec
+        snapshot = self.work.snapshot
+        name = self.scheduler.node()
+        if spec.nodes and name.name not in spec.nodes and name.id not in spec.nodes:
+            return "the destination is not in the job's placement.nodes"
+        if spec.racks and name.rack not in spec.racks:
+            return "the destination is not in the job's placement.racks"
+        if spec.is_pinned:
+            return "the job is pinned to its node"
+        if snapshot is None:
+            return "the node has no telemetry yet"
+        if not spec.gpu_count:
+            return ""
+        stored_job = Job(id=JobId("0"), epoch=1, phase=Phase.RUNNING, spec=spec)
+        machine = self.scheduler.machine(self.work.job_table, snapshot, self.unix_clock())
+        request = resource_request_of(stored_job)
+        count = len(usable_gpus(request, with_healthy_gpus(machine, request)))
+        if count < spec.gpu_count:
+            return f"the job needs {spec.gpu_count} GPUs; suitable GPUs on the destination: {count}"
+        return ""
+
+
+def _remember(known: dict[bytes, str], work: bytes, reason: str) -> None:
+    known.pop(digest_of(work), None)
+    known[digest_of(work)] = reason
+    while len(known) > CACHE_ENTRIES_MAX:
+        del known[next(iter(known))]
+
+
+def with_healthy_gpus(machine: NodeCapacity, need: ResourceRequest) -> NodeCapacity:
+    """Return the node as if all GPUs were cool and responsive.
+
+    The reservation already passed every filter, so a brief GPU fault must not cause the ownership
+    token to be declined permanently.
+    """
+    gpus = (
+        replace(
+            gpu,
+            is_up=True,
+            is_taking_work=True,
+            margin_celsius=None,
+            model=gpu.model or next(iter(need.gpu_models), ""),
+            memory_total_bytes=gpu.memory_total_bytes or need.gpu_memory_bytes,
+        )
+        for gpu in machine.gpus
+    )
+    return replace(machine, gpus=tuple(gpus))

@@ -1,0 +1,365 @@
+"""Destination side of checkpoint migration: fetch, restore and garbage collection."""
+
+import os
+import random
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from math import inf
+from pathlib import Path
+
+import structlog
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.errors import PeerFault
+from cluster.base.ids import NodeId
+from cluster.rack.migration.destination import FetchCheckpoint, Progress
+from cluster.rack.migration.messages import Stage
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.migration._transfer.verified_checkpoints import VerifiedCheckpoints
+from esnode.migration.checkpoints.blocking import DiskThreadPool
+from esnode.migration.checkpoints.cleanup import remove_folders
+from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
+from esnode.migration.checkpoints.errors import CheckpointRefused
+from esnode.migration.checkpoints.fetch_state import FetchSettings
+from esnode.migration.checkpoints.manifest import MANIFEST_BYTES_MAX, Digest
+from esnode.migration.checkpoints.requests import CHECKPOINT_RPC, TransferId
+from esnode.migration.checkpoints.restore import FileOwner, restore_checkpoint
+from esnode.migration.checkpoints.safe_open import TreeLocation
+from esnode.migration.checkpoints.shared_storage import verify_shared
+from esnode.migration.checkpoints.staging import DeclaredSize, StagingArea
+from esnode.migration.checkpoints.transport import TransferFailed, TransferRefused
+from esnode.migration.checkpoints.workdir import WorkdirSwap, restore_times
+from esnode.runtime.expiry_file import StoredExpiryClock
+from esnode.workloads._model.ids import JobId, is_job_id
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.job import Owner as JobOwner
+from esnode.workloads._model.retention import ENDED_KEPT_SECONDS
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._process.adapters import AdapterFailed
+from esnode.workloads._process.launch import WORK
+from esnode.workloads.manager import WorkloadManager
+
+log = structlog.get_logger("esnode.jobs")
+
+RETENTION_SECONDS = 600.0
+"""Retention of a staged checkpoint after it was restored or last referenced."""
+MANIFESTS_BYTES_MAX = 2 * MANIFEST_BYTES_MAX
+"""Limit on the total declared size of manifests held in memory."""
+COLLECT_SECONDS = 60.0
+REMOVE_SECONDS = 600.0
+"""Timeout for deleting unused checkpoints."""
+
+
+def needs_checkpoint_transfer(job: Job) -> bool:
+    """Return whether the job may have a checkpoint that must migrate with it."""
+    if job.spec is None or job.spec.checkpoint != "app":
+        return False
+    is_shared = job.spec.checkpoint_is_shared and not why_not_transferable(job.spec)
+    return bool(job.attempt or job.data_digest or (is_shared and job.history.attempts))
+
+
+def why_not_transferable(spec: JobSpec) -> str:
+    """Return why the job's checkpoint cannot migrate; empty if it can.
+
+    Both nodes check this: the agent never copies from or to a path chosen by a job or a peer.
+    """
+    if spec.checkpoint_path.startswith("/"):
+        if spec.checkpoint_is_shared:
+            return ""
+        return (
+            "an absolute checkpoint.path is not copied: set checkpoint.shared if it is on shared "
+            "storage, or use a relative path"
+        )
+    if spec.checkpoint_is_shared and spec.workdir is None:
+        return (
+            "checkpoint.shared needs a workdir on shared storage: set workdir, or remove "
+            "checkpoint.shared"
+        )
+    if spec.workdir is not None and not spec.checkpoint_is_shared:
+        return (
+            "the checkpoint is in a node-local workdir: set checkpoint.shared if the workdir is "
+            "on shared storage, or remove workdir"
+        )
+    return ""
+
+
+def checkpoint_location(spec: JobSpec, folder: Path) -> TreeLocation:
+    """Return the job's checkpoint location; `folder` is the job's state directory."""
+    if spec.checkpoint_path.startswith("/"):
+        return TreeLocation(base=Path("/"), within=spec.checkpoint_path.lstrip("/"))
+    if spec.workdir is not None:
+        return TreeLocation(base=Path(spec.workdir), within=_relative_path(spec))
+    return TreeLocation(base=folder, within="/".join(filter(None, (WORK, _relative_path(spec)))))
+
+
+def _relative_path(spec: JobSpec) -> str:
+    return "" if spec.checkpoint_path == "." else spec.checkpoint_path
+
+
+def owner_id_of(owner: JobOwner) -> int | None:
+    """Return the uid that must own all checkpoint files; None (unrestricted) for root."""
+    return owner.uid or None
+
+
+@dataclass(slots=True, eq=False)
+class _Transfer:
+    pull: CheckpointDownload
+    manifest_bytes: int
+    error: str = ""
+    """The transfer error; empty while in progress."""
+
+
+@dataclass(slots=True, eq=False)
+class _PeerTransport:
+    peers: MigrationPeers
+    source: NodeId
+
+    async def ask(self, question: bytes) -> tuple[bytes, ...]:
+        try:
+            return (await self.peers.ask(self.source, CHECKPOINT_RPC, question),)
+        except PeerRequestFailed as failed:
+            raise (TransferRefused if failed.is_refused else TransferFailed)(str(failed)) from None
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class CheckpointReceiver:
+    """Fetches, restores and expires the checkpoints of inbound jobs."""
+
+    work: WorkloadManager
+    neighbours: MigrationPeers
+    staging: StagingArea
+    threads: DiskThreadPool
+    clock: Callable[[], float]
+    unix_clock: Callable[[], float]
+    rng: random.Random
+    kept_job: Callable[[JobId], Job | None]
+    """Looks up a remote job that has a reservation on this node."""
+    settings: FetchSettings = field(default_factory=FetchSettings)
+    _coming: dict[bytes, _Transfer] = field(default_factory=dict)
+    """Transfers, until they complete or their error is reported."""
+    _whole: set[bytes] | None = None
+    """Complete checkpoints, cached so that RPCs never wait for the disk; None until loaded."""
+    _last_used_at: dict[bytes, float] = field(default_factory=dict)
+    """Time of each checkpoint's last reference, on the agent's clock."""
+    _needed: set[bytes] = field(default_factory=set)
+    """Digests to retain. Mutate in place: cleanup threads, even abandoned ones, read this set."""
+    _verified: VerifiedCheckpoints = field(init=False)
+    _expiry: StoredExpiryClock | None = None
+    _nursery: trio.Nursery | None = None
+    peers = FieldAlias[MigrationPeers]("neighbours")
+
+    def __post_init__(self) -> None:
+        self._verified = VerifiedCheckpoints(self.work.deps.journal.folder, self.threads)
+
+    async def run(self) -> None:
+        """Run transfers and garbage collection until cancelled."""
+        await self.work.started.wait()
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            while self._whole is None:
+                await self._load_staged()
+            while True:
+                await self._collect()
+                await trio.sleep(COLLECT_SECONDS)
+
+    async def _load_staged(self) -> None:
+        """Load checkpoints staged before the agent restarted."""
+        try:
+            staged = await self.threads.run(self.staging.folder, self.staging.held)
+            verified = await self._verified.read()
+        except CheckpointRefused as refused:
+            log.warning("checkpoints_not_read", detail=str(refused))
+            await trio.sleep(COLLECT_SECONDS)
+            return
+        here = (*(checkpoint.claim.digest for checkpoint in staged), *verified)
+        self._last_used_at |= dict.fromkeys(here, self.clock())
+        self._whole = {
+            checkpoint.claim.digest for checkpoint in staged if checkpoint.is_whole
+        } | verified
+
+    def progress_of(self, digest: bytes) -> Progress:
+        """Return transfer progress. An error is reported once, then the fetch can be retried.
+
+        Raises:
+            PeerFault: staged checkpoints are not loaded yet.
+        """
+        if self._whole is None:
+            raise PeerFault("the destination has not loaded its checkpoints yet; retry")
+        transfer = self._coming.get(digest)
+        if transfer is None:
+            if digest in self._whole:
+                self._mark_in_use(digest)  # the caller is about to rely on the checkpoint
+            return Progress(is_whole=digest in self._whole)
+        if transfer.error:
+            del self._coming[digest]
+            return Progress(trouble=transfer.error)
+        progress = transfer.pull.progress()
+        return Progress(verified_bytes=0 if progress is None else progress.verified_bytes)
+
+    def fetch(self, fetch: FetchCheckpoint) -> None:
+        """Start fetching a checkpoint unless the transfer is already running."""
+        stage = fetch.stage
+        if stage.digest in self._coming or self._nursery is None:
+            return
+        self._mark_in_use(stage.digest)
+        claim = DeclaredSize(
+            digest=Digest(stage.digest),
+            manifest_bytes=stage.manifest_bytes,
+            content_bytes=stage.data_bytes,
+            entries_count=stage.entries_count,
+        )
+        transfer_id = TransferId(job=stage.job, epoch=stage.epoch, digest=claim.digest)
+        download = CheckpointDownload(
+            DownloadTicket(passage=transfer_id, claim=claim, token=stage.token),
+            carrier=_PeerTransport(self.peers, fetch.giver),
+            staging=self.staging,
+            threads=self.threads,
+            clock=self.clock,
+            rng=self.rng,
+            settings=self.settings,
+        )
+        held_bytes = sum(
+            transfer.manifest_bytes for transfer in self._coming.values() if not transfer.error
+        )
+        transfer = self._coming[stage.digest] = _Transfer(download, stage.manifest_bytes)
+        if held_bytes + stage.manifest_bytes > MANIFESTS_BYTES_MAX:
+            transfer.error = "the destination is busy with other checkpoint manifests; try again"
+            return
+        self._nursery.start_soon(self._run_transfer, transfer, stage)
+
+    def _mark_in_use(self, digest: bytes) -> None:
+        self._last_used_at[digest] = self.clock()
+        self._needed.add(digest)
+
+    async def _run_transfer(self, transfer: _Transfer, stage: Stage) -> None:
+        try:
+            await self._download(transfer.pull, stage)
+        except CheckpointRefused as refused:
+            transfer.error = str(refused)
+            log.warning("checkpoint_not_fetched", detail=transfer.error)
+        else:
+            assert self._whole is not None
+            self._whole.add(stage.digest)
+            del self._coming[stage.digest]
+        self._mark_in_use(stage.digest)
+
+    async def _download(self, download: CheckpointDownload, stage: Stage) -> None:
+        job = self.kept_job(JobId(stage.job))
+        if job is None or job.spec is None:
+            raise CheckpointRefused("the job no longer has a reservation on the destination")
+        fault = why_not_transferable(job.spec)
+        if not fault and stage.is_shared != job.spec.checkpoint_is_shared:
+            fault = "the transfer does not match the job's checkpoint.shared setting"
+        if fault:
+            raise CheckpointRefused(fault)
+        if not stage.is_shared:
+            await download.run()
+            return
+        # Only a source older than 0.6.0 offers hashes of a shared checkpoint; see `preflight`.
+        manifest = await download.manifest()
+        location = checkpoint_location(job.spec, Path("/"))  # shared, so not in the job folder
+        digest = Digest(stage.digest)
+        owner_id = owner_id_of(job.owner)
+        await verify_shared(location, manifest, digest, self.threads, owner_id=owner_id)
+        await self._verified.add(stage.digest)
+
+    async def lay_out(self, job: Job) -> None:
+        """Restore a migrated checkpoint into the job's workdir, once. Raises `AdapterFailed`."""
+        if job.spec is None or not _has_copied_checkpoint(job):
+            return
+        swap = self._workdir_swap(job)
+        run = partial(self.threads.run, seconds=REMOVE_SECONDS)
+        try:
+            if await run(swap.folder, swap.laid_unix_seconds) is not None:
+                return
+            if fault := why_not_transferable(job.spec):
+                raise AdapterFailed(fault)
+            if not await run(swap.folder, swap.is_built):
+                await self._build(job, job.spec, swap)
+            await run(swap.folder, swap.move_in)
+        except CheckpointRefused as refused:
+            raise AdapterFailed(str(refused)) from None
+
+    async def _build(self, job: Job, spec: JobSpec, swap: WorkdirSwap) -> None:
+        digest = Digest(bytes.fromhex(job.data_digest))
+        staged = await self.threads.run(swap.folder, partial(self.staging.find, digest))
+        if staged is None or not staged.is_whole:
+            raise AdapterFailed("the checkpoint to resume from is missing on the job's node")
+        owner = None
+        if os.geteuid() == 0:
+            owner = FileOwner(user_id=job.owner.uid, group_id=job.owner.gid)
+        await restore_checkpoint(staged, swap.new, owner, self.threads, within=_relative_path(spec))
+        await self.threads.run(swap.folder, swap.built)
+
+    def _workdir_swap(self, job: Job) -> WorkdirSwap:
+        mark = f"{job.came_epoch} {job.data_digest}\n"
+        return WorkdirSwap(folder=self.work.folder_of(job.id), work=WORK, mark=mark)
+
+    async def _collect(self) -> None:
+        """Delete unused checkpoints and the directories of expired jobs."""
+        run = partial(self.threads.run, seconds=REMOVE_SECONDS)
+        swaps = {
+            job.id: self._workdir_swap(job)
+            for job in self.work.job_table
+            if _has_copied_checkpoint(job)
+        }
+        folder = self.work.deps.journal.folder
+        try:
+            advance = partial(self._advance_expiry, folder, self.clock(), self.unix_clock())
+            expiry = await self.threads.run(folder, advance)
+        except CheckpointRefused as refused:
+            log.warning("checkpoint_not_removed", detail=str(refused))
+            return
+        try:
+            restored_at = await run(self.staging.folder, partial(restore_times, swaps))
+            self._expire_unused(restored_at, expiry.cutoff_unix_seconds(RETENTION_SECONDS))
+            await run(self.staging.folder, partial(self.staging.collect, self._needed))
+        except CheckpointRefused as refused:
+            log.warning("checkpoint_not_removed", detail=str(refused))
+        since = expiry.cutoff_unix_seconds(ENDED_KEPT_SECONDS)
+        remove = partial(remove_folders, folder, self._is_forgotten)
+        try:
+            await run(folder, partial(remove, unchanged_since_unix_seconds=since))
+        except CheckpointRefused as refused:
+            log.warning("job_folder_not_removed", detail=str(refused))
+
+    def _advance_expiry(self, folder: Path, now: float, unix_seconds: float) -> StoredExpiryClock:
+        self._expiry = self._expiry or StoredExpiryClock(folder / "clock.json")
+        self._expiry.advance(now, unix_seconds)
+        return self._expiry
+
+    def _expire_unused(self, restored_at: Mapping[JobId, float | None], oldest_unix: float) -> None:
+        """Drop unused checkpoints from memory, before they are deleted from disk."""
+        oldest = self.clock() - RETENTION_SECONDS
+        self._last_used_at = {
+            digest: at
+            for digest, at in self._last_used_at.items()
+            if at > oldest or (digest in self._coming and not self._coming[digest].error)
+        }
+        self._coming = {
+            key: transfer for key, transfer in self._coming.items() if key in self._last_used_at
+        }
+        held = [
+            job
+            for job in self.work.job_table
+            if (job.is_held or job.is_unfinished) and _has_copied_checkpoint(job)
+        ]
+        unrestored = (
+            job.data_digest for job in held if (restored_at.get(job.id) or inf) > oldest_unix
+        )
+        needed = {*self._last_used_at, *map(bytes.fromhex, unrestored)}
+        self._needed |= needed
+        self._needed &= needed
+        if self._whole is not None:
+            self._whole &= self._needed
+            self._verified.let_go(self._needed)
+
+    def _is_forgotten(self, name: str) -> bool:
+        return is_job_id(name) and self.work.job_table.get(JobId(name)) is None
+
+
+def _has_copied_checkpoint(job: Job) -> bool:
+    """Return whether the job arrived with a copied checkpoint."""
+    return bool(job.data_digest) and job.spec is not None and not job.spec.checkpoint_is_shared

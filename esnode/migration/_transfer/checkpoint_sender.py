@@ -1,0 +1,203 @@
+"""Source side of checkpoint migration: check the directory, then offer it to one destination."""
+
+import contextlib
+from functools import partial
+
+from cluster.base.ids import NodeId
+from cluster.rack.migration.effects import Checkpoint
+from esnode.federation.fanout import UNSUPPORTED
+from esnode.migration._transfer.checkpoint_receiver import (
+    CheckpointReceiver,
+    checkpoint_location,
+    needs_checkpoint_transfer,
+    owner_id_of,
+    why_not_transferable,
+)
+from esnode.migration._transfer.outbound import CheckpointProvider, NoCheckpoint, OutboundMigration
+from esnode.migration._transfer.preflight import PreflightClient, PreflightUnsupported
+from esnode.migration.checkpoints.blocking import DiskThreadPool, DiskTimeout
+from esnode.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
+from esnode.migration.checkpoints.requests import TransferId
+from esnode.migration.checkpoints.safe_open import TreeLocation, opened_folder
+from esnode.migration.checkpoints.server import CheckpointOffer, CheckpointServer
+from esnode.migration.checkpoints.shared_storage import sync_checkpoint
+from esnode.migration.checkpoints.tree import SURVEY_SECONDS, hash_tree, scan_tree
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job
+from esnode.workloads._process.adapters import AdapterFailed
+from esnode.workloads.manager import WorkloadManager
+
+ESTIMATE_SECONDS = 5.0
+"""Timeout for estimating checkpoint size; enough for about 100,000 files."""
+_SCAN_ATTEMPTS = 3
+
+
+class CheckpointSender(CheckpointProvider):
+    """Offers the checkpoints of this node's jobs for transfer."""
+
+    def __init__(
+        self,
+        work: WorkloadManager,
+        serving: CheckpointServer,
+        threads: DiskThreadPool,
+        luggage: CheckpointReceiver,
+    ):
+        self._preflight = PreflightClient(luggage.peers)
+        self._work = work
+        self._server = serving
+        self._threads = threads
+        self._checkpoints = luggage
+        self._transfer_ids = dict[JobId, TransferId]()
+
+    async def refusal_reason(self, job: Job, to: NodeId) -> str:
+        """Return why a migration to the node would fail, without disturbing the job."""
+        try:
+            saved_bytes = await self._check(job, to, is_stop_next=False)
+            if not _is_shared(job):  # the check of shared storage includes admission
+                with contextlib.suppress(PreflightUnsupported):
+                    await self._preflight.check_admission(job, to, saved_bytes)
+        except CheckpointRefused as refused:
+            return str(refused)
+        return ""
+
+    async def prepare(self, job: Job, to: NodeId) -> None:
+        """Check the checkpoint, and flush a shared one, just before the job is stopped.
+
+        Raises:
+            NoCheckpoint: the checkpoint cannot be transferred.
+        """
+        try:
+            await self._check(job, to, is_stop_next=True)
+        except CheckpointRefused as refused:
+            raise NoCheckpoint(str(refused)) from None
+
+    async def _check(self, job: Job, to: NodeId, *, is_stop_next: bool) -> int | None:
+        """Return the bytes to copy; None if unknown. Raises `CheckpointRefused`."""
+        if job.spec is None or not needs_checkpoint_transfer(job):
+            return 0
+        if fault := why_not_transferable(job.spec):
+            raise CheckpointRefused(fault)
+        seconds = SURVEY_SECONDS if is_stop_next else ESTIMATE_SECONDS
+        if not job.spec.checkpoint_is_shared:
+            # A job that has not started here still has its files in the staging area.
+            return await self._scan(job, seconds) if job.attempt else None
+        try:
+            await self._preflight.check_shared(job, to, should_flush=is_stop_next)
+        except PreflightUnsupported:
+            await self._check_for_older_agent(job, seconds)
+        return 0
+
+    async def _check_for_older_agent(self, job: Job, seconds: float) -> None:
+        """An agent before 0.6.0 applies the rules for copying to shared storage too."""
+        assert job.spec is not None
+        if job.spec.checkpoint_path.startswith("/"):
+            raise CheckpointRefused(f"the agent {UNSUPPORTED} for an absolute checkpoint.path")
+        try:
+            await self._scan(job, seconds)
+        except CheckpointRefused as refused:
+            raise CheckpointRefused(f"{refused}, or upgrade the destination's agent") from None
+
+    async def _scan(self, job: Job, seconds: float) -> int | None:
+        """Return the checkpoint's size; None if unknown. Raises `CheckpointRefused`."""
+        assert job.spec is not None
+        location = checkpoint_location(job.spec, self._work.folder_of(job.id))
+        scan = partial(_size_bytes, location, owner_id_of(job.owner))
+        try:
+            return await self._threads.run(location, scan, seconds=seconds)
+        except DiskTimeout:
+            if seconds > ESTIMATE_SECONDS:
+                raise
+            return None
+
+    async def __call__(self, trip: OutboundMigration) -> Checkpoint | None:
+        """Hash a stopped job's checkpoint and offer it to the destination only.
+
+        Returns None if there is nothing to transfer: no directory, or verified shared storage.
+
+        Raises:
+            NoCheckpoint: the checkpoint cannot be transferred.
+        """
+        job = self._work.job_table.get(trip.job)
+        if job is None or job.spec is None or not needs_checkpoint_transfer(job):
+            return None
+        if fault := why_not_transferable(job.spec):
+            raise NoCheckpoint(fault)
+        location = checkpoint_location(job.spec, self._work.folder_of(job.id))
+        owner_id = owner_id_of(job.owner)
+        plan = trip.departure.plan
+        try:
+            if job.spec.checkpoint_is_shared:
+                with contextlib.suppress(PreflightUnsupported):
+                    await self._preflight.check_shared(
+                        job, plan.to, should_flush=True, is_final=True
+                    )
+                    return None
+            await self._checkpoints.lay_out(job)  # the job may have arrived but never started
+            if await self._threads.run(location, partial(_is_missing, location)):
+                return None
+            await sync_checkpoint(location, self._threads, owner_id=owner_id)
+            hashed = await hash_tree(location, self._threads, owner_id=owner_id)
+        except (CheckpointRefused, AdapterFailed) as refused:
+            raise NoCheckpoint(f"cannot transfer the checkpoint: {refused}") from None
+        transfer_id = TransferId(job=plan.job, epoch=plan.epoch, digest=hashed.digest)
+        token = self._server.offer(
+            CheckpointOffer(
+                passage=transfer_id,
+                taker_id=plan.to,
+                place=location,
+                manifest=hashed.manifest,
+                encoded=hashed.encoded,
+                marks=hashed.marks,
+                is_shared=job.spec.checkpoint_is_shared,
+            )
+        )
+        self._transfer_ids[trip.job] = transfer_id
+        return Checkpoint(
+            digest=hashed.digest,
+            manifest_bytes=len(hashed.encoded),
+            data_bytes=hashed.manifest.content_bytes,
+            entries_count=len(hashed.manifest.entries),
+            token=token,
+            is_shared=job.spec.checkpoint_is_shared,
+        )
+
+    async def expected_bytes(self, job: Job) -> int | None:
+        """Estimate the size of the checkpoint to transfer; None if unknown."""
+        if job.spec is None or not needs_checkpoint_transfer(job) or job.spec.checkpoint_is_shared:
+            return 0
+        try:
+            return await self._scan(job, ESTIMATE_SECONDS)
+        except CheckpointRefused:  # `prepare` reports it
+            return None
+
+    def forget(self, trip: OutboundMigration) -> None:
+        """Withdraw the checkpoint offer of a finished migration."""
+        transfer_id = self._transfer_ids.pop(trip.job, None)
+        if transfer_id is not None:
+            self._server.withdraw(transfer_id)
+
+
+def _is_shared(job: Job) -> bool:
+    return job.spec is not None and job.spec.checkpoint_is_shared and needs_checkpoint_transfer(job)
+
+
+def _is_missing(location: TreeLocation) -> bool:
+    """Return whether the job has yet to create its directory. A missing base is an error."""
+    with translate_os_errors(location):
+        location.base.stat()
+        try:
+            with opened_folder(location):
+                return False
+        except FileNotFoundError:
+            return True
+
+
+def _size_bytes(location: TreeLocation, owner_id: int | None) -> int | None:
+    """Validate a directory that is in use; return None if it is missing or keeps changing."""
+    for _ in range(_SCAN_ATTEMPTS):
+        try:
+            return sum(file.mark.size_bytes for file in scan_tree(location, owner_id).files())
+        except CheckpointRefused as refused:
+            if not isinstance(refused.__context__, FileNotFoundError):
+                raise
+    return None

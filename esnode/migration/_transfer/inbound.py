@@ -1,0 +1,134 @@
+"""Serves migration requests on the destination node.
+
+Requests are serialized, and a reply is sent only after its record is persisted.
+"""
+
+from collections.abc import Callable
+from dataclasses import field
+
+import structlog
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.durable import StorageError
+from cluster.base.errors import Malformed, PeerFault
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from cluster.rack.migration.destination import (
+    FetchCheckpoint,
+    InboundRecord,
+    InboundRecordKind,
+    MigrationDestination,
+)
+from cluster.rack.migration.messages import (
+    Cancel,
+    Commit,
+    Reserve,
+    Settle,
+    Stage,
+    decode_message,
+    encode_message,
+)
+from esnode.federation.peers import MigrationPeers
+from esnode.migration._transfer.admission import JobAdmission
+from esnode.migration._transfer.job_wire import decode_owner
+from esnode.migration._transfer.machine_wire import encode_machine
+from esnode.migration._transfer.ownership import record_of
+from esnode.workloads._model.ids import BadJobId, JobId, parse_job_id
+from esnode.workloads._model.job import InvalidJobTransition
+from esnode.workloads._placement.local_scheduler import LocalScheduler
+from esnode.workloads.manager import WorkloadManager
+
+log = structlog.get_logger("esnode.jobs")
+
+EXPIRE_SECONDS = 5.0
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class InboundMigrations:
+    """Handles inbound migration and capacity requests."""
+
+    work: WorkloadManager
+    placer: LocalScheduler
+    neighbours: MigrationPeers
+    arrivals: MigrationDestination
+    clock: Callable[[], float]
+    unix_clock: Callable[[], float]
+    why_closed: Callable[[], str]
+    judge: JobAdmission
+    tell: Callable[[str, JobId, str], None]
+    fetch: Callable[[FetchCheckpoint], None]
+    _turn: trio.Lock = field(default_factory=trio.Lock)
+    peers = FieldAlias[MigrationPeers]("neighbours")
+    scheduler = FieldAlias[LocalScheduler]("placer")
+    admission = FieldAlias[JobAdmission]("judge")
+
+    async def run(self) -> None:
+        """Expire abandoned reservations until cancelled."""
+        while True:
+            await trio.sleep(EXPIRE_SECONDS)
+            self.arrivals.advance(self.clock())
+            if self.arrivals.places:
+                gone = [peer.node_id for peer in self.peers.others() if not peer.is_here]
+                self.arrivals.give_up(gone)
+
+    async def answer_job(self, asker: NodeId, body: bytes) -> bytes:
+        """Serve one migration request from a source node. Raises `PeerFault` to refuse it."""
+        question = decode_message(body)
+        if not isinstance(question, Reserve | Cancel | Stage | Commit | Settle):
+            raise Malformed("expected a request, got a reply")
+        try:
+            parse_job_id(question.job)
+        except BadJobId:
+            raise Malformed("invalid job id") from None
+        if self.work.error:
+            raise PeerFault(f"the destination is not accepting jobs: {self.work.error}")
+        if isinstance(question, Commit) and not self.peers.is_signed(question.signed_token):
+            raise PeerFault("the ownership token is not signed by its source node")
+        if isinstance(question, Reserve | Commit):
+            await self.admission.check_files(question.work)
+        if isinstance(question, Reserve):
+            await self.admission.check_disk_space(question.work)
+        async with self._turn:
+            self.arrivals.advance(self.clock())
+            answer = self.arrivals.receive(question, asker, self.clock())
+            if answer.record is not None:
+                await self._persist(answer.record)
+        if answer.fetch is not None:
+            self.fetch(answer.fetch)
+        return encode_message(answer.reply)
+
+    async def answer_machine(self, body: bytes) -> bytes:
+        """Report this node's capacity for the requested user. Raises `PeerFault` if unknown."""
+        snapshot = self.work.snapshot
+        if snapshot is None or self.work.error:
+            raise PeerFault(self.work.error or "the node has no telemetry yet")
+        gate = self.work.deps.gate
+        owner = decode_owner(body)
+        await self.admission.resolve_user(owner.uid)
+        refusal = self.admission.why_not_as(owner)
+        machine = self.scheduler.machine_with_yields(
+            self.work.job_table, snapshot, self.unix_clock()
+        )
+        reason = self.why_closed() or refusal or ("" if gate.is_open else gate.reason)
+        return encode_machine(replace(machine, gate_reason=reason))
+
+    async def _persist(self, record: InboundRecord) -> None:
+        job = JobId(record.job)
+        try:
+            journal_record = record_of(record, now_unix_seconds=self.unix_clock())
+            await self.work.deps.journal.add(journal_record)
+        except StorageError as failed:
+            log.warning("job_not_taken", job=job, detail=str(failed))
+            raise PeerFault(f"journal write failed on the destination: {failed}") from None
+        except InvalidJobTransition as contradicted:
+            raise PeerFault(str(contradicted)) from None
+        if record.kind is InboundRecordKind.ACCEPTED:
+            self.scheduler.expect(job)  # before the reservation is released
+        self.arrivals.kept(record)
+        source_name = self.peers.name_of(record.source)
+        if record.kind is InboundRecordKind.ACCEPTED:
+            self.tell("came", job, f"from {source_name}")
+            self.work.wake()
+        elif record.kind is InboundRecordKind.DECLINED:
+            self.tell("declined", job, f"to {source_name}: {record.reason}")

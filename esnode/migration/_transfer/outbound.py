@@ -1,0 +1,401 @@
+"""Drives one outbound migration by executing the effects of its `MigrationSource`.
+
+After an agent restart, the migration resumes from the journal.
+"""
+
+from collections.abc import Callable
+from dataclasses import field
+
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.durable import StorageError
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from cluster.rack.migration.effects import (
+    Checkpoint,
+    Effect,
+    Input,
+    JobStopped,
+    MigrationCancelled,
+    MigrationEnded,
+    MigrationStep,
+    OutboundRecordKind,
+    PersistFailed,
+    PersistOutcome,
+    SendRequest,
+    Stop,
+    TransferOwnership,
+    WritePersisted,
+)
+from cluster.rack.migration.messages import (
+    Cancel,
+    Question,
+    Reply,
+    Superseded,
+    decode_message,
+    encode_message,
+)
+from cluster.rack.migration.source import MigrationSource
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.migration._transfer.job_wire import with_history
+from esnode.migration._transfer.ownership import end_record, handed_record, ownership_token_for
+from esnode.migration._transfer.step_names import step_text
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
+from esnode.workloads._model.records import StopPurpose
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.manager import WorkloadManager
+
+JOB = "job"
+"""The peer RPC kind."""
+POLL_SECONDS = 0.5
+"""Fallback poll interval while the job stops."""
+CANCEL_SECONDS = 3.0
+BY = "esnode"
+SAVE_TIMED_OUT = (
+    "the job neither wrote its ready file (checkpoint_ready by default) nor exited within "
+    "checkpoint.timeout, and keeps running"
+)
+
+
+class NoCheckpoint(Exception):
+    """The job's checkpoint cannot be transferred."""
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class MigrationDependencies:
+    """The dependencies of an outbound migration."""
+
+    work: WorkloadManager
+    neighbours: MigrationPeers
+    clock: Callable[[], float]
+    unix_clock: Callable[[], float]
+    checkpoint_of: "CheckpointProvider"
+    tell: Callable[["OutboundMigration", str], None]
+    """Called with a message at every step."""
+    peers = FieldAlias[MigrationPeers]("neighbours")
+
+
+class CheckpointProvider:
+    """Provides a stopped job's checkpoint; this base class provides none."""
+
+    async def __call__(self, trip: "OutboundMigration") -> Checkpoint | None:
+        """Return the checkpoint to transfer, if any. Raises `NoCheckpoint`."""
+        return None
+
+    async def refusal_reason(self, job: Job, to: NodeId) -> str:
+        """Return why a migration to the node would fail, without disturbing the job."""
+        return ""
+
+    async def prepare(self, job: Job, to: NodeId) -> None:
+        """Check the checkpoint just before the job is stopped. Raises `NoCheckpoint`."""
+
+    async def expected_bytes(self, job: Job) -> int | None:
+        """Estimate the size of the checkpoint to transfer; None if unknown."""
+        return 0
+
+    def forget(self, trip: "OutboundMigration") -> None:
+        """Withdraw the checkpoint offer of a finished migration."""
+
+
+@dataclass(slots=True, eq=False)
+class OutboundMigration:
+    """One migration, on its source node."""
+
+    means: MigrationDependencies
+    departure: MigrationSource
+    cause: str
+    """``operator``, ``placement``, ``resumed`` (after a restart) or an evacuation cause."""
+    by: str = BY
+    began_unix_seconds: float = 0.0
+    ended_unix_seconds: float | None = None
+    step_seconds: dict[str, float] = field(default_factory=dict)
+    """Duration of each completed step."""
+    down_since_unix_seconds: float | None = None
+    """When the job stopped; None if it is still running or was only queued."""
+    down_seconds: float | None = None
+    """Time from job stop to the destination's acknowledgement."""
+    last_trouble: str = ""
+    """The last RPC or journal error."""
+    reserved: trio.Event = field(default_factory=trio.Event)
+    """Set once the reservation has succeeded or failed."""
+    decided: trio.Event = field(default_factory=trio.Event)
+    """Set once the job's final ownership is persisted."""
+    is_told: bool = False
+    """The outcome event has been emitted."""
+    _step: MigrationStep | None = None
+    _step_at: float = 0.0
+    _inputs: list[Input] = field(default_factory=list)
+    _woken: trio.Event = field(default_factory=trio.Event)
+    _asking: set[type[Question]] = field(default_factory=set)
+    _nursery: trio.Nursery | None = None
+    _stopping: bool = False
+    has_stopped: bool = False
+    """The job was running and was stopped for this migration."""
+    is_unsaved: bool = False
+    """The checkpoint request timed out."""
+    loss: str = ""
+    """Describes any lost progress."""
+    deps = FieldAlias[MigrationDependencies]("means")
+    last_error = FieldAlias[str]("last_trouble")
+
+    @property
+    def job(self) -> JobId:
+        """The id of the migrating job."""
+        return JobId(self.departure.plan.job)
+
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether the commit is unacknowledged, so only the destination may run the job."""
+        return self.departure.step in (MigrationStep.COMMITTING, MigrationStep.HANDING) and bool(
+            self.last_error
+        )
+
+    @property
+    def line(self) -> str:
+        """The status for display."""
+        name = self.deps.peers.name_of(self.departure.plan.to)
+        if self.is_unanswered:
+            return f"is handed to {name}, which does not answer: {self.last_error}"
+        return f"is migrating to {name} ({step_text(self.departure.step)})"
+
+    def wake(self) -> None:
+        """Recheck the job's state now."""
+        self._woken.set()
+
+    async def run(self) -> None:
+        """Run the migration to completion."""
+        deps = self.deps
+        self.began_unix_seconds = self.began_unix_seconds or deps.unix_clock()
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            effects = self.departure.start(deps.clock())
+            while True:
+                self._note_step()
+                for effect in effects:
+                    await self._carry_out(effect, nursery)
+                if self.departure.is_over:
+                    break
+                effects = await self._next_effects()
+            nursery.cancel_scope.cancel()
+        self.ended_unix_seconds = deps.unix_clock()
+        deps.checkpoint_of.forget(self)
+
+    async def _next_effects(self) -> list[Effect]:
+        departure = self.departure
+        clock = self.deps.clock
+        while True:
+            self._woken = trio.Event()
+            if self._inputs:
+                return departure.receive(self._inputs.pop(0), clock())
+            self._check_stopped()
+            self._check_ownership()
+            if self._inputs:
+                continue
+            deadline = departure.deadline()
+            wait = POLL_SECONDS if deadline is None else max(0.0, deadline - clock())
+            if wait <= 0:
+                return departure.advance(clock())
+            with trio.move_on_after(min(wait, POLL_SECONDS)):
+                await self._woken.wait()
+
+    def _come(self, reply: Input) -> None:
+        self._inputs.append(reply)
+        self._woken.set()
+
+    async def _carry_out(self, effect: Effect, nursery: trio.Nursery) -> None:
+        match effect:
+            case SendRequest(message=Cancel()):
+                with trio.move_on_after(CANCEL_SECONDS):  # final message, best effort
+                    await self._ask(effect)
+            case SendRequest():
+                kind = type(effect.message)
+                if kind not in self._asking:
+                    self._asking.add(kind)
+                    nursery.start_soon(self._ask, effect)
+            case Stop(reason=reason):
+                nursery.start_soon(self._stop, reason)
+            case TransferOwnership(data_digest=data_digest):
+                await self._give(data_digest)
+            case PersistOutcome(what=what, reason=reason):
+                await self._persist(what, reason)
+            case MigrationEnded(step=step, reason=reason):
+                self.deps.tell(self, reason or str(step))
+
+    async def _ask(self, say: SendRequest) -> None:
+        try:
+            answer = await self.deps.peers.ask(say.to, JOB, encode_message(say.message))
+            message = decode_message(answer)
+        except PeerRequestFailed as failed:
+            self.last_error = str(failed)
+            return
+        except Malformed as malformed:
+            self.last_error = f"invalid response: {malformed}"
+            return
+        finally:
+            self._asking.discard(type(say.message))
+        self.last_error = ""
+        if isinstance(message, Reply):
+            self._come(message)
+
+    async def _stop(self, reason: str) -> None:
+        """Checkpoint and stop the job; runs concurrently so the reservation is renewed."""
+        plan = self.departure.plan
+        refusal = self._why_obsolete() or await self._prepare() or self._why_obsolete()
+        if refusal:
+            self._come(MigrationCancelled(reason=refusal))
+            return
+        before = self.deps.work.job_table.get(self.job)
+        if not await save_before_move(self.deps.work, self.job):
+            self.is_unsaved = True
+            self._come(MigrationCancelled(reason=SAVE_TIMED_OUT))
+            return
+        try:
+            await self.deps.work.stop(
+                self.job,
+                StopPurpose.MOVE,
+                by=self.by,
+                reason=reason,
+                to_node=plan.to.hex(),
+                decision=plan.decision,
+            )
+            self.has_stopped = True
+        except JobRefused as refused:
+            job = self.deps.work.job_table.get(self.job)
+            is_queued = job is not None and job.phase is Phase.QUEUED
+            is_stopping = job is not None and job.stop and job.stop.purpose is StopPurpose.MOVE
+            if not is_queued and not is_stopping:
+                self._come(MigrationCancelled(reason=str(refused)))
+                return
+            self.has_stopped = before is not None and before.is_live  # it saved and exited
+        self._stopping = True
+
+    def _why_obsolete(self) -> str:
+        """Placement moves only a job that is still queued, which can change at any await."""
+        job = self.deps.work.job_table.get(self.job)
+        if self.cause == "placement" and job is not None and job.is_live:
+            return "the job has started on the source node"
+        return ""
+
+    async def _prepare(self) -> str:
+        """Return why the checkpoint cannot be transferred; empty if it can."""
+        job = self.deps.work.job_table.get(self.job)
+        try:
+            if job is not None:
+                await self.deps.checkpoint_of.prepare(job, self.departure.plan.to)
+        except NoCheckpoint as refused:
+            return str(refused)
+        return ""
+
+    def _check_ownership(self) -> None:
+        """Detect that an operator's reclaim has superseded the token being committed."""
+        plan = self.departure.plan
+        job = self.deps.work.job_table.get(self.job)
+        if self.departure.step is MigrationStep.COMMITTING and job and job.epoch > plan.epoch + 1:
+            self._come(Superseded(job=plan.job, epoch=plan.epoch, later_epoch=job.epoch))
+
+    def _check_stopped(self) -> None:
+        """Advance once the journal confirms that the job has stopped."""
+        if not self._stopping:
+            return
+        job = self.deps.work.job_table.get(self.job)
+        if job is not None and job.is_live:
+            if job.stop is None or job.stop.purpose is not StopPurpose.MOVE:
+                self._stopping = False
+                self._come(MigrationCancelled(reason="the job was stopped for another reason"))
+            return
+        self._stopping = False
+        if job is None or job.phase is not Phase.QUEUED:
+            self._come(MigrationCancelled(reason="the job has ended"))
+            return
+        self.down_since_unix_seconds = job.ended_unix_seconds if self.has_stopped else None
+        if self.has_stopped and job.progress_lost_unix_seconds == job.ended_unix_seconds:
+            self.loss = job.progress_lost
+        assert self._nursery is not None
+        self._nursery.start_soon(self._describe)
+
+    async def _describe(self) -> None:
+        """Hash the checkpoint; runs concurrently so the reservation is renewed."""
+        try:
+            checkpoint = await self.deps.checkpoint_of(self)
+        except NoCheckpoint as missing:
+            self._come(MigrationCancelled(reason=str(missing)))
+            return
+        if (stopped := self.deps.work.job_table.get(self.job)) is not None:
+            plan = self.departure.plan
+            self.departure.plan = replace(plan, work=with_history(plan.work, stopped))
+        self._come(JobStopped(checkpoint=checkpoint))
+
+    async def _give(self, data_digest: bytes) -> None:
+        """Persist the ownership transfer before sending it. This is the point of no return."""
+        deps = self.deps
+        plan = self.departure.plan
+        local_node = deps.peers.own()
+        if local_node is None:
+            self._come(PersistFailed(reason="the source node is no longer in a cluster"))
+            return
+        try:
+            signed = deps.peers.sign(ownership_token_for(plan, local_node.node_id, data_digest))
+            await deps.work.deps.journal.add(
+                handed_record(
+                    plan,
+                    signed,
+                    deps.peers.name_of(plan.to),
+                    now_unix_seconds=deps.unix_clock(),
+                )
+            )
+        except (StorageError, InvalidJobTransition, PeerRequestFailed) as failed:
+            self._come(PersistFailed(reason=str(failed)))
+            return
+        self._come(WritePersisted(right=signed))
+
+    async def _persist(self, what: OutboundRecordKind, reason: str) -> None:
+        plan = self.departure.plan
+        record = end_record(
+            what, self.job, plan.epoch, reason, now_unix_seconds=self.deps.unix_clock()
+        )
+        try:
+            await self.deps.work.deps.journal.add(record)
+        except StorageError as failed:
+            self.last_error = str(failed)
+            self._come(PersistFailed(reason=str(failed)))
+            return
+        except InvalidJobTransition:
+            pass  # already persisted
+        self.deps.work.wake()
+        self._come(WritePersisted())
+
+    def _note_step(self) -> None:
+        step = self.departure.step
+        now = self.deps.clock()
+        if step is self._step:
+            return
+        if step is not MigrationStep.RESERVING:
+            self.reserved.set()
+        if self.departure.outcome is not None and not self.decided.is_set():
+            self.decided.set()
+            if self.down_since_unix_seconds is not None:
+                self.down_seconds = self.deps.unix_clock() - self.down_since_unix_seconds
+        if self._step is not None:
+            spent = self.step_seconds.get(str(self._step), 0.0) + now - self._step_at
+            self.step_seconds[str(self._step)] = spent
+        self._step = step
+        self._step_at = now
+        if not self.departure.is_over:
+            self.deps.tell(self, self.departure.reason if self.departure.outcome else self.line)
+
+
+async def save_before_move(workloads: WorkloadManager, job_id: JobId) -> bool:
+    """Request a checkpoint if the job needs one; return whether the job may be stopped."""
+    job = workloads.job_table.get(job_id)
+    runner = workloads.runners.get(job_id)
+    if job is None or job.spec is None or job.phase is not Phase.RUNNING or runner is None:
+        return True
+    if job.spec.checkpoint != "app" or job.spec.adapter == "engine":
+        return True
+    if await runner.save(before_stop=True):
+        return True
+    now = workloads.job_table.get(job_id)
+    return now is None or now.phase is not Phase.RUNNING

@@ -1,0 +1,322 @@
+"""Starts, resumes and tracks outbound migrations, and decides whether a job may migrate."""
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+import structlog
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.rack.migration.effects import MigrationPlan, MigrationStep
+from cluster.rack.migration.source import MigrationSource
+from esnode.federation.peers import MigrationPeers
+from esnode.migration._transfer.backoff import backoff_remaining_seconds
+from esnode.migration._transfer.checkpoint_receiver import (
+    needs_checkpoint_transfer,
+    why_not_transferable,
+)
+from esnode.migration._transfer.counters import MigrationCounters
+from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
+from esnode.migration._transfer.outbound import (
+    BY,
+    CheckpointProvider,
+    MigrationDependencies,
+    OutboundMigration,
+)
+from esnode.migration._transfer.ownership import departure_of
+from esnode.migration._transfer.replicas import ReplacementJobs, may_overlap
+from esnode.workloads._model.ids import JobId, make_job_id
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._process.runnable import named_paths
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.manager import WorkloadManager
+
+log = structlog.get_logger("esnode.jobs")
+
+HISTORY_MAX = 200
+PATHS_SECONDS = 5.0
+DESCRIBE_SECONDS = 1800.0
+"""Allowance for hashing a large checkpoint, added to the drain, save and stop timeouts."""
+FAULT_SECONDS = 5.0
+"""Delay before resuming from the journal after an internal error."""
+RESUMED = "resumed"
+"""The cause of a migration resumed after a restart; the original cause is in its reason."""
+
+_NOT_HERE = {
+    Phase.GONE: "the job has migrated to {to}",
+    Phase.HANDED: "the job is being handed to {to}",
+    Phase.ENDED: "the job has ended",
+}
+EXPIRED = "the destination's certificate has expired; run `esnode cluster renew` there"
+
+
+def why_immovable(job: Job) -> str:
+    """Return why a job may not move, to another node or to other GPUs; empty if it may."""
+    assert job.spec is not None
+    if job.spec.is_pinned:
+        return "the job is pinned to its node (placement.pinned)"
+    if job.phase is Phase.STOPPING:
+        return "the job is stopping"
+    if job.is_live and not job.spec.may_move:
+        return (
+            "the job has neither `checkpoint.class: app` nor `idempotent: true`; it would "
+            "lose its work"
+        )
+    return ""
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class OutboundManager:
+    """Manages this node's outbound migrations."""
+
+    work: WorkloadManager
+    neighbours: MigrationPeers
+    clock: Callable[[], float]
+    unix_clock: Callable[[], float]
+    checkpoint_of: CheckpointProvider
+    tell: Callable[[str, JobId, str], None]
+    trips: dict[JobId, OutboundMigration] = field(default_factory=dict)
+    """Active migrations, by job."""
+    past: deque[OutboundMigration] = field(default_factory=lambda: deque(maxlen=HISTORY_MAX))
+    counts: MigrationCounters = field(default_factory=MigrationCounters)
+    copies: ReplacementJobs = field(init=False)
+    """Replacements of replicated model servers."""
+    _nursery: trio.Nursery | None = None
+    migrations = FieldAlias[dict[JobId, OutboundMigration]]("trips")
+    peers = FieldAlias[MigrationPeers]("neighbours")
+
+    def __post_init__(self) -> None:
+        self.copies = ReplacementJobs(work=self.work, unix_clock=self.unix_clock)
+
+    async def run(self, cleared: trio.Event) -> None:
+        """Run migrations until cancelled, starting once `cleared` confirms job ownership."""
+        await self.work.started.wait()
+        await cleared.wait()
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            self._resume_all()
+            await trio.sleep_forever()
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether job ownership is confirmed, so that migrations may start."""
+        return self._nursery is not None
+
+    def why_held_back(self) -> Mapping[JobId, str]:
+        """Return the status of each migrating job."""
+        return {
+            job: migration.line
+            for job, migration in self.migrations.items()
+            if not migration.departure.outcome
+        }
+
+    @property
+    def unanswered(self) -> frozenset[JobId]:
+        """Jobs whose destination has not acknowledged the commit."""
+        return frozenset(
+            job for job, migration in self.migrations.items() if migration.is_unanswered
+        )
+
+    @property
+    def leaving_count(self) -> int:
+        """The number of migrations that have not committed yet."""
+        return sum(migration.departure.may_be_given_up for migration in self.migrations.values())
+
+    def why_paused(self, job: JobId) -> str:
+        """Return why automatic migration of the job is backing off; empty if it is not."""
+        if reason := self.copies.why_paused(job):
+            return reason
+        failures = [
+            migration
+            for migration in self.past
+            if migration.job == job
+            and migration.departure.outcome is MigrationStep.ABORTED
+            and (migration.has_stopped or migration.is_unsaved)
+        ]
+        if not failures:
+            return ""
+        last_unix = failures[-1].ended_unix_seconds or 0.0
+        left = backoff_remaining_seconds(len(failures), last_unix, self.unix_clock())
+        if not left:
+            return ""
+        return (
+            f"the last migration failed ({failures[-1].departure.reason}); retrying in {left:.0f} s"
+        )
+
+    def wake(self) -> None:
+        """Notify active migrations of a job state change."""
+        for migration in self.migrations.values():
+            migration.wake()
+
+    async def begin(
+        self,
+        job: Job,
+        to: NodeId,
+        *,
+        cause: str,
+        reason: str,
+        by: str = BY,
+        is_room_wanted: bool = False,
+    ) -> OutboundMigration:
+        """Start a migration; if it fails, the job continues on this node.
+
+        A replicated server keeps running until its replacement is ready. `cause` is a metric label
+        and `reason` a message. `is_room_wanted` lets the destination preempt.
+
+        Raises:
+            JobRefused: the job cannot migrate.
+        """
+        job = self.work.job_table.get(job.id) or job  # the job may have started since the search
+        refusal = self.refusal_reason(job)
+        if any(peer.node_id == to and peer.has_expired for peer in self.peers.others()):
+            refusal = refusal or EXPIRED
+        if refusal:
+            raise JobRefused(f"job {job.id} cannot migrate: {refusal}")
+        if not may_overlap(job):
+            return await self._send(job, to, cause, reason, by, is_room_wanted=is_room_wanted)
+        copy = await self.copies.make(job)
+        self.copies.placing[copy.id] = None
+        try:
+            return await self._send(copy, to, cause, reason, by, is_room_wanted=is_room_wanted)
+        finally:
+            self.copies.placing.pop(copy.id, None)  # a concurrent request may have removed it
+
+    async def _send(
+        self, job: Job, to: NodeId, cause: str, reason: str, by: str, *, is_room_wanted: bool
+    ) -> OutboundMigration:
+        assert job.spec is not None
+        paths = await self._paths_of(job)
+        saved_bytes = await self.checkpoint_of.expected_bytes(job)
+        if refusal := self.refusal_reason(
+            self.work.job_table.get(job.id) or job
+        ):  # recheck after I/O
+            raise JobRefused(f"job {job.id} cannot migrate: {refusal}")
+        try:
+            now = self.unix_clock()
+            work = encode_job(job, now, paths, saved_bytes, is_room_wanted=is_room_wanted)
+        except JobTooLarge as large:
+            raise JobRefused(f"job {job.id} cannot migrate: {large}") from None
+        spec = job.spec
+        plan = MigrationPlan(
+            job=job.id,
+            epoch=job.epoch,
+            to=to,
+            decision=make_job_id(self.unix_clock(), self.work.deps.rng),
+            reason=reason,
+            work=work,
+            stop_seconds=spec.stop_grace_seconds
+            + (spec.checkpoint_timeout_seconds if spec.checkpoint == "app" else 0.0)
+            + (spec.drain_timeout_seconds if spec.adapter == "engine" else 0.0)
+            + DESCRIBE_SECONDS,
+        )
+        return self._begin(MigrationSource(plan), by, cause)
+
+    async def _paths_of(self, job: Job) -> tuple[str, ...]:
+        assert job.spec is not None
+        with trio.move_on_after(PATHS_SECONDS):
+            return await trio.to_thread.run_sync(named_paths, job.spec, abandon_on_cancel=True)
+        raise JobRefused(
+            f"job {job.id} cannot migrate: checking the paths in its command timed out"
+        )
+
+    def refusal_reason(self, job: Job) -> str:
+        """Return why a job cannot migrate; empty if it can."""
+        if self.work.error or self._nursery is None:
+            return self.work.error or "the agent is still starting"
+        if self.peers.own() is None:
+            return "the job's node is not in a cluster"
+        if job.id in self.why_held_back():
+            return f"the job {self.migrations[job.id].line}"
+        if not job.is_held or job.spec is None:
+            to = job.to_name or job.to_node or "another node"
+            return _NOT_HERE.get(job.phase, f"the job is {job.phase}").format(to=to)
+        if reason := why_immovable(job):
+            return reason
+        if may_overlap(job):
+            return self.copies.refusal_reason(job)
+        if needs_checkpoint_transfer(job) and (reason := why_not_transferable(job.spec)):
+            return reason
+        return ""
+
+    def _resume_all(self) -> None:
+        """Resume the migrations recorded in the journal."""
+        for job in self.work.job_table:
+            self._resume(job)
+
+    def _resume(self, job: Job) -> None:
+        try:
+            departure = departure_of(job, now_unix_seconds=self.unix_clock())
+        except Malformed:
+            line = (
+                f"job {job.id}: the ownership token is unreadable; an operator has to "
+                "reclaim the job"
+            )
+            log.error("job_right_unreadable", detail=line)
+            return
+        if departure is None:
+            return
+        by = BY if job.stop is None else job.stop.by
+        migration = self._begin(departure, by, RESUMED)
+        if job.phase is Phase.HANDED:
+            migration.down_since_unix_seconds = job.ended_unix_seconds
+
+    def _begin(self, departure: MigrationSource, by: str, cause: str) -> OutboundMigration:
+        assert self._nursery is not None
+        deps = MigrationDependencies(
+            work=self.work,
+            neighbours=self.peers,
+            clock=self.clock,
+            unix_clock=self.unix_clock,
+            checkpoint_of=self.checkpoint_of,
+            tell=self._emit_event,
+        )
+        migration = OutboundMigration(deps, departure, cause=cause, by=by)
+        migration.began_unix_seconds = self.unix_clock()
+        self.migrations[migration.job] = migration
+        self._nursery.start_soon(self._run_migration, migration)
+        return migration
+
+    async def _run_migration(self, migration: OutboundMigration) -> None:
+        try:
+            await migration.run()
+        except Exception:  # recover this job from the journal, as after a crash
+            log.exception("job_trip_failed", job=migration.job)
+            migration.reserved.set()
+            migration.decided.set()
+            await trio.sleep(FAULT_SECONDS)
+            if self.migrations.get(migration.job) is not migration:
+                return  # a newer migration has started
+            del self.migrations[migration.job]
+            if (job := self.work.job_table.get(migration.job)) is not None:
+                self._resume(job)
+            self.work.wake()
+            return
+        if self.migrations.get(migration.job) is migration:
+            del self.migrations[migration.job]
+        self.past.append(migration)
+        self.counts.add(migration)
+        self.work.wake()
+
+    def _emit_event(self, migration: OutboundMigration, line: str) -> None:
+        outcome = migration.departure.outcome
+        if outcome and migration.is_told:
+            return
+        migration.is_told = outcome is not None
+        name = self.peers.name_of(migration.departure.plan.to)
+        is_first = migration.cause == "placement"
+        words = {
+            MigrationStep.RELEASED: ("placed", f"on {name}")
+            if is_first
+            else ("moved", f"to {name}"),
+            MigrationStep.REOWNED: ("came back", f"{name} declined it: {line}"),
+            MigrationStep.ABORTED: ("not moved", f"to {name}: {line}"),
+        }
+        kind, text = words[outcome] if outcome else ("moving", line)
+        if outcome and migration.loss:
+            text += f"; {migration.loss}"
+        log.info("job_" + kind.replace(" ", "_"), job=migration.job, detail=text)
+        self.tell(kind, migration.job, text)
+        self.work.wake()

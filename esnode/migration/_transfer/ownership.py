@@ -1,0 +1,197 @@
+"""Maps between the migration protocol and job journal records."""
+
+from collections.abc import Callable
+
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.rack.migration.destination import (
+    InboundRecord,
+    InboundRecordKind,
+    JobOwnership,
+    OwnershipStatus,
+)
+from cluster.rack.migration.effects import MigrationPlan, OutboundRecordKind
+from cluster.rack.migration.ownership import (
+    OwnershipToken,
+    SignedOwnershipToken,
+    digest_of,
+    read_ownership_token,
+)
+from cluster.rack.migration.source import MigrationSource
+from esnode.federation.peers import MigrationPeers
+from esnode.migration._transfer.job_wire import JobTooLarge, decode_job, encode_job
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.records import (
+    AnyRecord,
+    Declined,
+    HandedOver,
+    Released,
+    Reowned,
+    Settled,
+    StopPurpose,
+    Submitted,
+)
+from esnode.workloads._model.state import JobTable, encode_stored_spec
+
+STOP_SECONDS = 3600.0
+"""Stop timeout for a migration resumed after an agent restart."""
+
+_STANDINGS = {
+    Phase.QUEUED: OwnershipStatus.HELD,
+    Phase.RUNNING: OwnershipStatus.HELD,
+    Phase.STOPPING: OwnershipStatus.HELD,
+    Phase.ENDED: OwnershipStatus.HELD,
+    Phase.HANDED: OwnershipStatus.PASSED,
+    Phase.GONE: OwnershipStatus.PASSED,
+    Phase.DECLINED: OwnershipStatus.DECLINED,
+}
+
+
+def ownership_of(job: Job | None) -> JobOwnership | None:
+    """Return a job's ownership state in the protocol's terms."""
+    if job is None:
+        return None
+    return JobOwnership(
+        standing=_STANDINGS[job.phase],
+        epoch=job.epoch,
+        came_epoch=job.came_epoch,
+        giver=NodeId(bytes.fromhex(job.from_node)) if job.from_node else None,
+        is_settled=job.is_settled,
+        passed_to=NodeId(bytes.fromhex(job.to_node)) if job.phase is Phase.HANDED else None,
+    )
+
+
+class JournalOwnership:
+    """Looks up job ownership in the journal and the operator log."""
+
+    def __init__(self, book: Callable[[], JobTable], neighbours: MigrationPeers) -> None:
+        self._job_table = book
+        self._peers = neighbours
+
+    def known(self, job: str) -> JobOwnership | None:
+        """Return a job's persisted ownership state, if any."""
+        return ownership_of(self._job_table().get(JobId(job)))
+
+    def decreed_epoch(self, job: str) -> int:
+        """Return the epoch at which another node reclaimed the job; 0 if none did."""
+        command = self._peers.decrees().reclaimed.get(job)
+        local_node = self._peers.own()
+        if command is None or local_node is None or command.to_node == local_node.node_id:
+            return 0
+        return command.epoch
+
+
+def record_of(record: InboundRecord, *, now_unix_seconds: float) -> AnyRecord:
+    """Convert a destination's protocol record to a journal record. Raises `Malformed`."""
+    job = JobId(record.job)
+    source = record.source.hex()
+    match record.kind:
+        case InboundRecordKind.ACCEPTED:
+            assert record.right is not None
+            work = decode_job(record.work)
+            return Submitted(
+                job=job,
+                epoch=record.epoch,
+                at_unix_seconds=now_unix_seconds,
+                spec=encode_stored_spec(work.spec),
+                uid=work.owner.uid,
+                gid=work.owner.gid,
+                groups=work.owner.groups,
+                user=work.owner.user,
+                from_node=source,
+                right=record.right.encoded.hex(),
+                data_digest=record.right.token.data_digest.hex(),
+                waits_since_unix_seconds=work.waits_since_unix_seconds,
+                moved_unix_seconds=work.moved_unix_seconds,
+                history=work.history,
+            )
+        case InboundRecordKind.DECLINED:
+            return Declined(
+                job=job,
+                epoch=record.epoch,
+                at_unix_seconds=now_unix_seconds,
+                reason=record.reason,
+                from_node=source,
+            )
+        case InboundRecordKind.SETTLED:
+            return Settled(job=job, epoch=record.epoch, at_unix_seconds=now_unix_seconds)
+
+
+def ownership_token_for(plan: MigrationPlan, own: NodeId, data_digest: bytes) -> OwnershipToken:
+    """Build the token that grants the next epoch to the destination."""
+    return OwnershipToken(
+        job=plan.job,
+        epoch=plan.epoch + 1,
+        giver=own,
+        taker=plan.to,
+        decision=plan.decision,
+        work_digest=digest_of(plan.work),
+        data_digest=data_digest,
+    )
+
+
+def handed_record(
+    plan: MigrationPlan, signed: SignedOwnershipToken, to_name: str, *, now_unix_seconds: float
+) -> HandedOver:
+    """Build the source's journal record for the irrevocable ownership transfer."""
+    return HandedOver(
+        job=JobId(plan.job),
+        epoch=signed.token.epoch,
+        at_unix_seconds=now_unix_seconds,
+        to_node=plan.to.hex(),
+        to_name=to_name,
+        reason=plan.reason,
+        right=signed.encoded.hex(),
+        work=plan.work.decode(),
+    )
+
+
+def departure_of(job: Job, *, now_unix_seconds: float) -> MigrationSource | None:
+    """Rebuild a migration interrupted by an agent restart, if there is one.
+
+    Raises:
+        Malformed: the stored ownership token is unreadable.
+    """
+    if job.phase is Phase.HANDED:
+        try:
+            token = read_ownership_token(bytes.fromhex(job.right))
+        except ValueError:
+            raise Malformed("invalid ownership token") from None
+        plan = MigrationPlan(
+            job=job.id,
+            epoch=job.epoch - 1,
+            to=NodeId(bytes.fromhex(job.to_node)),
+            decision=token.token.decision,
+            reason=job.reason,
+            work=job.handed_work.encode(),
+        )
+        return MigrationSource(plan, right=token)
+    if (
+        job.phase is not Phase.STOPPING
+        or job.stop is None
+        or job.stop.purpose is not StopPurpose.MOVE
+    ):
+        return None
+    try:
+        plan = MigrationPlan(
+            job=job.id,
+            epoch=job.epoch,
+            to=NodeId(bytes.fromhex(job.stop.to_node)),
+            decision=job.stop.decision,
+            reason=job.stop.reason,
+            work=encode_job(job, now_unix_seconds),
+            stop_seconds=STOP_SECONDS,
+        )
+    except (JobTooLarge, ValueError):
+        return None  # the job stops and is requeued locally
+    return MigrationSource(plan)
+
+
+def end_record(
+    what: OutboundRecordKind, job: JobId, giver_epoch: int, reason: str, *, now_unix_seconds: float
+) -> Released | Reowned:
+    """Build the source's final record; `giver_epoch` is the epoch before the migration."""
+    if what is OutboundRecordKind.RELEASED:
+        return Released(job=job, epoch=giver_epoch + 1, at_unix_seconds=now_unix_seconds)
+    return Reowned(job=job, epoch=giver_epoch + 2, at_unix_seconds=now_unix_seconds, reason=reason)

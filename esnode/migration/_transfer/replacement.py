@@ -1,0 +1,383 @@
+"""Replaces a model server with a copy on another node, without downtime.
+
+The original is drained only while the replacement is ready, and stopped only if the replacement is
+still ready afterwards. Any earlier failure leaves the original running. State is rebuilt from the
+journal after a restart.
+"""
+
+from collections.abc import Callable
+from dataclasses import field
+from enum import StrEnum
+
+import structlog
+import trio
+
+from cluster._compat import FieldAlias
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import KEY_ID_BYTES, NodeId
+from cluster.base.structs import dataclass
+from cluster.rack.migration.messages import printable
+from cluster.rack.migration.ownership import read_job
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
+from esnode.migration._transfer.replicas import (
+    FailedReplacement,
+    ReplacementJobs,
+    is_superfluous,
+    original_of,
+    replacement_of,
+)
+from esnode.readings.codes import EventCode, EventMessage
+from esnode.runtime.timer import sleep_aligned
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.records import StopPurpose
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.manager import WorkloadManager
+
+log = structlog.get_logger("esnode.jobs")
+
+READINESS_RPC = "job-serving"
+"""The peer RPC kind."""
+POLL_SECONDS = 1.0
+UNPLACED_POLLS_MAX = 3
+"""Consecutive polls in which a replacement is queued but not migrating before it is abandoned."""
+SILENT_SECONDS_MAX = 300.0
+"""A replacement on an unresponsive node is abandoned after this long."""
+LINE_CHARACTERS_MAX = 200
+KEPT_MAX = 200
+BY = "esnode"
+_FORMAT = 1
+
+
+class ReplacementStage(StrEnum):
+    """The stage of a replacement."""
+
+    PLACING = "placing"
+    STARTING = "starting"
+    """The replacement is on its node but not ready."""
+    DRAINING = "draining"
+    """The replacement is ready; the original is finishing in-flight requests."""
+    STOPPING = "stopping"
+    REPLACED = "replaced"
+    GIVEN_UP = "given up"
+
+
+OVER = (ReplacementStage.REPLACED, ReplacementStage.GIVEN_UP)
+
+
+@dataclass(slots=True, kw_only=True)
+class Replacement:
+    """An original server and the copy that replaces it."""
+
+    original: JobId
+    copy: JobId
+    name: str
+    to_name: str = ""
+    stage: ReplacementStage = ReplacementStage.PLACING
+    detail: str = ""
+    began_unix_seconds: float
+    heir: JobId | None = None
+    """The replacement's own replacement, if its node was drained too."""
+    silent_since_seconds: float | None = None
+    """When the destination stopped responding, on the loop's clock; None while it responds."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServerStatus:
+    """A peer's report on a model server."""
+
+    phase: str
+    """Empty if the peer does not know the job."""
+    why_silent: str
+    """Why the server is not ready; empty if it is."""
+    to_node: NodeId | None = None
+    """The node to which the job or its replacement migrated."""
+    heir: JobId | None = None
+    """The job that replaced this server, if any."""
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the server is ready for requests."""
+        return self.phase == Phase.RUNNING and not self.why_silent
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the server can no longer become ready on that node."""
+        return self.phase in ("", Phase.ENDED, Phase.DECLINED)
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Replacer:
+    """Monitors the replacements started by this node and retires their originals."""
+
+    work: WorkloadManager
+    neighbours: MigrationPeers
+    copies: ReplacementJobs
+    is_leaving: Callable[[JobId], bool]
+    """Whether a job is migrating."""
+    unix_clock: Callable[[], float]
+    tell: Callable[[str, JobId, str], None]
+    known: dict[JobId, Replacement] = field(default_factory=dict)
+    """By replacement job id, oldest first."""
+    peers = FieldAlias[MigrationPeers]("neighbours")
+
+    async def run(self, cleared: trio.Event) -> None:
+        """Monitor replacements until cancelled."""
+        await self.work.started.wait()
+        await cleared.wait()
+        async with trio.open_nursery() as nursery:
+            while True:
+                for copy in self.work.job_table:
+                    is_left = copy.phase is Phase.QUEUED and is_superfluous(
+                        copy, self.work.job_table
+                    )
+                    is_second = is_left or original_of(copy, self.work.job_table) is not None
+                    if is_second and copy.id not in self.known:
+                        self.known[copy.id] = Replacement(
+                            original=JobId(copy.replaces),
+                            copy=copy.id,
+                            name=copy.name,
+                            to_name=copy.to_name,
+                            began_unix_seconds=copy.submitted_unix_seconds,
+                        )
+                        nursery.start_soon(self._follow, self.known[copy.id])
+                self._forget()
+                await sleep_aligned(POLL_SECONDS)
+
+    async def answer(self, body: bytes) -> bytes:
+        """Serve a peer's readiness query for a local server. Raises `Malformed`."""
+        match decode_document(body):
+            case (1, str() as name, *_):
+                job = self.work.job_table.get(JobId(read_job(name)))
+            case _:
+                raise Malformed("malformed readiness request")
+        if job is None:
+            return encode_document((_FORMAT, "", "", b""))
+        reason = job.reason
+        if job.phase is Phase.RUNNING:
+            reason = await self.work.deps.health.why_not_ready(self.work.view(job.id))
+        heir = replacement_of(job, self.work.job_table)
+        to_node = bytes.fromhex(job.to_node if heir is None else heir.to_node)
+        line = printable(reason[:LINE_CHARACTERS_MAX])
+        name = "" if heir is None else heir.id
+        return encode_document((_FORMAT, str(job.phase), line, to_node, name))
+
+    async def _follow(self, replacement: Replacement) -> None:
+        lost_count = 0
+        asked: NodeId | None = None
+        while replacement.stage not in OVER:
+            copy = self.work.job_table.get(replacement.copy)
+            original = self.work.job_table.get(replacement.original)
+            if copy is None or original is None or not original.is_held:
+                await self._conclude(replacement, copy, original)
+                await trio.sleep(POLL_SECONDS)  # cancelling can fail while the disk is full
+                continue
+            replacement.to_name = copy.to_name or replacement.to_name
+            if copy.phase is Phase.QUEUED:
+                is_lost = not self.is_leaving(copy.id) and copy.id not in self.copies.placing
+                lost_count = lost_count + 1 if is_lost else 0
+                if lost_count >= UNPLACED_POLLS_MAX:
+                    await self._give_up(replacement, "no other node accepted the replacement")
+            elif copy.phase is Phase.GONE:
+                at = asked or NodeId(bytes.fromhex(copy.to_node))
+                asked = await self._poll_replacement(replacement, original, at)
+            elif copy.phase is Phase.HANDED:
+                await self._note_silence(
+                    replacement, f"{copy.to_name} has not confirmed receipt of the replacement"
+                )
+            else:
+                await self._give_up(replacement, copy.reason)
+            await trio.sleep(POLL_SECONDS)
+
+    async def _poll_replacement(
+        self, replacement: Replacement, original: Job, at: NodeId
+    ) -> NodeId:
+        """Poll the replacement once; return the node to poll next."""
+        try:
+            serving = await self._ask(at, replacement)
+        except PeerRequestFailed as failed:
+            replacement.stage = ReplacementStage.STARTING
+            await self._note_silence(replacement, f"{self.peers.name_of(at)}: {failed}")
+            return at
+        replacement.silent_since_seconds = None
+        if serving.to_node is not None:
+            replacement.heir = serving.heir or replacement.heir
+            replacement.to_name = self.peers.name_of(serving.to_node)
+            return serving.to_node
+        if serving.is_over:
+            await self._give_up(
+                replacement,
+                serving.why_silent or f"{replacement.to_name} has no record of the replacement",
+            )
+        elif not serving.is_serving:
+            replacement.stage = ReplacementStage.STARTING
+            replacement.detail = serving.why_silent
+        elif original.phase is not Phase.STOPPING:
+            await self._relieve(replacement, original, at)
+        return at
+
+    async def _note_silence(self, replacement: Replacement, reason: str) -> None:
+        """Abandon an unresponsive replacement after a timeout; safe as replicas may overlap."""
+        replacement.detail = reason
+        now = trio.current_time()
+        if replacement.silent_since_seconds is None:
+            replacement.silent_since_seconds = now
+        if now - replacement.silent_since_seconds >= SILENT_SECONDS_MAX:
+            minutes = SILENT_SECONDS_MAX / 60
+            line = (
+                f"no answer for {minutes:g} min; if the replacement still runs, it is now "
+                "an independent job"
+            )
+            await self._give_up(replacement, f"{reason}: {line}")
+
+    async def _relieve(self, replacement: Replacement, original: Job, at: NodeId) -> None:
+        """Drain the original, then stop it if the replacement is still ready."""
+        self._enter(
+            replacement,
+            ReplacementStage.DRAINING,
+            f"ready on {replacement.to_name}; draining in-flight requests",
+        )
+        runner = self.work.runners.get(original.id)
+        if runner is not None:
+            runner.stage = "draining"
+            is_drained = await self._drained(replacement, original, at)
+            if not is_drained or not await self._answers(replacement, at):
+                if self.work.runners.get(original.id) is runner and runner.job.stop is None:
+                    runner.stage = ""
+                self._enter(
+                    replacement,
+                    ReplacementStage.STARTING,
+                    f"no longer ready on {replacement.to_name}",
+                )
+                return
+        try:
+            await self.work.stop(
+                original.id,
+                StopPurpose.END,
+                by=BY,
+                reason=f"replaced by job {replacement.heir or replacement.copy} "
+                f"on {replacement.to_name}",
+                decision=replacement.copy,
+            )
+        except JobRefused as refused:
+            replacement.detail = str(refused)
+            if runner is not None and runner.job.stop is None:
+                runner.stage = ""
+            return
+        self._enter(replacement, ReplacementStage.STOPPING, "")
+
+    async def _drained(self, replacement: Replacement, original: Job, at: NodeId) -> bool:
+        """Drain until idle or timed out; return False if the replacement stops being ready."""
+        assert original.spec is not None
+        is_drained = False
+        async with trio.open_nursery() as nursery:
+
+            async def watch() -> None:
+                while not nursery.cancel_scope.cancel_called:
+                    await trio.sleep(POLL_SECONDS)
+                    if not await self._answers(replacement, at):
+                        nursery.cancel_scope.cancel()
+
+            nursery.start_soon(watch)
+            with trio.move_on_after(original.spec.drain_timeout_seconds):
+                await self.work.deps.drain(original)
+            is_drained = not nursery.cancel_scope.cancel_called
+            nursery.cancel_scope.cancel()
+        return is_drained
+
+    async def _answers(self, replacement: Replacement, at: NodeId) -> bool:
+        try:
+            return (await self._ask(at, replacement)).is_serving
+        except PeerRequestFailed:
+            return False
+
+    async def _ask(self, at: NodeId, replacement: Replacement) -> ServerStatus:
+        question = encode_document((_FORMAT, replacement.heir or replacement.copy))
+        answer = await self.peers.ask(at, READINESS_RPC, question)
+        try:
+            return _read(answer)
+        except Malformed as malformed:
+            raise PeerRequestFailed(f"invalid response: {malformed}") from None
+
+    async def _conclude(
+        self, replacement: Replacement, copy: Job | None, original: Job | None
+    ) -> None:
+        """Conclude after the original has ended or left, or the replacement's record expired."""
+        if original is not None and original.is_held:
+            await self._give_up(
+                replacement, "the replacement's record expired before it became ready"
+            )
+            return
+        stop = None if original is None else original.stop
+        if stop is not None and stop.decision == replacement.copy:
+            self._enter(
+                replacement,
+                ReplacementStage.REPLACED,
+                f"job {replacement.heir or replacement.copy} is serving on {replacement.to_name}",
+            )
+            return
+        is_wanted = original is not None and copy and not is_superfluous(copy, self.work.job_table)
+        if copy is not None and copy.phase is Phase.QUEUED and not is_wanted:
+            await self._give_up(replacement, "the original job was stopped")
+            return
+        where = f" on {replacement.to_name}" if replacement.to_name else ""
+        reason = "" if original is None else f" ({original.reason})"
+        line = (
+            f"the original job has ended{reason}; "
+            f"job {replacement.copy} is now an independent job{where}"
+        )
+        self._enter(replacement, ReplacementStage.REPLACED, line)
+
+    async def _give_up(self, replacement: Replacement, reason: str) -> None:
+        copy = self.work.job_table.get(replacement.copy)
+        if copy is not None and copy.phase is Phase.QUEUED:
+            try:
+                await self.work.stop(copy.id, StopPurpose.CANCEL, by=BY, reason=reason)
+            except JobRefused as refused:
+                replacement.detail = str(refused)  # disk full; retried on the next poll
+                return
+        self.copies.vain[replacement.copy] = FailedReplacement(
+            original=replacement.original, reason=reason, at_unix_seconds=self.unix_clock()
+        )
+        self._enter(replacement, ReplacementStage.GIVEN_UP, reason)
+
+    def _enter(self, replacement: Replacement, stage: ReplacementStage, detail: str) -> None:
+        if replacement.stage is not stage:
+            log.info(
+                "job_copy",
+                job=replacement.original,
+                copy=replacement.copy,
+                stage=str(stage),
+                detail=detail,
+            )
+            text = EventMessage(
+                detail or f"on {replacement.to_name}", EventCode.REPLACEMENT_ADVANCED
+            )
+            self.tell(f"second copy {stage}", replacement.original, text)
+        replacement.stage = stage
+        replacement.detail = detail
+
+    def _forget(self) -> None:
+        over = [
+            replacement.copy for replacement in self.known.values() if replacement.stage in OVER
+        ]
+        for copy in over[:-KEPT_MAX]:
+            if self.work.job_table.get(copy) is None:
+                del self.known[copy]
+                self.copies.vain.pop(copy, None)
+
+
+def _read(data: bytes) -> ServerStatus:
+    match decode_document(data):
+        case (1, str() as phase, str() as reason, bytes() as to_node, *more) if phase in (
+            "",
+            *map(str, Phase),
+        ) and len(to_node) in (0, KEY_ID_BYTES):
+            name = more[0] if more else ""  # older agents omit this field
+            heir = JobId(read_job(name)) if isinstance(name, str) and name else None
+            reason = printable(reason[:LINE_CHARACTERS_MAX])
+            to = NodeId(to_node) if to_node else None
+            return ServerStatus(phase=phase, why_silent=reason, to_node=to, heir=heir)
+        case _:
+            raise Malformed("malformed readiness response")

@@ -1,0 +1,48 @@
+"""Explains a node's floor, and names the settings that change it."""
+
+from collections.abc import Sequence
+
+from esnode.power.admin.inventory import Document
+from esnode.power.admin.proposal import ROUND_WATTS
+from esnode.power.admin.quantities import watts_text
+
+_SOURCES = {
+    "server": "the default for a server",
+    "workstation": "the default for a workstation",
+    "kept": "a server's default, as the node has several CPUs or a budget from before 0.6.0",
+    "configured": "as configured",
+    "metered": "raised by the node's meter",
+}
+_SPARE_RATIO = 1.05
+"""A slot's floor may exceed the node's by this much, as after calibration, without advice."""
+
+
+def explain_floor(
+    names: Sequence[str], parts: Document, slot: tuple[str, str, int] | None = None
+) -> str:
+    """Explain the `floor_parts` that these nodes share. `slot` is a rack, a slot and its floor."""
+    floor = parts["floor_watts"]
+    gpus = parts["gpus_watts"]
+    cpus = parts["cpus_watts"]
+    reserve = parts["reserve_watts"]
+    source = _SOURCES.get(parts["reserve_source"], parts["reserve_source"])
+    terms = (
+        f"{watts_text(gpus)} for GPUs at their lowest",
+        f"{watts_text(cpus)} for CPUs" if cpus else "",
+        f"a reserve of {watts_text(reserve)} ({source})",
+        f"{watts_text(max(0, floor - gpus - cpus - reserve))} of supply losses",
+    )
+    subject = (
+        f"{names[0]} needs" if len(names) == 1 else f"{names[0]} and {len(names) - 1} more need"
+    )
+    text = (
+        f"{subject} a floor of {watts_text(floor)}: {' + '.join(filter(None, terms))}. "
+        "To change the reserve, set `power_rest_watts` on the node and restart its agent."
+    )
+    if slot and slot[2] > _SPARE_RATIO * floor + ROUND_WATTS:
+        rack, name, slot_watts = slot
+        text += (
+            f" Its slot keeps a floor of {watts_text(slot_watts)}; lower that with "
+            f"`esnode power slot set {rack} {name} --floor {floor}W`."
+        )
+    return text

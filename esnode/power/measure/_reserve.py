@@ -1,0 +1,50 @@
+"""The default reserve for everything that has no power limit, from a node's devices."""
+
+from collections.abc import Collection, Container
+
+from esnode.power.measure.uncapped_bound import (
+    REST_BASE_WATTS,
+    REST_PER_GPU_WATTS,
+    extra_reserve_watts,
+)
+from esnode.readings.limits import LimitRange
+
+_WORKSTATION_CARDS_MAX = 4
+"""More cards need a server's chassis, with its fans and CPUs."""
+_WORKSTATION_BASE_WATTS = 150
+_WORKSTATION_PER_CARD_WATTS = 25
+_WORKSTATION_CPU_WATTS = 300
+"""Estimates that total 500 W with two cards. A Threadripper with two cards had about 300 W of other
+load (mitchross/talos-argocd-proxmox, pull request 1845).
+"""
+
+
+def is_workstation(devices: Collection[LimitRange]) -> bool:
+    """Whether these are a few cards that cool themselves, and at most one CPU."""
+    gpus = [device for device in devices if device.kind == "gpu"]
+    return (
+        0 < len(gpus) <= _WORKSTATION_CARDS_MAX
+        and all(gpu.is_workstation_card for gpu in gpus)
+        and len(devices) - len(gpus) <= 1
+    )
+
+
+def default_reserve_watts(
+    devices: Collection[LimitRange],
+    superchips: Container[str] = (),
+    *,
+    may_be_workstation: bool = True,
+) -> int:
+    """Return the reserve of a node without `power_rest_watts`.
+
+    `superchips` names the GPUs that are part of a module, which needs no large fans.
+    """
+    gpus = [device for device in devices if device.kind == "gpu"]
+    if may_be_workstation and is_workstation(devices):
+        has_cpu_limit = len(devices) > len(gpus)
+        cpu_watts = 0 if has_cpu_limit else _WORKSTATION_CPU_WATTS
+        return _WORKSTATION_BASE_WATTS + cpu_watts + _WORKSTATION_PER_CARD_WATTS * len(gpus)
+    extras = (
+        extra_reserve_watts(gpu.maximum_watts) for gpu in gpus if gpu.device not in superchips
+    )
+    return REST_BASE_WATTS + REST_PER_GPU_WATTS * len(gpus) + sum(extras)

@@ -1,0 +1,90 @@
+"""Finds the GPUs in a log that has one row per time, and one or more columns per GPU."""
+
+import re
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from esnode.inputs.errors import BadDocument
+from esnode.recordings import _log_columns as columns
+from esnode.recordings.metrics import Labels, Quantity
+
+_MARKED = re.compile(r"(.*)(?:gpu|card)[ #_]?([0-9]{1,2})(?![0-9])(.*)", re.IGNORECASE)
+_NUMBERED = re.compile(r"(.*?\D)([0-9]{1,2})((?:\D.*)?)")
+_SEPARATORS = " _.-:/|,"
+
+
+class WideColumn(NamedTuple):
+    """One series of one GPU."""
+
+    at: int
+    quantity: Quantity
+    labels: Labels
+    scale: float
+
+
+class _Name(NamedTuple):
+    """A column's name, taken apart."""
+
+    node: str
+    gpu: str
+    rest: str
+
+
+def named_columns(
+    header: Sequence[str], first_row: Sequence[str], renames: Sequence[tuple[str, str]]
+) -> list[WideColumn]:
+    """Return the columns that name a GPU and a quantity, such as `gpu0_power_w`.
+
+    Without its index, such a name is read as in any other log.
+    """
+    renames = [(role, name.rest if (name := _split(text)) else text) for role, text in renames]
+    gpus: defaultdict[tuple[str, str], dict[int, str]] = defaultdict(dict)
+    for at, cell in enumerate(header):
+        if "{" not in cell and (name := _split(cell, renames)):
+            gpus[name.node, name.gpu][at] = name.rest
+    found = []
+    for (node, gpu), names in gpus.items():
+        roles = dict(zip(columns.column_names([*names.values()], renames), names, strict=True))
+        labels = {"gpu": gpu, **({"host": node} if node else {})}
+        if roles.get("model", len(first_row)) < len(first_row):
+            labels["modelName"] = first_row[roles["model"]]
+        found += [
+            WideColumn(at, columns.QUANTITIES[role], labels, columns.scale_of(names[at]))
+            for role, at in roles.items()
+            if role in columns.QUANTITIES
+        ]
+    return found
+
+
+def legend_columns(legends: Mapping[int, str]) -> tuple[list[WideColumn], dict[int, BadDocument]]:
+    """Return the columns that are series as Grafana names them, and an error for each other one."""
+    found, errors = [], {}
+    for at, legend in legends.items():
+        try:
+            if series := columns.series_of(legend):
+                found.append(WideColumn(at, *series, columns.scale_of(legend)))
+        except BadDocument as error:
+            errors[at] = error
+    marked = {column.at for column in found if "gpu" in legends[column.at].lower()}
+    if marked:  # beside `GPU 0`, `CPU 0` is not a GPU of a node named CPU
+        others = (column.at for column in found if column.at not in marked)
+        errors |= {at: BadDocument("names no GPU") for at in others if "{" not in legends[at]}
+    return [column for column in found if column.at not in errors], errors
+
+
+def _split(cell: str, renames: Sequence[tuple[str, str]] = ()) -> _Name | None:
+    """Remove the GPU's index from a name, and its node if the rest has a role without it."""
+    marked = _MARKED.fullmatch(cell)
+    if not (found := marked or _NUMBERED.fullmatch(cell)):
+        return None
+    before, after = found[1].strip(_SEPARATORS), found[3].strip(_SEPARATORS)
+    gpu = str(int(found[2]))
+    if after.lower() in ("w", "mw", "kw") and not before:
+        before = "power"
+    whole = "_".join(filter(None, (before, after)))
+    whole_role, after_role = (columns.column_names([text], renames)[0] for text in (whole, after))
+    known = (*columns.QUANTITIES, "model")
+    if marked and before and whole_role not in known and after_role in known:
+        return _Name(before, gpu, after)
+    return _Name("", gpu, whole)

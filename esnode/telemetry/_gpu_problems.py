@@ -1,0 +1,151 @@
+"""The one list of faults that make a GPU unusable, for health, placement and scheduler drains."""
+
+import re
+from collections.abc import Iterable, Iterator
+
+from cluster.base.structs import dataclass
+from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, KindTraits
+from esnode.readings.events import GpuFault
+from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.telemetry.events.remedies import FAULT_REMEDIES, Remedy
+from esnode.telemetry.events.xids import explain_action
+
+_MISMATCH = "LIB_RM_VERSION_MISMATCH"
+"""NVML's name for the error, which the driver's reasons quote."""
+_VERSIONS = re.compile(r"library [\w.]+, module [\w.]+")
+FABRIC_GRACE_SECONDS = 90.0
+"""Time for Fabric Manager to register the GPUs after a boot."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GpuProblem:
+    """A condition, and the GPUs that it affects."""
+
+    condition: Condition
+    gpus: tuple[str, ...]
+    reason: str
+    """A short form of the condition's message."""
+    is_confirmed: bool = True
+    """False while the state may still pass. It then raises no alert and starts no drain."""
+    is_from_event: bool = False
+    """Only an event shows the fault, so an operator can resolve it."""
+
+    @property
+    def traits(self) -> KindTraits:
+        """The effects of the condition."""
+        return KIND_TRAITS[self.condition.kind]
+
+
+def gpu_problems(snapshot: Snapshot) -> list[GpuProblem]:
+    """Return every known reason why a GPU cannot work, the most specific first."""
+    return [*_gpu_faults(snapshot), *_driver_mismatch(snapshot), *_unready_fabric(snapshot)]
+
+
+def faulty_gpus(snapshot: Snapshot) -> set[str]:
+    """Return the UUIDs of the GPUs with a confirmed problem."""
+    return {
+        gpu for problem in gpu_problems(snapshot) if problem.is_confirmed for gpu in problem.gpus
+    }
+
+
+def _gpu_faults(snapshot: Snapshot) -> Iterator[GpuProblem]:
+    """Yield the GPUs that need a reset, reboot or repair."""
+    lines = {
+        fault.gpu: fault.line for fault in with_pending_recovery(snapshot.troubles, snapshot.gpus)
+    }
+    states = {
+        fault.gpu: f"the driver asks for a {'reboot' if fault.is_lost else 'reset'}"
+        for fault in with_pending_recovery((), snapshot.gpus)
+    }
+    for gpu in snapshot.gpus:
+        if reason := _memory_fault(gpu):
+            states[gpu.uuid] = reason
+            lines[gpu.uuid] = f"GPU {gpu.uuid}: {reason}"
+    indices = {gpu.uuid: str(gpu.index) for gpu in snapshot.gpus if gpu.index is not None}
+    for uuid, line in lines.items():
+        # Use indices, because schedulers show only the start of a reason.
+        name = indices.get(uuid, uuid)
+        message = line.replace(uuid, name)
+        yield GpuProblem(
+            condition=Condition.of(ConditionKind.GPU_FAULT, message, uuid),
+            gpus=(uuid,),
+            reason=states.get(uuid, message.removeprefix(f"GPU {name}: ")),
+            is_from_event=uuid not in states,
+        )
+
+
+def _memory_fault(gpu: GpuState) -> str:
+    if gpu.reading is None:
+        return ""
+    if gpu.reading.is_remap_failed:
+        return "memory row remapping failed"
+    has_errors = gpu.has_new_ecc_errors or any(
+        count.errors_total
+        for count in gpu.reading.ecc
+        if (count.error, count.scope) == ("uncorrected", "volatile")
+    )
+    if gpu.reading.is_remap_pending and has_errors:
+        return "uncorrected memory errors; reset required"
+    return ""
+
+
+def _driver_mismatch(snapshot: Snapshot) -> Iterator[GpuProblem]:
+    """Find a mismatch, whether the agent's session predates it or cannot open because of it."""
+    reasons = [source.reason for source in snapshot.sources if source.collector == "gpu"]
+    if snapshot.gpu_inventory:
+        reasons += [absence.reason for absence in snapshot.gpu_inventory.absent]
+    mismatch = next((reason for reason in reasons if _MISMATCH in reason), None)
+    if mismatch is None:
+        return
+    message = "New processes cannot use the GPUs: the NVIDIA driver is half upgraded"
+    if versions := _VERSIONS.search(mismatch):
+        message += f" ({versions[0]})"
+    yield GpuProblem(
+        condition=Condition.of(ConditionKind.DRIVER_MISMATCH, message),
+        gpus=tuple(gpu.uuid for gpu in snapshot.gpus),
+        reason="the driver is half upgraded",
+    )
+
+
+def _unready_fabric(snapshot: Snapshot) -> Iterator[GpuProblem]:
+    """Yield one problem for the GPUs that are overdue, and one for those with time left."""
+    groups: dict[bool, list[GpuState]] = {}
+    states: dict[str, str] = {}
+    for gpu in snapshot.gpus:
+        fabric = gpu.unready_fabric
+        if fabric is None or (gpu.reading and gpu.reading.is_mig_enabled):  # MIG uses no NVLink
+            continue
+        has_failed = fabric.state == "completed"
+        is_confirmed = has_failed or gpu.unready_fabric_seconds >= FABRIC_GRACE_SECONDS
+        groups.setdefault(is_confirmed, []).append(gpu)
+        states[gpu.uuid] = (
+            f"failed with {fabric.status}" if has_failed else f"is {fabric.state.replace('_', ' ')}"
+        )
+    for is_confirmed, gpus in groups.items():
+        state = states[gpus[0].uuid]
+        names = ",".join(str(gpu.index) for gpu in gpus)
+        message = (
+            f"CUDA cannot start on GPU {names}: NVLink fabric registration {state}; "
+            "check Fabric Manager"
+        )
+        yield GpuProblem(
+            condition=Condition.of(ConditionKind.FABRIC_NOT_READY, message),
+            gpus=tuple(gpu.uuid for gpu in gpus),
+            reason=f"registration with Fabric Manager {state}",
+            is_confirmed=is_confirmed,
+        )
+
+
+def with_pending_recovery(
+    faults: tuple[GpuFault, ...], gpus: Iterable[GpuState]
+) -> tuple[GpuFault, ...]:
+    """Add a fault for each GPU that awaits a reset or a reboot, unless an event reported one."""
+    for gpu in gpus:
+        action = gpu.reading.recovery_action if gpu.reading else None
+        if not action or any(fault.gpu == gpu.uuid for fault in faults):
+            continue
+        if (meaning := explain_action(action)).remedy in FAULT_REMEDIES:
+            line = f"GPU {gpu.uuid}: {meaning.name}; {meaning.advice_for(gpu.uuid)}"
+            is_lost = meaning.remedy is Remedy.REBOOT_NODE
+            faults += (GpuFault(gpu=gpu.uuid, line=line, is_lost=is_lost),)
+    return faults

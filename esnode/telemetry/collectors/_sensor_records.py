@@ -1,0 +1,64 @@
+"""Caches the BMC's sensor records, which ipmitool would otherwise fetch for every command.
+
+Fetching them takes three requests per sensor, and reading a sensor only one.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from math import inf
+from tempfile import NamedTemporaryFile
+
+from esnode.drivers.ipmi import ProcessOutcome
+
+DUMP_DEADLINES = 4
+"""A dump may take this many times `ipmi_deadline`."""
+_KEPT_SECONDS = 600.0
+"""A firmware update can change the records."""
+
+_Result = tuple[ProcessOutcome, str]
+
+
+class SensorRecords:
+    """The records are kept in memory, so a killed agent rarely leaves a file behind."""
+
+    def __init__(
+        self,
+        run_command: Callable[[Sequence[str], float], _Result],
+        deadline_seconds: float,
+        clock: Callable[[], float],
+    ) -> None:
+        self._run_command = run_command
+        self._deadline_seconds = deadline_seconds
+        self._clock = clock
+        self._records = b""
+        self._due_seconds = -inf
+        self._expiry_due_seconds = -inf
+
+    def refresh(self) -> None:
+        """Fetch the records if they are due. After a failure, the earlier ones stay in use."""
+        if self._clock() < self._due_seconds:
+            return
+        with suppress(OSError), NamedTemporaryFile(prefix="esnode-sdr-") as file:
+            outcome, failed = self._run_command(
+                ("sdr", "dump", file.name), DUMP_DEADLINES * self._deadline_seconds
+            )
+            self._due_seconds = self._clock() + _KEPT_SECONDS
+            if not failed:
+                self._records = file.read()
+            elif not outcome.is_overdue:
+                self.expire()
+
+    def expire(self) -> None:
+        """Bring the next refresh forward, but only once in the time for which records are kept."""
+        if (now := self._clock()) >= self._expiry_due_seconds:
+            self._due_seconds = now
+            self._expiry_due_seconds = now + _KEPT_SECONDS
+
+    def run(self, command: Sequence[str]) -> _Result:
+        """Run a command that needs the records; without any, ipmitool fetches them itself."""
+        if self._records:
+            with suppress(OSError), NamedTemporaryFile(prefix="esnode-sdr-") as file:
+                file.write(self._records)
+                file.flush()
+                return self._run_command(("-S", file.name, *command), self._deadline_seconds)
+        return self._run_command(command, self._deadline_seconds)

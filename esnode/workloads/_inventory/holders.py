@@ -1,0 +1,64 @@
+"""Names the holders of a GPU. An allocation may be stale, so it comes with its source and age."""
+
+from collections.abc import Sequence
+
+from esnode.readings.gpu import ProcessOwner
+from esnode.workloads._inventory.workloads import UNMANAGED, Workload
+
+
+def owner_of(workload: Workload) -> ProcessOwner:
+    """Return the workload's manager and name."""
+    return ProcessOwner(kind=workload.manager, name=workload.name)
+
+
+def describe_holders(holders: Sequence[Workload], gpu: str) -> str:
+    """Name a GPU's first holder, and count the others; empty if there is none."""
+    if not holders:
+        return ""
+    text = _describe(holders[0], gpu)
+    if len(holders) > 1:
+        text += f" and {len(holders) - 1} more"
+    return text.encode(errors="replace").decode()  # process names need not be UTF-8
+
+
+def allocation_source(workload: Workload) -> str:
+    """Say where the workload's allocation comes from, and its age; empty if it has none."""
+    if workload.tracked:
+        age = workload.listed_age_seconds
+        when = "before the agent started" if age is None else _ago(age)
+        return f"listed by {workload.kind.title()} {when}"
+    for use in workload.uses:
+        if use.kind == "hpc":
+            return f"job mapping file written {_ago(use.age_seconds + use.file_age_seconds)}"
+        if use.kind == "kubernetes" and not use.job_id:
+            return f"listed by the kubelet {_ago(use.age_seconds)}"
+    return ""
+
+
+def _describe(workload: Workload, gpu: str) -> str:
+    name = owner_of(workload).line
+    if source := allocation_source(workload):
+        return f"{name} ({source})"
+    processes = [entry.process for entry in workload.processes if entry.gpu == gpu]
+    if not processes:
+        return "processes that the agent cannot see" if workload.kind == UNMANAGED else name
+    first = processes[0]
+    text = f"{first.name or 'a hidden process'} (pid {first.pid})"
+    if len(processes) > 1:
+        text += f" and {len(processes) - 1} more"
+    if first.owner is None and workload.kind == UNMANAGED:
+        return f"{text}, which is not an esnode job"
+    if first.owner is not None and workload.kind == UNMANAGED:  # left by an ended job
+        name = first.owner.line
+    return f"{text} of {name}"
+
+
+def _ago(seconds: float) -> str:
+    """Round to minutes or more, so that a pending reason does not change every second."""
+    if seconds < 60:
+        return "in the last minute"
+    if seconds < 2 * 3600:
+        return f"{seconds // 60:.0f} min ago"
+    if seconds < 2 * 86400:
+        return f"{seconds // 3600:.0f} h ago"
+    return f"{seconds // 86400:.0f} days ago"

@@ -1,0 +1,58 @@
+"""What is known of a job's saves and resumes. A declaration in the spec proves neither."""
+
+from cluster.base.structs import dataclass
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckpointEvidence:
+    """What a job's finished attempts have shown; kept across attempts and nodes."""
+
+    has_saved_on_request: bool = False
+    """The job saved when it was last stopped."""
+    saved_step: int | None = None
+    """The step of the last checkpoint, if the training hook reported one."""
+    summary: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TrainingProgress:
+    """What the training hook has reported about one attempt."""
+
+    is_training: bool = False
+    """The hook is inside the training loop, where it answers requests."""
+    problem: str = ""
+    """Why the hook stands aside."""
+    step: int | None = None
+    saved_step: int | None = None
+    resumed_step: int | None = None
+
+    @property
+    def unsaved_steps(self) -> int | None:
+        """The steps since the last checkpoint; None if the hook counts none."""
+        if self.problem or self.step is None:
+            return None
+        return max(0, self.step - (self.saved_step or 0))
+
+
+def describe_training(earlier: CheckpointEvidence, progress: TrainingProgress | None) -> str:
+    """Describe an instrumented job's running attempt."""
+    if progress is None or (progress.step is None and not progress.problem):
+        if earlier.saved_step is None:
+            return "nothing saved: the training hook has not seen a training loop"
+        return f"saved at step {earlier.saved_step}, not resumed yet"
+    if progress.problem:
+        return f"the training hook is inactive: {progress.problem}"
+    parts = [_describe_start(earlier.saved_step, progress.resumed_step)]
+    if progress.is_training:
+        parts.append(f"now at step {progress.step}")
+    if progress.saved_step not in (None, progress.resumed_step):
+        parts.append(f"last saved at step {progress.saved_step}")
+    return "; ".join(filter(None, parts)) or f"trained to step {progress.step}"
+
+
+def _describe_start(saved_step: int | None, resumed_step: int | None) -> str:
+    if resumed_step is None:
+        return "" if saved_step is None else f"saved at step {saved_step}, but started over"
+    if saved_step is None or resumed_step > saved_step:  # a later save was not recorded
+        return f"resumed at step {resumed_step}"
+    return f"saved at step {saved_step}, resumed at step {resumed_step}"

@@ -1,0 +1,186 @@
+"""A node's view of one job. Only journal records change it."""
+
+import re
+from dataclasses import field
+from enum import StrEnum
+
+from cluster.base.structs import dataclass
+from esnode.readings.older_agents import start_error
+from esnode.workloads._model.checkpoint_evidence import CheckpointEvidence
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.records import JobHistory, Result, StopPurpose, StopRequested
+from esnode.workloads._model.spec import JobSpec
+
+
+class InvalidJobTransition(Exception):
+    """A journal record is inconsistent with the job's current state."""
+
+
+class Phase(StrEnum):
+    """A job's lifecycle phase on this node."""
+
+    QUEUED = "queued"
+    RUNNING = "running"
+    """From just before the start until the exit is confirmed."""
+    STOPPING = "stopping"
+    """A stop was requested; processes may still be running."""
+    ENDED = "ended"
+    HANDED = "handed"
+    """Ownership was transferred, but the destination has not acknowledged it."""
+    GONE = "gone"
+    """Another node owns the job."""
+    DECLINED = "declined"
+    """This node rejected the migration and will never start that epoch."""
+
+
+HELD = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING)
+"""Phases in which this node owns the job."""
+LIVE = (Phase.RUNNING, Phase.STOPPING)
+"""Phases in which the job may have processes on this node."""
+_CANNOT_START = "cannot start: "
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Owner:
+    """The user that a job runs as."""
+
+    uid: int
+    gid: int
+    groups: tuple[int, ...] = ()
+    user: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Job:
+    """One job as this node knows it. Times are seconds of the Unix clock."""
+
+    id: JobId
+    epoch: int
+    phase: Phase
+    spec: JobSpec | None = None
+    """None for a declined job."""
+    owner: Owner = field(default_factory=lambda: Owner(uid=0, gid=0))
+    submitted_unix_seconds: float = 0.0
+    """When the job arrived on this node."""
+    waits_since_unix_seconds: float = 0.0
+    from_node: str = ""
+    came_epoch: int = 1
+    """The epoch at which the job was submitted or migrated to this node."""
+    is_settled: bool = False
+    """The source node will not retry the commit."""
+    right: str = ""
+    """The last ownership token received or issued, in hexadecimal."""
+    handed_work: str = ""
+    """The encoded job during an ownership transfer; empty otherwise."""
+    data_digest: str = ""
+    """Digest of the migrated checkpoint, in hexadecimal; empty if none."""
+    attempt: int = 0
+    """The number of starts on this node."""
+    gpus: tuple[str, ...] = ()
+    boot_id: str = ""
+    started_unix_seconds: float | None = None
+    ended_unix_seconds: float | None = None
+    """Also set when the job is requeued."""
+    stop: StopRequested | None = None
+    result: Result | None = None
+    reason: str = ""
+    """The reason for the current phase."""
+    exit_code: int | None = None
+    exit_signal: int | None = None
+    not_before_unix_seconds: float = 0.0
+    promised_by_unix_seconds: float = 0.0
+    requeues_count: int = 0
+    requeued_unix_seconds: float | None = None
+    energy_joules: float | None = None
+    """GPU energy of finished attempts; None if unknown."""
+    tokens: float | None = None
+    to_node: str = ""
+    to_name: str = ""
+    moved_unix_seconds: tuple[float, ...] = ()
+    replaces: str = ""
+    """The local job that this job will replace on another node; empty if none."""
+    is_final: bool = False
+    """The job has ended and must not be resumed."""
+    progress_lost: str = ""
+    """The most recent loss of progress; kept across attempts and nodes."""
+    progress_lost_unix_seconds: float | None = None
+    is_start_refused: bool = False
+    """The job last ended because its command could not be started."""
+    earlier_attempts: int = 0
+    """The number of starts before the job arrived on this node."""
+    resumes_count: int = 0
+    """How often a user resumed the job on this node."""
+    limit_used_seconds: float = 0.0
+    """Run time of finished attempts that counts towards `time_limit`; a resume resets it."""
+    checkpoint: CheckpointEvidence | None = None
+    """None until an attempt of a checkpointing job has ended."""
+
+    @property
+    def history(self) -> JobHistory:
+        """The totals of the job's finished attempts, and the number of starts on all nodes."""
+        return JobHistory(
+            attempts=self.earlier_attempts + self.attempt,
+            requeues=self.requeues_count,
+            energy_joules=self.energy_joules,
+            tokens=self.tokens,
+            progress_lost=self.progress_lost,
+            progress_lost_unix_seconds=self.progress_lost_unix_seconds,
+            limit_used_seconds=self.limit_used_seconds,
+            checkpoint=self.checkpoint,
+        )
+
+    def run_seconds(self, now_unix_seconds: float) -> float:
+        """Return the run time that counts towards `time_limit`, including the current attempt."""
+        started = self.started_unix_seconds if self.is_live else None
+        return self.limit_used_seconds + (max(0.0, now_unix_seconds - started) if started else 0.0)
+
+    @property
+    def first_submitted_unix_seconds(self) -> float | None:
+        """When the user submitted the job, on any node; None for a declined job."""
+        return self.waits_since_unix_seconds or self.submitted_unix_seconds or None
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether the current or last attempt was cancelled."""
+        return self.stop is not None and self.stop.purpose is StopPurpose.CANCEL
+
+    @property
+    def is_resumable(self) -> bool:
+        """Whether the job has ended and may be queued again.
+
+        A job that checkpoints may have succeeded only because it exits with 0 on a signal.
+        """
+        if self.phase is not Phase.ENDED or self.is_final or self.is_cancelled:
+            return False
+        saves = self.spec is not None and self.spec.checkpoint == "app"
+        return saves or self.result is not Result.SUCCEEDED
+
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether the job is resumable and has not succeeded."""
+        return self.is_resumable and self.result is not Result.SUCCEEDED
+
+    @property
+    def public_reason(self) -> str:
+        """The reason without the command or path that failed to start, which may be secret."""
+        is_refused = self.is_start_refused and self.phase is Phase.ENDED
+        if not is_refused and not start_error(self.reason):  # in records before 0.3.0
+            return self.reason
+        error = self.reason.rpartition(": ")[2]
+        is_system_error = re.fullmatch(r"[A-Z][a-z/ ]+", error)  # as worded by strerror(3)
+        return _CANNOT_START + (error if is_system_error else "see `esnode job show`")
+
+    @property
+    def is_held(self) -> bool:
+        """Whether this node owns the job."""
+        return self.phase in HELD
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the job may have processes on this node."""
+        return self.phase in LIVE
+
+    @property
+    def name(self) -> str:
+        """The job's name; empty if it has no spec."""
+        return "" if self.spec is None else self.spec.name

@@ -1,0 +1,206 @@
+"""Decides whether a job whose exit is confirmed has ended or is requeued."""
+
+from cluster.base.structs import dataclass, replace
+from esnode.workloads._model.checkpoint_evidence import (
+    CheckpointEvidence,
+    TrainingProgress,
+    describe_training,
+)
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.records import AnyRecord, Ended, Result, Stopped, StopPurpose
+
+MACHINE_RESTARTED = "the job's node rebooted"
+SUPERVISOR_GONE = "the job's supervisor was killed"
+NOT_SAVED = "progress lost: the job wrote no checkpoint before it stopped"
+INCOMPLETE = "progress may be lost: the job failed or was killed while writing its checkpoint"
+FAILED_SAVES = (NOT_SAVED, INCOMPLETE)
+"""The losses that a job with `checkpoint.class: app` does not expect."""
+RESUME_UNKNOWN = "saved when it was last stopped; only --instrument can confirm a resume"
+NOT_STARTED = "the job had not started yet"
+START_RETRY_SECONDS = 10.0
+"""Retry delay after a temporary start failure."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckpointOutcome:
+    """How an ended attempt responded to a checkpoint request."""
+
+    caused_exit: bool
+    """The job may have exited because of the checkpoint signal, so exit code 0 is no success."""
+    is_saved: bool
+    is_incomplete: bool = False
+    """The job began to save, then failed or was killed."""
+    unsaved_seconds: float | None = None
+    """Time from the attempt's last written file to its end; None if it wrote none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AttemptEnd:
+    """The confirmed end of an attempt."""
+
+    reason: str
+    is_own: bool
+    """The job exited by itself, so its exit code determines the result."""
+    is_refused: bool = False
+    """The start failed permanently."""
+    has_run: bool = True
+    """False only if the attempt certainly never started."""
+    is_fenced: bool = False
+    """Another node owns a later epoch."""
+    has_saved: bool = True
+    """False if a requested checkpoint timed out."""
+    exit_code: int | None = None
+    exit_signal: int | None = None
+    energy_joules: float | None = None
+    tokens: float | None = None
+    checkpoint: CheckpointOutcome | None = None
+    is_time_up: bool = False
+    training: TrainingProgress | None = None
+    warning: str = ""
+    """Added to the reason of a job that has ended."""
+
+
+def is_requeued(job: Job, end: AttemptEnd) -> bool:
+    """Whether the job may run again, here or on another node, without a user's request."""
+    return _result(job, end) is None
+
+
+def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) -> AnyRecord:
+    """Build the journal record for an ended attempt."""
+    result = _result(job, end)
+    loss = _progress_lost(job, end, result)
+    evidence = _evidence(job, end)
+    if result is None:
+        return Stopped(
+            job=job.id,
+            epoch=job.epoch,
+            at_unix_seconds=now_unix_seconds,
+            reason=_joined(end.reason if job.stop is None else job.stop.reason, loss),
+            progress_lost=loss,
+            checkpoint=evidence,
+            not_before_unix_seconds=now_unix_seconds
+            + (0.0 if end.has_run else START_RETRY_SECONDS),
+            promised_by_unix_seconds=0.0 if job.stop is None else job.stop.promised_by_unix_seconds,
+            energy_joules=end.energy_joules,
+            tokens=end.tokens,
+        )
+    return Ended(
+        job=job.id,
+        epoch=job.epoch,
+        at_unix_seconds=now_unix_seconds,
+        result=result,
+        reason=_joined(_joined(_why_over(job, end), loss), end.warning),
+        progress_lost=loss,
+        checkpoint=evidence,
+        is_final=end.is_fenced,
+        is_start_refused=end.is_refused and job.stop is None,
+        exit_code=end.exit_code,
+        exit_signal=end.exit_signal,
+        energy_joules=end.energy_joules,
+        tokens=end.tokens,
+    )
+
+
+def _result(job: Job, end: AttemptEnd) -> Result | None:
+    """Return the job's result; None if it is requeued."""
+    stop = job.stop
+    if end.is_fenced:
+        return Result.STOPPED
+    if end.is_refused:
+        return Result.FAILED
+    if end.is_own and end.exit_code == 0:
+        return Result.SUCCEEDED  # even if a stop was requested
+    if stop is not None and stop.purpose in (StopPurpose.REQUEUE, StopPurpose.MOVE):
+        return None
+    if stop is not None or end.is_time_up:
+        return Result.STOPPED
+    if end.is_own:
+        return Result.FAILED
+    if not end.has_run:
+        return None
+    return None if may_restart_after_interruption(job) else Result.INTERRUPTED
+
+
+def retry_in_seconds(job: Job, now_unix_seconds: float) -> float:
+    """Return the remaining retry delay; a backward clock step never extends it."""
+    left = job.not_before_unix_seconds - now_unix_seconds
+    return left if 0.0 < left <= START_RETRY_SECONDS else 0.0
+
+
+def may_restart_after_interruption(job: Job) -> bool:
+    """Return whether an interrupted job is restarted."""
+    assert job.spec is not None
+    return job.spec.may_run_again or job.spec.restart_policy != "never"
+
+
+def _why_over(job: Job, end: AttemptEnd) -> str:
+    if job.stop is None or (end.is_own and end.exit_code == 0):
+        return end.reason
+    by = f" ({job.stop.by})" if job.stop.by else ""
+    return f"{job.stop.reason}{by}"
+
+
+def _progress_lost(job: Job, end: AttemptEnd, result: Result | None) -> str:
+    """Describe the work that the next attempt must repeat; empty if there is none."""
+    assert job.spec is not None
+    is_finished = result in (Result.SUCCEEDED, Result.FAILED) or job.is_cancelled or end.is_fenced
+    if is_finished or not end.has_run:
+        return ""
+    outcome = end.checkpoint
+    training = end.training
+    if training and training.unsaved_steps is not None and not (outcome and outcome.is_saved):
+        return _steps_lost(training)
+    if outcome is None and not end.has_saved:
+        return NOT_SAVED
+    if job.spec.checkpoint != "app":
+        restarts = result is None and job.spec.adapter != "engine"
+        return "progress lost: the job has no checkpoint and starts over" if restarts else ""
+    if outcome is None:
+        was_killed = job.stop is None or end.reason in (MACHINE_RESTARTED, SUPERVISOR_GONE)
+        return "progress lost: all work since the last checkpoint" if was_killed else ""
+    if outcome.is_saved:
+        return ""
+    if outcome.is_incomplete:
+        return INCOMPLETE
+    if outcome.unsaved_seconds is None:
+        return NOT_SAVED
+    return (
+        "progress lost: the job did not save when it was stopped; its last file was written "
+        f"{outcome.unsaved_seconds:,.1f} s earlier, and it starts over unless it resumes by itself"
+    )
+
+
+def _steps_lost(training: TrainingProgress) -> str:
+    """The hook's count lags by about a second, so the loss is a lower bound."""
+    if not training.unsaved_steps and not training.is_training:
+        return ""
+    if training.saved_step is None:
+        return NOT_SAVED
+    return (
+        f"progress lost: the steps since the checkpoint at step {training.saved_step} "
+        f"(at least {training.unsaved_steps})"
+    )
+
+
+def _evidence(job: Job, end: AttemptEnd) -> CheckpointEvidence | None:
+    """Return what is known of the job's checkpoint after this attempt; None if nothing changed."""
+    assert job.spec is not None
+    if job.spec.checkpoint != "app" or not end.has_run:
+        return None
+    earlier = job.checkpoint or CheckpointEvidence()
+    evidence = earlier
+    if end.checkpoint is not None:
+        is_saved = end.checkpoint.is_saved
+        summary = RESUME_UNKNOWN if is_saved else ""
+        evidence = replace(evidence, has_saved_on_request=is_saved, summary=summary)
+    if not job.spec.is_instrumented:
+        return evidence
+    training = end.training and replace(end.training, is_training=False)
+    evidence = replace(evidence, summary=describe_training(earlier, training))
+    if training is not None and training.saved_step is not None:
+        evidence = replace(evidence, saved_step=training.saved_step)
+    return evidence
+
+
+def _joined(reason: str, loss: str) -> str:
+    return f"{reason}; {loss}" if loss else reason

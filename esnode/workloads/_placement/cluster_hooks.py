@@ -1,0 +1,22 @@
+"""The callbacks from the local job services to the cluster's, which are built later."""
+
+from collections.abc import Awaitable, Callable, Mapping
+
+from cluster.base.structs import dataclass
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job
+from esnode.workloads.scheduler.patience import NodeSpeed
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterHooks:
+    """Attached once, before anything runs. No hook has a default, so none can be forgotten."""
+
+    excluded_gpus: Callable[[], Mapping[str, str]]
+    why_held_back: Callable[[], Mapping[JobId, str]]
+    speed_elsewhere: Callable[[JobId], NodeSpeed]
+    power_shortfall: Callable[[], tuple[int, int] | None]
+    wait_reason: Callable[[Job, str], str]
+    restore_checkpoint: Callable[[Job], Awaitable[None]]
+    wait_for_backup: Callable[[Job], Awaitable[None]]
+    backup_of: Callable[[Job], tuple[str, str]]

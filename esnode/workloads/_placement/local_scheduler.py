@@ -1,0 +1,412 @@
+"""Schedules this node's queue and reserves capacity for inbound jobs. Performs no I/O."""
+
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import field
+from typing import Any
+
+from cluster.base.structs import dataclass, replace
+from esnode.readings.snapshot import Snapshot
+from esnode.workloads._inventory.workloads import Workload, list_workloads
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import LIVE, Job, Phase
+from esnode.workloads._model.outcome import retry_in_seconds
+from esnode.workloads._model.state import JobTable
+from esnode.workloads._placement.cluster_hooks import ClusterHooks
+from esnode.workloads._placement.decisions import (
+    PreemptionRequest,
+    ScheduledStart,
+    SchedulingResult,
+)
+from esnode.workloads._placement.learned_curves import LearnedCurves
+from esnode.workloads._placement.machine import (
+    NodeName,
+    PowerHeadroom,
+    cpus_of,
+    machine_of,
+    oldest_age_seconds,
+    other_holders,
+    resource_request_of,
+    runtime_ids_of,
+)
+from esnode.workloads._placement.preemption import (
+    preemption_request_of,
+    why_not_preempted,
+    with_preemptible_gpus,
+)
+from esnode.workloads._process.adapters import JobAllocation
+from esnode.workloads.scheduler.decide import (
+    Decision,
+    Placed,
+    Preempt,
+    Waiting,
+    decide,
+    explain_places,
+)
+from esnode.workloads.scheduler.filters import fit, gpu_refusal, reserve_free_resources
+from esnode.workloads.scheduler.machine import RISKY_SCORE, GpuCapacity, NodeCapacity, release
+from esnode.workloads.scheduler.packing import level_of
+from esnode.workloads.scheduler.patience import NodeSpeed
+from esnode.workloads.scheduler.preemption import Preemption, PreemptionHistory, PreemptionPolicy
+from esnode.workloads.scheduler.request import ResourceRequest
+
+_PREEMPTION_OFF = "control_preemption is off"
+PREEMPTIONS_KEPT = 200
+SCHEMA = "esnode.job_explained/1"
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class LocalScheduler:
+    """The scheduler for one node."""
+
+    node: Callable[[], NodeName]
+    power: Callable[[], PowerHeadroom]
+    boot_id: Callable[[], str]
+    refusals: Callable[[], Mapping[str, str]] = dict
+    """GPUs that accept no new jobs, with reasons."""
+    workloads: Callable[[Snapshot], Sequence[Workload]] = lambda snapshot: list_workloads(
+        snapshot, ()
+    )
+    """The holders of the node's GPUs. Starts and reservations are read from the journal."""
+    risk_scores: Callable[[], Mapping[str, int]] = dict
+    """Failure risk by GPU UUID."""
+    why_held_back: Callable[[], Mapping[JobId, str]] = dict
+    """Jobs that must not start locally, such as migrating jobs, with reasons."""
+    pace_elsewhere: Callable[[JobId], NodeSpeed] = lambda _: NodeSpeed()
+    """The best known speed on another node, for a job with patience."""
+    saved_at: Callable[[JobId], float | None] = lambda _: None
+    """Time of the job's last checkpoint; None if unknown."""
+    curves: LearnedCurves = field(default_factory=LearnedCurves)
+    kept: dict[JobId, Job] = field(default_factory=dict)
+    """Reservations for inbound jobs, counted as running."""
+    policy: PreemptionPolicy = field(default_factory=PreemptionPolicy)
+    why_no_preemption: Callable[[], str] = lambda: _PREEMPTION_OFF
+    """Why preemption is disabled; empty if it is enabled."""
+    is_preemption_off: bool | None = None
+    """Whether the mode is `off`, so that no plan is made. None: while the reason is the default."""
+    preemptions: deque[Preemption] = field(default_factory=lambda: deque(maxlen=PREEMPTIONS_KEPT))
+    _freed: dict[str, float] = field(default_factory=dict)
+    """When each GPU was confirmed free."""
+    _preempting_nodes: dict[JobId, str] = field(default_factory=dict)
+    """The node on which capacity is being freed for each job."""
+    _latest: tuple[Sequence[ResourceRequest], Sequence[Decision]] = ((), ())
+    """The requests and decisions of the last pass."""
+
+    def attach(self, hooks: ClusterHooks) -> None:
+        """Replace the defaults of a node without cluster services."""
+        self.refusals = hooks.excluded_gpus
+        self.why_held_back = hooks.why_held_back
+        self.pace_elsewhere = hooks.speed_elsewhere
+
+    def freed(self, gpus: Sequence[str], now_unix_seconds: float) -> None:
+        """Mark GPUs as confirmed free, overriding older telemetry."""
+        self._freed |= dict.fromkeys(gpus, now_unix_seconds)
+
+    def decide(
+        self, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+    ) -> SchedulingResult:
+        """Run one scheduling pass: starts, preemptions and pending reasons."""
+        job_table = book
+        now = now_unix_seconds
+        queued = job_table.held(Phase.QUEUED)
+        if snapshot is None:
+            return SchedulingResult(
+                waits={job.id: ("the node has no telemetry yet",) for job in queued}
+            )
+        queued_ids = {job.id for job in queued}
+        self._preempting_nodes = {
+            job: node for job, node in self._preempting_nodes.items() if job in queued_ids
+        }
+        waits: dict[JobId, tuple[str, ...]] = {}
+        ready = []
+        held_back = self.why_held_back()
+        for job in queued:
+            if job.id in held_back:
+                waits[job.id] = (held_back[job.id],)
+            elif (delay_seconds := retry_in_seconds(job, now)) > 0.0:
+                waits[job.id] = (f"retrying in {delay_seconds:.0f} s: {job.reason}",)
+            else:
+                ready.append(self._queued_request(job))
+        machine = self.machine(job_table, snapshot, now)
+        history = self._history()
+        reason = self.why_no_preemption()
+        may_preempt = not reason
+        capacity = machine if may_preempt else _without_preemption(machine)
+        decisions = decide(ready, [capacity], history, now, policy=self.policy)
+        starts: list[ScheduledStart] = []
+        preemptions: list[PreemptionRequest | None] = []
+        self._latest = ready, decisions
+        age_seconds = oldest_age_seconds(snapshot)
+        priorities = {request.job: request.priority for request in ready}
+        is_off = self.is_preemption_off
+        why_off = reason if (reason == _PREEMPTION_OFF if is_off is None else is_off) else ""
+        for decision in decisions:
+            job_id = JobId(decision.job)
+            match decision:
+                case Placed():
+                    self._preempting_nodes.pop(job_id, None)
+                    starts.append(self._start_of(decision, machine, snapshot))
+                case Waiting():
+                    waits[job_id] = decision.lines + why_not_preempted(
+                        priorities[job_id], machine, job_table, history, self.policy, now, why_off
+                    )
+                case Preempt():
+                    preemptions.append(
+                        preemption_request_of(decision, job_table, age_seconds=age_seconds)
+                    )
+                    waits[job_id] = decision.lines
+        if not may_preempt and not why_off:
+            preemptions += [
+                preemption_request_of(decision, job_table, age_seconds=age_seconds)
+                for decision in decide(ready, [machine], history, now, policy=self.policy)
+                if isinstance(decision, Preempt) and JobId(decision.job) in waits
+            ]
+        requests = tuple(request for request in preemptions if request is not None)
+        return SchedulingResult(starts=tuple(starts), rooms=requests, waits=waits)
+
+    def _queued_request(self, job: Job) -> ResourceRequest:
+        """Build a queued job's request, including its reservation and best remote speed."""
+        speed = self.pace_elsewhere(job.id)
+        return replace(
+            self.curves.request_of(job),
+            room_node=self._preempting_nodes.get(job.id, ""),
+            pace_elsewhere=speed.work,
+            fastest_elsewhere=speed.name,
+        )
+
+    def made_room(self, room: PreemptionRequest, now_unix_seconds: float) -> None:
+        """Record a preemption, reserving the freed capacity and protecting the victims."""
+        request = room
+        self._preempting_nodes[request.for_job] = request.node
+        self.preemptions += [
+            Preemption(job=victim.job, node=request.node, at_seconds=now_unix_seconds)
+            for victim in request.victims
+        ]
+
+    def explain(
+        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+    ) -> dict[str, Any]:
+        """Return a document that explains the job's placement or why it is pending."""
+        now = now_unix_seconds
+        machine = None if snapshot is None else self.machine(book, snapshot, now)
+        if machine is not None and job.phase is Phase.QUEUED:
+            for request in _reserved_ahead_of(job.id, *self._latest):
+                machine = reserve_free_resources(request, machine, now)
+        return explain_job(job, resource_request_of(job), machine, now)
+
+    def machine(self, book: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
+        """Build the node's capacity from telemetry and job allocations."""
+        jobs = (*book.held(*LIVE), *self.kept.values())
+        workloads = self.workloads(snapshot)
+        machine = machine_of(snapshot, jobs, self.power(), self.refusals(), self.node(), workloads)
+        # Ignore future timestamps, which predate a backward clock step.
+        freed = {uuid: at for uuid, at in self._freed.items() if at <= now}
+        ages = {gpu.uuid: gpu.age_seconds or 0.0 for gpu in snapshot.gpus}
+        risky = {uuid for uuid, score in self.risk_scores().items() if score >= RISKY_SCORE}
+        gpus = [replace(gpu, is_risky=True) if gpu.uuid in risky else gpu for gpu in machine.gpus]
+        return replace(
+            machine,
+            # Reservations cannot be preempted.
+            running=tuple(
+                replace(
+                    job,
+                    is_preemptible=job.is_preemptible and job.job not in self.kept,
+                    saved_at_seconds=self.saved_at(JobId(job.job)),
+                )
+                for job in machine.running
+            ),
+            gpus=tuple(
+                _as_idle(gpu, workloads) if now - ages[gpu.uuid] < freed.get(gpu.uuid, 0.0) else gpu
+                for gpu in gpus
+            ),
+        )
+
+    def keep_place(
+        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+    ) -> tuple[str, ...]:
+        """Reserve capacity for an inbound job; return the reasons on failure.
+
+        The job competes with the local queue as if it were queued here.
+        """
+        job_table = book
+        if snapshot is None:
+            return ("the node has no telemetry yet",)
+        machine = self.machine(job_table, snapshot, now_unix_seconds)
+        requests = [*self._ready(job_table, now_unix_seconds), resource_request_of(job)]
+        for decision in decide(
+            requests, [_without_preemption(machine)], PreemptionHistory(), now_unix_seconds
+        ):
+            match decision:
+                case Placed() if decision.job == job.id:
+                    self.kept[job.id] = replace(job, phase=Phase.RUNNING, gpus=decision.gpus)
+                    return ()
+                case Waiting() if decision.job == job.id:
+                    return decision.lines
+                case _:
+                    pass
+        return ("no capacity is available for the job",)
+
+    def machine_with_yields(self, book: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
+        """Return the node's capacity with preemptible GPUs marked."""
+        machine = self.machine(book, snapshot, now)
+        may_preempt = not self.why_no_preemption()
+        return (
+            with_preemptible_gpus(machine, self._history(), self.policy, now)
+            if may_preempt
+            else machine
+        )
+
+    def promise_room(
+        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+    ) -> tuple[str, ...]:
+        """Accept an inbound job that could preempt local jobs; return the reasons on failure.
+
+        Nothing is preempted until the job arrives and the guardrails permit it.
+        """
+        job_table = book
+        reason = self.why_no_preemption()
+        if reason or snapshot is None:
+            return (reason or "the node has no telemetry yet",)
+        machine = self.machine(job_table, snapshot, now_unix_seconds)
+        reserved = [
+            resource_request_of(other)
+            for other in self.kept.values()
+            if not other.gpus and other.id != job.id
+        ]
+        promised = [request for request in reserved if request.gpu_count]
+        requests = [*self._ready(job_table, now_unix_seconds), *promised, resource_request_of(job)]
+        decisions = decide(
+            requests, [machine], self._history(), now_unix_seconds, policy=self.policy
+        )
+        if any(isinstance(decision, Preempt) and decision.job == job.id for decision in decisions):
+            self.kept[job.id] = replace(job, phase=Phase.RUNNING)
+            return ()
+        return ("no job on the destination can be preempted now",)
+
+    def _ready(self, job_table: JobTable, now: float) -> list[ResourceRequest]:
+        """Return the requests of queued jobs that may start now."""
+        held_back = self.why_held_back()
+        queued = [job for job in job_table.held(Phase.QUEUED) if job.id not in held_back]
+        return [self._queued_request(job) for job in queued if not retry_in_seconds(job, now)]
+
+    def _history(self) -> PreemptionHistory:
+        return PreemptionHistory(preemptions=tuple(self.preemptions))
+
+    def drop_place(self, job_id: JobId) -> None:
+        """Release a reservation."""
+        self.kept.pop(job_id, None)
+
+    def expect(self, job_id: JobId) -> None:
+        """Put an arriving job first in the queue if it has reserved capacity.
+
+        A job that was accepted to preempt others is queued normally.
+        """
+        stored_job = self.kept.get(job_id)
+        if stored_job is not None and (
+            stored_job.gpus or not resource_request_of(stored_job).gpu_count
+        ):
+            self._preempting_nodes[job_id] = self.node().id
+
+    def _start_of(
+        self, placed: Placed, machine: NodeCapacity, snapshot: Snapshot
+    ) -> ScheduledStart:
+        nodes = {
+            gpu.numa_node
+            for gpu in machine.gpus
+            if gpu.uuid in placed.gpus and gpu.numa_node is not None
+        }
+        allocation = JobAllocation(
+            gpus=placed.gpus,
+            cpus=cpus_of(nodes, snapshot),
+            boot_id=self.boot_id(),
+            runtime_ids=runtime_ids_of(placed.gpus, snapshot),
+        )
+        return ScheduledStart(job=JobId(placed.job), given=allocation)
+
+
+def _reserved_ahead_of(
+    job: JobId, requests: Sequence[ResourceRequest], decisions: Sequence[Decision]
+) -> list[ResourceRequest]:
+    """Return the jobs that reserved capacity ahead of this pending job."""
+    reserved: list[str] = []
+    for decision in decisions:
+        if decision.job == job:
+            by_job = {request.job: request for request in requests}
+            return [by_job[other] for other in reserved] if isinstance(decision, Waiting) else []
+        if isinstance(decision, Waiting) and decision.kept_on:
+            reserved.append(decision.job)
+    return []
+
+
+def _without_preemption(machine: NodeCapacity) -> NodeCapacity:
+    """Return the node with every job marked non-preemptible."""
+    running = tuple(replace(job, is_preemptible=False) for job in machine.running)
+    return replace(machine, running=running)
+
+
+def _as_idle(gpu: GpuCapacity, workloads: Sequence[Workload]) -> GpuCapacity:
+    """Return the GPU as idle, for a reading that predates its job's confirmed exit."""
+    return replace(
+        gpu,
+        foreign=other_holders(workloads, gpu.uuid, only_scheduled=True),
+        memory_used_bytes=gpu.memory_baseline_bytes or 0,
+        utilization_ratio=0.0,
+    )
+
+
+def explain_job(
+    job: Job, need: ResourceRequest, machine: NodeCapacity | None, now: float
+) -> dict[str, Any]:
+    """Build the explanation; `machine` is None if there is no telemetry yet.
+
+    A running job is evaluated as if it were being scheduled now.
+    """
+    request = need
+    document: dict[str, Any] = {"schema": SCHEMA, "id": job.id, "terms": [], "filters": []}
+    if machine is None:
+        return document | {
+            "filters": [{"rule": "machine", "line": "the node has no telemetry yet"}]
+        }
+    if job.is_live:
+        machine = _without(job, machine)
+    fitted = fit(request, machine)
+    document["terms"] = [
+        {
+            "node": row.node,
+            "term": row.term,
+            "raw": row.raw,
+            "unit": row.unit,
+            "ratio": round(row.normalised_ratio, 4),
+            "weight": row.weight,
+            "contribution": round(row.contribution, 4),
+        }
+        for row in explain_places(request, [machine], now)
+    ]
+    document["filters"] = [
+        {"rule": refusal.what, "line": refusal.line} for refusal in fitted.refusals
+    ]
+    document["gpus"] = [
+        {
+            "gpu": gpu.uuid,
+            "index": gpu.index,
+            "is_its": gpu.uuid in job.gpus,
+            "refusal": gpu_refusal(request, gpu),
+            "margin_celsius": gpu.margin_celsius,
+        }
+        for gpu in machine.gpus
+    ]
+    packing = fitted.packing
+    document["gpus_now"] = [] if packing is None else [gpu.uuid for gpu in packing.gpus]
+    document["gpus_share"] = level_of([gpu for gpu in machine.gpus if gpu.uuid in job.gpus])
+    return document
+
+
+def _without(job: Job, machine: NodeCapacity) -> NodeCapacity:
+    """Return the node without the job's reservations and power draw."""
+    released = release(machine, [job.id])
+    if machine.power.bound_watts is not None:
+        return released  # under a cap, guaranteed power counts instead of draw
+    gpus = (replace(gpu, draw_watts=gpu.idle_watts) for gpu in released.gpus)
+    pairs = zip(released.gpus, gpus, strict=True)
+    own = tuple(idle if gpu.uuid in job.gpus else gpu for gpu, idle in pairs)
+    return replace(released, gpus=own)

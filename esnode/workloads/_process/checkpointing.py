@@ -1,0 +1,328 @@
+"""Requests a checkpoint from a job's processes and finds out whether one was written.
+
+A request goes to the training hook if that is active, and otherwise to the processes that handle
+the checkpoint signal. It is persisted first, so an exit that follows is attributed to the request
+even if the agent restarts in between. One request is in flight, and all callers await it. The
+job's files are inspected, never changed. Every call blocks.
+"""
+
+import contextlib
+import os
+import re
+import signal
+import time
+from collections import deque
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+
+from cluster.base.files import CredentialsError, replace_file
+from esnode._instrument import STATE_FOLDER, HookStatus
+from esnode.runtime.clock import unix_seconds
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.outcome import CheckpointOutcome
+from esnode.workloads._process import launch, processes
+from esnode.workloads._process.containers.container import Container
+from esnode.workloads._process.signal_handlers import JobProcess, flatten, process_tree, recipients
+from esnode.workloads._process.training_hook import progress_of
+
+REQUEST_FILE = "checkpoint-request.json"
+STARTUP_SECONDS = 5.0
+"""A job that has just started gets this long to install its signal handlers."""
+LATE_EXIT_SECONDS = 3600.0
+"""How long after `checkpoint.timeout` an exit is still attributed to an unanswered signal."""
+SCANNED_FILES_MAX = 20_000
+_POLL_SECONDS = 0.1
+_SHARED_ANSWER_SECONDS = 1.0
+"""A caller that arrives this soon after an answer gets that answer, as earlier callers still do."""
+_LOG_FILE = re.compile(r"\.(log|out|err|csv|jsonl|wandb)$|\.tfevents\.")
+_PARTIAL_SUFFIXES = (".tmp", ".part", ".partial")
+_SKIPPED_FOLDERS = (".git", "__pycache__", "site-packages", STATE_FOLDER)
+
+_FileVersion = tuple[int, int, int]
+"""Inode, modification time in nanoseconds, size."""
+
+
+class _Request(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of `REQUEST_FILE`."""
+
+    schema: str = "esnode.checkpoint_request/1"
+    epoch: int
+    attempt: int
+    at_unix_seconds: float
+    signalled: tuple[tuple[int, int], ...]
+    """Pid and start time of each process that was sent the checkpoint signal."""
+    handlers_count: int
+    """Processes that handle the checkpoint signal or the stop signal."""
+    ready_before: _FileVersion | None
+    saved_before_unix_seconds: float | None
+    hook_request: str = ""
+    """The id of the request to the training hook; empty if the hook was not active."""
+    keeps_running: bool = False
+    """The hook was asked to continue after saving."""
+
+
+class Checkpointer:
+    """The checkpoint requests of one attempt of a job."""
+
+    def __init__(self, job: Job, folder: Path, container: Container | None = None) -> None:
+        assert job.spec is not None
+        self._container = container
+        self._job = job
+        self._spec = job.spec
+        self._folder = folder
+        workdir = Path(job.spec.workdir or folder / launch.WORK)
+        self._ready = workdir / job.spec.checkpoint_ready
+        self._data = workdir / job.spec.checkpoint_path
+        self._hook = launch.training_hook(job, folder) if job.spec.is_instrumented else None
+        self._request = self._load()
+        self._answered_unix_seconds = None if self._request is None else 0.0
+        """When the answer was first seen. An earlier agent's answer is of unknown age."""
+        self.training = progress_of(None)
+        """The hook's report at the last `refresh`."""
+        self.saves_on_request = False
+        """Whether the hook was active, or the signal was handled, at the last `refresh`."""
+        self._handles_signal = False
+
+    def request(self, state: launch.SupervisorState | None, *, keep_running: bool = False) -> None:
+        """Ask the hook, or else signal the processes that handle the checkpoint signal."""
+        if self._is_in_flight(state, keep_running=keep_running):
+            return
+        if not self._ask_hook(keep_running=keep_running):
+            self._signal(state)
+
+    def _is_in_flight(self, state: launch.SupervisorState | None, *, keep_running: bool) -> bool:
+        """Return whether the last request also serves this caller."""
+        request = self._request
+        if request is None or not (request.signalled or request.hook_request):
+            return False
+        if request.keeps_running and not keep_running:
+            return False  # the hook finishes its save before it reads the next request
+        now = unix_seconds()
+        if not 0 <= now - request.at_unix_seconds < self._spec.checkpoint_timeout_seconds:
+            return False
+        if not self.may_stop(state):
+            return True
+        has_exited = bool(request.hook_request) and self._has_hook_exited()
+        return has_exited or now - (self._answered_unix_seconds or 0.0) < _SHARED_ANSWER_SECONDS
+
+    def _ask_hook(self, *, keep_running: bool) -> bool:
+        """Send the request to the hook; return whether the hook will answer it."""
+        if self._hook is None:
+            return False
+        status = self._hook.status()
+        if status is None or not (status.state == "exited" or _is_in_loop(status)):
+            return False
+        now = unix_seconds()
+        request = _Request(
+            epoch=self._job.epoch,
+            attempt=self._job.attempt,
+            at_unix_seconds=now,
+            signalled=(),
+            handlers_count=0,
+            ready_before=None,
+            saved_before_unix_seconds=None,
+            hook_request=f"{self._job.history.attempts}-{now:.6f}",
+            keeps_running=keep_running,
+        )
+        self._store(request)
+        try:
+            self._hook.request(request.hook_request, then_exit=not keep_running)
+        except OSError:  # a full state disk
+            return False
+        return True
+
+    def _has_hook_exited(self) -> bool:
+        status = None if self._hook is None else self._hook.status()
+        return status is not None and status.state == "exited"
+
+    def _store(self, request: _Request) -> None:
+        self._request = request
+        self._answered_unix_seconds = None
+        with contextlib.suppress(CredentialsError):  # a full state disk must not prevent a save
+            replace_file(self._folder / REQUEST_FILE, msgspec.json.encode(request))
+
+    def _signal(self, state: launch.SupervisorState | None) -> None:
+        number = signal.Signals[f"SIG{self._spec.checkpoint_signal}"]
+        either = {number, signal.Signals[f"SIG{self._spec.stop_signal}"]}
+        while True:
+            tree = self._tree(state)
+            handlers_count = sum(bool(either & process.handled) for process in flatten(tree))
+            age_seconds = unix_seconds() - (self._job.started_unix_seconds or 0.0)
+            if handlers_count or not tree or not 0 <= age_seconds < STARTUP_SECONDS:
+                break
+            time.sleep(_POLL_SECONDS)
+        targets = tuple((process.pid, process.start_ticks) for process in recipients(tree, number))
+        if self._request is not None and self._request.signalled and not targets:
+            return  # the job is exiting in response to the previous request
+        self._store(
+            _Request(
+                epoch=self._job.epoch,
+                attempt=self._job.attempt,
+                at_unix_seconds=unix_seconds(),
+                signalled=targets,
+                handlers_count=handlers_count,
+                ready_before=_version(self._ready),
+                saved_before_unix_seconds=self._last_write(),
+            )
+        )
+        if self._container is None:
+            processes.signal_all(targets, number)
+        else:
+            self._container.send_signal([pid for pid, _ in targets], number)
+
+    def _tree(self, state: launch.SupervisorState | None) -> tuple[JobProcess, ...]:
+        if state is None or not _is_running(state):
+            return ()
+        return self._container.tree() if self._container else process_tree(state.supervisor.pid)
+
+    def may_stop(self, state: launch.SupervisorState | None) -> bool:
+        """Return whether the stop signal can be sent without interrupting a save."""
+        if self._request is None:
+            return self._ready.exists()
+        is_over = self._is_over(self._request, state)
+        if is_over and self._answered_unix_seconds is None:
+            self._answered_unix_seconds = unix_seconds()
+        return is_over
+
+    def _is_over(self, request: _Request, state: launch.SupervisorState | None) -> bool:
+        if request.hook_request and self._hook is not None:
+            status = self._hook.status()
+            if status is None or status.answered_request == request.hook_request:
+                return True
+            return not _is_in_loop(status) or not _is_running(state)
+        if self._is_ready(request):
+            return True
+        if request.signalled:
+            return not any(processes.is_alive(*process) for process in request.signalled)
+        if state is None:
+            return False
+        # The job saves on the stop signal or periodically. Let a save in progress finish.
+        limit = min(self._spec.stop_grace_seconds, self._spec.checkpoint_timeout_seconds / 2)
+        return unix_seconds() - request.at_unix_seconds > limit or not self._is_writing(state)
+
+    def outcome(self, state: launch.SupervisorState) -> CheckpointOutcome | None:
+        """Return how an ended attempt responded; None if no checkpoint was requested."""
+        request = self._request
+        if request is None:
+            return None
+        if request.hook_request:
+            return self._hook_outcome(request)
+        ended = state.ended_unix_seconds or unix_seconds()
+        written = self._last_write()
+        is_ready = self._is_ready(request)
+        # Launchers such as torchrun exit with 1 after a clean stop of their workers.
+        has_crashed = (
+            state.exit_reason == "killed"
+            or state.exit_signal in (signal.SIGKILL, signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS)
+            or (state.exit_code == 1 and request.handlers_count == 1)
+        )
+        has_written = bool(request.handlers_count) and written not in (
+            None,
+            request.saved_before_unix_seconds,
+        )
+        window_seconds = self._spec.checkpoint_timeout_seconds + LATE_EXIT_SECONDS
+        kept_running = ended - request.at_unix_seconds > window_seconds or (
+            is_ready and ended - (self.ready_at() or ended) > max(60, self._spec.stop_grace_seconds)
+        )
+        if written is None or written < (self._job.started_unix_seconds or 0.0):
+            unsaved_seconds = None
+        else:
+            unsaved_seconds = max(0.0, ended - written)
+        return CheckpointOutcome(
+            caused_exit=bool(request.signalled) and not kept_running,
+            is_saved=is_ready or (has_written and not has_crashed),
+            is_incomplete=not is_ready and has_written and has_crashed,
+            unsaved_seconds=unsaved_seconds,
+        )
+
+    def _hook_outcome(self, request: _Request) -> CheckpointOutcome | None:
+        has_exited = self._has_hook_exited()
+        if request.keeps_running and not has_exited:
+            return None  # this request has nothing to do with the exit
+        return CheckpointOutcome(caused_exit=has_exited, is_saved=has_exited)
+
+    def refresh(self, state: launch.SupervisorState | None) -> float | None:
+        """Update `training` and `saves_on_request`; return the time of this attempt's last save."""
+        status = None if self._hook is None else self._hook.status()
+        self.training = progress_of(status)
+        is_training = status is not None and status.state == "training"
+        if not is_training and not self._handles_signal:
+            number = signal.Signals[f"SIG{self._spec.checkpoint_signal}"]
+            self._handles_signal = bool(recipients(self._tree(state), number))
+        self.saves_on_request = is_training or self._handles_signal
+        saved_at = None if status is None else status.saved_at_unix_seconds
+        if saved_at is None or saved_at < (self._job.started_unix_seconds or 0.0):
+            return self.ready_at()
+        return saved_at
+
+    def ready_at(self) -> float | None:
+        """Return when this attempt last wrote its ready file, in Unix seconds."""
+        version = _version(self._ready)
+        at = None if version is None else version[1] / 1e9
+        return at if at is not None and at >= (self._job.started_unix_seconds or 0.0) else None
+
+    def _load(self) -> _Request | None:
+        try:
+            request = msgspec.json.decode((self._folder / REQUEST_FILE).read_bytes(), type=_Request)
+        except (OSError, msgspec.DecodeError):
+            return None
+        is_current = (request.epoch, request.attempt) == (self._job.epoch, self._job.attempt)
+        return request if is_current else None
+
+    def _is_ready(self, request: _Request) -> bool:
+        return _version(self._ready) not in (None, request.ready_before)
+
+    def _last_write(self) -> float | None:
+        """Return the modification time of the newest file that may be part of a checkpoint."""
+        versions = (
+            _version(path)
+            for path in islice(_files(self._data), SCANNED_FILES_MAX)
+            if not _LOG_FILE.search(path.name) and path.suffix not in _PARTIAL_SUFFIXES
+        )
+        return max((version[1] / 1e9 for version in versions if version), default=None)
+
+    def _is_writing(self, state: launch.SupervisorState) -> bool:
+        import psutil  # imported late: it takes 1 MiB
+
+        folder = os.path.realpath(self._data)
+        for process in flatten(self._tree(state)):
+            with contextlib.suppress(psutil.Error, OSError):
+                for file in psutil.Process(process.pid).open_files():
+                    is_data = file.mode in ("w", "r+") and not _LOG_FILE.search(file.path)
+                    if is_data and file.fd > 2 and Path(file.path).is_relative_to(folder):
+                        return True
+        return False
+
+
+def _is_in_loop(status: HookStatus) -> bool:
+    """A hook that reports a problem after a step has failed to save, and can be asked again."""
+    return status.state == "training" or (status.state == "unsupported" and bool(status.step))
+
+
+def _is_running(state: launch.SupervisorState | None) -> bool:
+    if state is None or state.phase in ("waiting", "ended"):
+        return False
+    return processes.is_alive(state.supervisor.pid, state.supervisor.start_ticks)
+
+
+def _files(top: Path) -> Iterator[Path]:
+    """Yield files breadth first, so that a large data set does not hide a checkpoint beside it."""
+    folders = deque([top])
+    while folders:
+        with contextlib.suppress(OSError), os.scandir(folders.popleft()) as entries:
+            for entry in entries:
+                if not entry.is_dir(follow_symlinks=False):
+                    yield Path(entry.path)
+                elif entry.name not in _SKIPPED_FOLDERS:
+                    folders.append(Path(entry.path))
+
+
+def _version(path: Path) -> _FileVersion | None:
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return status.st_ino, status.st_mtime_ns, status.st_size

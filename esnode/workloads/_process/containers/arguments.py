@@ -1,0 +1,103 @@
+"""Rewrites a container command so that the job can find its container, on the job's GPUs."""
+
+import csv
+import re
+from collections.abc import Iterator, Mapping
+
+from esnode.workloads._model.container_command import ContainerCommand, Option, is_client_variable
+from esnode.workloads._model.job import Job
+
+JOB_LABEL = "io.esnode.job"
+AGENT_LABEL = "io.esnode.agent"
+_DROPPED = ("-d", "--detach", "-i", "--interactive", "--restart", "--name")
+"""The client must stay attached, has no input, and only the job's owner may restart it."""
+_GPU_VARIABLES = (
+    "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "ROCR_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES",
+    "ZE_AFFINITY_MASK", "ZE_ENABLE_PCI_ID_DEVICE_ORDER", "ZE_FLAT_DEVICE_HIERARCHY",
+)  # fmt: skip
+_JOB_VARIABLES = ("ESNODE_JOB_ID", "ESNODE_JOB_NAME", "ESNODE_JOB_ATTEMPT")
+_NO_AGENT = "container"
+"""The searches for leftover processes skip these processes: no epoch, and no agent's id."""
+_GPU_REQUEST_KEYS = ("capabilities", "driver", "options")
+_CDI_NVIDIA = "nvidia.com/gpu="
+_NVIDIA_UUID = re.compile(r"(GPU|MIG)-[0-9a-f]+-.+")
+
+
+def container_name(command: ContainerCommand, job: Job) -> str:
+    """Return the user's name for the container, or one from the job's id."""
+    return [f"esnode-{job.id}", *filter(None, command.values("--name"))][-1].removeprefix("/")
+
+
+def run_arguments(command: ContainerCommand, job: Job, environment: Mapping[str, str]) -> list[str]:
+    """Return the command that the supervisor runs. `environment` is the job's."""
+    assert job.spec is not None
+    gpus = [gpu for gpu in job.gpus if _NVIDIA_UUID.fullmatch(gpu)]
+    options = [
+        Option("--name", container_name(command, job)),
+        Option("--env", f"PYTHONUNBUFFERED={environment['PYTHONUNBUFFERED']}"),
+    ]
+    # Without a value, which would show in the process list.
+    names = (name for name, _ in job.spec.environment if not is_client_variable(name))
+    options += [Option("--env", name) for name in names]
+    if job.spec.memory_bytes and not command.values("-m", "--memory"):
+        options.append(Option("--memory", str(job.spec.memory_bytes)))
+    options += _users_options(command, gpus)
+    # The last value wins, so the user cannot override these.
+    if job.spec.restart_policy != "never":
+        options.append(Option("--rm"))  # the next start needs the name
+    options += [
+        Option("--label", f"{JOB_LABEL}={job.id}"),
+        Option("--label", f"{AGENT_LABEL}={environment['ESNODE_JOB_AGENT']}"),
+    ]
+    variables = _variables(command, gpus, environment)
+    options += [Option("--env", f"{name}={value}") for name, value in variables.items()]
+    words = [word for option in options for word in option.words]
+    return [*command.client, "run", *words, command.image, *command.arguments]
+
+
+def _users_options(command: ContainerCommand, gpus: list[str]) -> Iterator[Option]:
+    """Yield the user's options, with every request for NVIDIA GPUs replaced by the job's."""
+    replaced: set[str] = set()
+    for option in command.options:
+        if option.name in _DROPPED:
+            continue
+        if not _requests_gpus(option):
+            yield option
+        elif gpus and option.name not in replaced:
+            replaced.add(option.name)
+            yield from _gpu_request(command, option, gpus)
+
+
+def _requests_gpus(option: Option) -> bool:
+    is_cdi = option.name == "--device" and (option.value or "").startswith(_CDI_NVIDIA)
+    return is_cdi or option.name == "--gpus"
+
+
+def _gpu_request(command: ContainerCommand, option: Option, gpus: list[str]) -> list[Option]:
+    if option.name == "--device":
+        return [Option("--device", _CDI_NVIDIA + gpu) for gpu in gpus]
+    if command.is_podman:  # Podman's --gpus takes CDI names
+        return [Option("--gpus", gpu) for gpu in gpus]
+    fields = next(csv.reader([" ".join((option.value or "").splitlines())]), [])
+    kept = [field for field in fields if field.partition("=")[0] in _GPU_REQUEST_KEYS]
+    quoted = (field.replace('"', '""') for field in (f"device={','.join(gpus)}", *kept))
+    return [Option("--gpus", ",".join(f'"{field}"' for field in quoted))]
+
+
+def _variables(
+    command: ContainerCommand, gpus: list[str], environment: Mapping[str, str]
+) -> dict[str, str]:
+    names = (*_JOB_VARIABLES, *_GPU_VARIABLES)
+    variables = {name: environment[name] for name in names if name in environment}
+    variables["ESNODE_JOB_AGENT"] = _NO_AGENT
+    variables["NVIDIA_VISIBLE_DEVICES"] = ",".join(gpus) or "void"
+    is_restricted = any(map(_requests_gpus, command.options)) and not command.values("--privileged")
+    if gpus and is_restricted and ("CUDA_DEVICE_ORDER" in variables or "vllm" in command.image):
+        # The container has only the job's GPUs, and numbers them from zero.
+        variables["CUDA_VISIBLE_DEVICES"] = ",".join(map(str, range(len(gpus))))
+    return variables
+
+
+def wants_gpus(command: ContainerCommand) -> bool:
+    """Whether the command asks the engine for NVIDIA GPUs."""
+    return any(map(_requests_gpus, command.options))

@@ -1,0 +1,242 @@
+"""The supervisor's launch and state files.
+
+Both formats must stay compatible, because an upgraded agent adopts older supervisors.
+"""
+
+import hashlib
+import json
+import os
+from collections.abc import Sequence
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from cluster.base.structs import dataclass
+from esnode.workloads._model.container_command import container_command
+from esnode.workloads._model.job import Job
+from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._process.adapters import JobAllocation, StartRefused
+from esnode.workloads._process.containers.arguments import run_arguments
+from esnode.workloads._process.gpu_environment import gpu_environment
+from esnode.workloads._process.gpu_environment import visible_devices as visible_devices
+from esnode.workloads._process.training_hook import TrainingHook
+
+LAUNCH_SCHEMA = "esnode.job_launch/1"
+STATE_SCHEMA = "esnode.job_state/1"
+STATE = "state.json"
+FENCE = "fence"
+LOCK = "lock"
+WORK = "work"
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_OUTPUT_VARIABLES = {"PYTHONUNBUFFERED": "1", "TERM": "dumb", "PAGER": "cat", "GIT_PAGER": "cat"}
+"""The job writes to a terminal without a keyboard, and Python buffers a pipe inside the job."""
+RESTART_BACKOFF_SECONDS_MAX = 60.0
+RESTART_RESET_SECONDS = 600.0
+_TIME_LIMIT_MARGIN_SECONDS = 2.0
+PARSE_ERRORS = (ValueError, KeyError, TypeError, AttributeError, ArithmeticError, RecursionError)
+"""Errors from parsing a corrupt file; jobs running as the agent's user can write to it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProcessIdentity:
+    """A process identity that survives pid reuse and reboots."""
+
+    pid: int
+    start_ticks: int
+    boot_id: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SupervisorState:
+    """The state persisted by a supervisor."""
+
+    epoch: int
+    attempt: int | None
+    """None if written by an older version."""
+    phase: str
+    """``starting``, ``running``, ``waiting``, ``stopping`` or ``ended``."""
+    supervisor: ProcessIdentity
+    main: ProcessIdentity | None
+    restarts: int
+    exit_code: int | None
+    exit_signal: int | None
+    exit_reason: str
+    output_bytes: int | None
+    output_lost_bytes: int | None
+    is_proved_empty: bool
+    trouble: str = ""
+    ended_unix_seconds: float | None = None
+    start_error: str = ""
+    is_time_up: bool = False
+
+
+class StateUnreadable(Exception):
+    """The supervisor's state file is corrupt or from a newer version."""
+
+
+def launch_file(epoch: int) -> str:
+    """Return the launch file name for an epoch."""
+    return f"launch-{epoch}.json"
+
+
+def was_launched(folder: Path, job: Job) -> bool:
+    """Return whether this attempt may have been launched; the launch file is written first."""
+    try:
+        document = json.loads((folder / launch_file(job.epoch)).read_bytes())
+        return bool(document.get("attempt", job.attempt) == job.attempt)
+    except FileNotFoundError:
+        return False
+    except (OSError, *PARSE_ERRORS):
+        return True  # unknown, so assume it was
+
+
+def launch_document(
+    job: Job, given: JobAllocation, folder: Path, home: str, cgroups: tuple[str, Sequence[str]]
+) -> dict[str, Any]:
+    """Build the launch file's content. Raises `StartRefused` if the spec cannot run."""
+    spec = job.spec
+    assert spec is not None
+    workdir = str(folder / WORK) if spec.workdir is None else spec.workdir
+    if not workdir.startswith("/"):
+        raise StartRefused(f"workdir: {workdir!r} is not an absolute path")
+    kind, paths = cgroups
+    environment = _environment(job, spec, given, home, workdir, agent_of(folder.parent))
+    if spec.is_instrumented:
+        environment |= training_hook(job, folder).environment()
+    container = container_command(spec.command)
+    return {
+        "schema": LAUNCH_SCHEMA,
+        "job": job.id,
+        "epoch": job.epoch,
+        "attempt": job.attempt,
+        "name": spec.name,
+        "folder": str(folder),
+        "argv": run_arguments(container, job, environment) if container else list(spec.command),
+        "has_terminal": container is None,
+        "gpus": list(given.gpus),
+        "environment": environment,
+        "workdir": workdir,
+        "uid": job.owner.uid,
+        "gid": job.owner.gid,
+        "groups": list(job.owner.groups) or [job.owner.gid],
+        "boot_id": given.boot_id,
+        "cgroup": {"kind": kind, "paths": list(paths)},
+        "cpus": list(given.cpus),
+        "nice": 0,
+        "stop": {
+            "signal": spec.stop_signal,
+            "is_signalled_by_agent": container is not None,
+            "grace_seconds": spec.stop_grace_seconds,
+            "after_seconds": _stop_after_seconds(job, spec),
+        },
+        "restart": {
+            "policy": spec.restart_policy,
+            "backoff_seconds": spec.restart_backoff_seconds,
+            "backoff_seconds_max": RESTART_BACKOFF_SECONDS_MAX,
+            "maximum": spec.restarts_max,
+            "reset_after_seconds": RESTART_RESET_SECONDS,
+        },
+        "logs": {"bytes_max": spec.log_bytes_max, "files": spec.log_files_count},
+    }
+
+
+def training_hook(job: Job, folder: Path) -> TrainingHook:
+    """Return the hook of an instrumented job."""
+    assert job.spec is not None
+    return TrainingHook(job, folder, Path(job.spec.workdir or folder / WORK))
+
+
+def _stop_after_seconds(job: Job, spec: JobSpec) -> float | None:
+    """Return when the supervisor enforces the time limit: after the agent's drain and save."""
+    if not spec.time_limit_seconds:
+        return None
+    seconds = max(0.0, spec.time_limit_seconds - job.limit_used_seconds)
+    seconds += spec.drain_timeout_seconds if spec.adapter == "engine" else 0.0
+    seconds += spec.checkpoint_timeout_seconds if spec.checkpoint == "app" else 0.0
+    return seconds + _TIME_LIMIT_MARGIN_SECONDS
+
+
+@lru_cache(maxsize=8)
+def agent_of(folder: Path) -> str:
+    """Derive an id from the jobs directory, to distinguish agents on one host."""
+    return hashlib.sha256(os.fsencode(folder.resolve())).hexdigest()[:8]
+
+
+def _environment(
+    job: Job, spec: JobSpec, allocation: JobAllocation, home: str, workdir: str, agent: str
+) -> dict[str, str]:
+    """Build the job's environment; nothing is inherited from the agent."""
+    return {
+        "PATH": PATH,
+        "HOME": home,
+        "USER": job.owner.user or str(job.owner.uid),
+        "LOGNAME": job.owner.user or str(job.owner.uid),
+        "PWD": workdir,
+        **_OUTPUT_VARIABLES,
+        **dict(spec.environment),
+        **dict(allocation.environment),
+        **gpu_environment(spec, allocation),
+        "ESNODE_JOB_ID": job.id,
+        "ESNODE_JOB_NAME": spec.name,
+        "ESNODE_JOB_EPOCH": str(job.epoch),
+        "ESNODE_JOB_ATTEMPT": str(job.history.attempts),
+        "ESNODE_JOB_AGENT": agent,
+    }
+
+
+def read_state(folder: Path) -> SupervisorState | None:
+    """Read the supervisor's state; None if there is none. Raises `StateUnreadable`."""
+    path = folder / STATE
+    try:
+        document = json.loads(path.read_bytes())
+        _check_schema(path, document["schema"])
+        return _state_of(document)
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise StateUnreadable(f"{path}: {error.strerror}") from None
+    except PARSE_ERRORS:
+        raise StateUnreadable(f"{path}: is corrupt or not a job state file; move it away") from None
+
+
+def _check_schema(path: Path, schema: object) -> None:
+    if schema == STATE_SCHEMA:
+        return
+    if str(schema).startswith(STATE_SCHEMA.partition("/")[0] + "/"):
+        raise StateUnreadable(
+            f"{path}: has schema {schema} from a later version; upgrade the agent"
+        )
+    raise StateUnreadable(
+        f"{path}: has schema {schema!r} and is not a job state file; move it away"
+    )
+
+
+def _state_of(document: dict[str, Any]) -> SupervisorState:
+    supervisor = document["supervisor"]
+    main = document["main"]
+    boot_id = str(supervisor["boot_id"])
+    end = document["exit"] or {}
+    return SupervisorState(
+        epoch=int(document["epoch"]),
+        attempt=document.get("attempt"),
+        phase=str(document["phase"]),
+        supervisor=_process(supervisor, boot_id),
+        main=None if main is None else _process(main, boot_id),
+        restarts=int(document["restarts"]),
+        exit_code=end.get("code"),
+        exit_signal=end.get("signal"),
+        exit_reason=str(end.get("reason", "")),
+        start_error=str(end.get("start_error", "")),
+        is_time_up=bool(document.get("is_time_up")),
+        output_bytes=document.get("output_bytes_total"),
+        output_lost_bytes=document.get("output_lost_bytes_total"),
+        is_proved_empty=bool(document["is_proved_empty"]),
+        trouble=str(document.get("trouble", "")),
+        ended_unix_seconds=float(document.get("ended_at") or 0) or None,
+    )
+
+
+def _process(document: dict[str, Any], boot_id: str) -> ProcessIdentity:
+    return ProcessIdentity(
+        pid=int(document["pid"]), start_ticks=int(document["start_ticks"]), boot_id=boot_id
+    )

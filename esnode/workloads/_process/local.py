@@ -1,0 +1,363 @@
+"""Runs jobs as local processes, each under its own supervisor. All calls block.
+
+State lives in the job directory, cgroups and the process table, so it survives agent restarts.
+"""
+
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+from cluster.base import system
+from cluster.base.files import CredentialsError, replace_file
+from cluster.base.structs import replace
+from esnode.runtime.clock import monotonic_seconds
+from esnode.workloads._model.container_command import container_command
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job
+from esnode.workloads._process import cgroups, launch, processes
+from esnode.workloads._process.adapters import (
+    AdapterFailed,
+    AttemptStatus,
+    JobAllocation,
+    StartRefused,
+)
+from esnode.workloads._process.checkpointing import Checkpointer
+from esnode.workloads._process.containers.arguments import container_name
+from esnode.workloads._process.containers.container import RECORD_FILE, Container
+from esnode.workloads._process.leftovers import (
+    JobEpochs,
+    LeftoverProcesses,
+    group_of,
+    is_locked,
+    read_state,
+)
+from esnode.workloads._process.output import mark_epoch, output_size
+from esnode.workloads._process.signal_handlers import flatten
+
+SUPERVISOR = Path(__file__).parents[1] / "supervisor" / "main.py"
+START_SECONDS = 10.0
+"""How long to wait for the supervisor to start; a slower one is polled later."""
+_NAMES = ("ESNODE_JOB_ID", "ESNODE_JOB_EPOCH", "ESNODE_JOB_AGENT")
+"""Variables that identify a supervisor outside any job cgroup."""
+POLL_SECONDS = 0.01
+LEAVE_SECONDS = 2.0
+"""Time for the previous supervisor to exit after it has persisted its state."""
+STATE_BYTES = 4096
+"""Disk space needed for the supervisor's state: one typical block."""
+
+_FOLDER_MODE = 0o711
+"""Lets the job's user reach their files by name."""
+
+
+class LocalProcesses:
+    """The `Adapter` for local processes."""
+
+    def __init__(
+        self, folder: Path, groups: cgroups.Cgroups | None = None, *, root: Path = cgroups.ROOT
+    ) -> None:
+        """`folder` is the jobs directory. Without `groups`, `prepare` detects those at `root`."""
+        self._folder = folder
+        self._cgroup_root = root
+        self._containers: dict[str, Container] = {}
+        self._use(groups or cgroups.Cgroups(kind="none", reason="cgroups not probed yet"))
+        self._is_given = groups is not None
+        self._checkpointers: dict[tuple[JobId, int, float | None], Checkpointer] = {}
+
+    def _use(self, groups: cgroups.Cgroups) -> None:
+        self.groups = groups
+        self._leftovers = LeftoverProcesses(self._folder, groups)
+
+    def prepare(self) -> None:
+        """Detect cgroup support and create the parent cgroups."""
+        if not self._is_given:
+            self._use(cgroups.probe(self._cgroup_root))
+
+    def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
+        """Start a job that has no running processes.
+
+        Raises:
+            StartRefused: permanent failure.
+            AdapterFailed: temporary failure; nothing was started.
+        """
+        folder = self._folder / job.id
+        ends = monotonic_seconds() + LEAVE_SECONDS
+        while (left := self.why_not_dead(job)) and monotonic_seconds() < ends:
+            time.sleep(POLL_SECONDS)
+        if left:
+            raise AdapterFailed(f"a previous attempt still runs: {left}")
+        try:
+            self._prepare(folder, job)
+            spec = job.spec
+            assert spec is not None
+            paths = self.groups.make(
+                group_of(job.id, job.epoch, self._folder),
+                memory_bytes=spec.memory_bytes,
+                cpu_count=spec.cpu_count,
+            )
+            document = launch.launch_document(
+                job, given, folder, _home(job), (self.groups.kind, paths)
+            )
+            if command := container_command(spec.command):
+                name = container_name(command, job)
+                self._containers[job.id] = Container.prepare(folder, document, command.client, name)
+            path = folder / launch.launch_file(job.epoch)
+            replace_file(path, json.dumps(document).encode())
+        except CredentialsError as unusable:
+            raise AdapterFailed(str(unusable)) from None
+        except OSError as error:
+            raise AdapterFailed(f"{error.filename or folder}: {error.strerror}") from None
+        if not self._run_supervisor(path, document["environment"]) and self._is_blank(job):
+            raise AdapterFailed(f"the job's supervisor did not start within {START_SECONDS:g} s")
+        return self._await_begin(job)
+
+    def _is_blank(self, job: Job) -> bool:
+        """Return whether a timed-out launch left no state and no processes."""
+        is_state_there = (self._folder / job.id / launch.STATE).exists()
+        return not is_state_there and not self.why_not_dead(job)
+
+    def _prepare(self, folder: Path, job: Job) -> None:
+        uid = job.owner.uid
+        gid = job.owner.gid
+        work = folder / launch.WORK
+        folder.mkdir(exist_ok=True)
+        folder.chmod(_FOLDER_MODE)  # whatever the agent's umask is
+        work.mkdir(mode=0o700, exist_ok=True)
+        if os.geteuid() == 0:
+            os.chown(work, uid, gid, follow_symlinks=False)
+        if job.spec is not None and job.spec.is_instrumented:
+            launch.training_hook(job, folder).install()
+        (folder / launch.STATE).unlink(missing_ok=True)
+        mark_epoch(folder, job.epoch)
+        replace_file(folder / launch.FENCE, f"{job.epoch}\n".encode())
+
+    def _run_supervisor(self, path: Path, environment: Mapping[str, str]) -> bool:
+        """Launch the supervisor; False on timeout, in which case it may still have started."""
+        command = [sys.executable, "-I", "-S", str(SUPERVISOR), str(path)]
+        try:
+            done = subprocess.run(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+                cwd="/",
+                # These identify the supervisor, and its child before exec.
+                env={name: environment[name] for name in _NAMES},
+                timeout=START_SECONDS,
+                start_new_session=True,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            return False
+        except OSError as error:
+            raise AdapterFailed(f"{sys.executable}: {error.strerror}") from None
+        if done.returncode:
+            line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise AdapterFailed(line or f"the job's supervisor exited with code {done.returncode}")
+        return True
+
+    def _await_begin(self, job: Job) -> AttemptStatus:
+        ends = monotonic_seconds() + START_SECONDS
+        while True:
+            status = self.look(job)
+            if status.refusal and status.is_ended:
+                raise StartRefused(status.refusal)
+            if status.is_running or status.is_ended or monotonic_seconds() > ends:
+                return status
+            time.sleep(POLL_SECONDS)
+
+    def look(self, job: Job) -> AttemptStatus:
+        """Return the job's current status. A container that outlives its client is killed."""
+        status = self._look_at_processes(job)
+        if status.is_ended:
+            reason = self._why_container_remains(job.id)
+            return replace(status, is_ended=False, trouble=reason) if reason else status
+        if status.is_running and (container := self._container(job.id)):
+            pids = (*status.pids, *(process.pid for process in flatten(container.tree())))
+            return replace(status, pids=tuple(dict.fromkeys(pids)))
+        return status
+
+    def _container(self, job: str) -> Container | None:
+        """Return the job's container until its end is confirmed."""
+        if job not in self._containers:
+            with contextlib.suppress(AdapterFailed):  # reported when the job ends
+                if container := Container.load(self._folder / job):
+                    self._containers[job] = container
+        return self._containers.get(job)
+
+    def _why_container_remains(self, job: str) -> str:
+        """Call only once the client has exited, which could otherwise still start a container."""
+        try:
+            container = self._container(job) or Container.load(self._folder / job)
+        except AdapterFailed as unreadable:
+            return str(unreadable)
+        reason = "" if container is None else container.why_not_ended()
+        if not reason:
+            self._containers.pop(job, None)
+        return reason
+
+    def _look_at_processes(self, job: Job) -> AttemptStatus:
+        folder = self._folder / job.id
+        paths = self.groups.paths_of(group_of(job.id, job.epoch, self._folder))
+        is_supervised = True
+        try:
+            is_supervised = is_locked(folder / launch.LOCK)
+            state = launch.read_state(folder)
+            pids = cgroups.pids_in(paths)
+        except (launch.StateUnreadable, OSError) as unreadable:
+            return AttemptStatus(
+                is_supervised=is_supervised,
+                is_running=is_supervised,
+                is_ended=False,
+                trouble=str(unreadable),
+            )
+        use = cgroups.use_of(paths)
+        if state is None or not _is_of_run(state, job):
+            return AttemptStatus(
+                is_supervised=is_supervised,
+                is_running=False,
+                is_ended=False,
+                may_have_run=is_supervised or launch.was_launched(folder, job),
+            )
+        main = state.main
+        saves = job.spec is not None and job.spec.checkpoint == "app"
+        checkpointer = self._checkpointer(job) if saves else None
+        outcome = None
+        if checkpointer is not None and state.phase == "ended":
+            checkpointer.refresh(state)
+            outcome = checkpointer.outcome(state)
+        return AttemptStatus(
+            is_supervised=is_supervised,
+            is_running=is_supervised and state.phase in ("running", "stopping"),
+            is_ended=state.phase == "ended" and state.is_proved_empty,
+            main_pid=None if main is None else main.pid,
+            pids=pids,
+            restarts=state.restarts,
+            exit_code=state.exit_code,
+            exit_signal=state.exit_signal,
+            end=state.exit_reason if state.phase == "ended" else "",
+            start_error=state.start_error,
+            is_time_up=state.is_time_up,
+            is_out_of_memory=state.phase == "ended" and cgroups.has_oom_kill(paths),
+            cpu_seconds=use.cpu_seconds,
+            memory_bytes=use.memory_bytes,
+            output_bytes=max(state.output_bytes or 0, output_size(folder)),
+            output_lost_bytes=state.output_lost_bytes,
+            trouble=state.trouble or _why_exit_not_persisted(folder, state),
+            checkpoint=outcome,
+            training=None if checkpointer is None else checkpointer.training,
+            saves_on_request=checkpointer is not None and checkpointer.saves_on_request,
+        )
+
+    def groups_of(self, job: Job) -> tuple[Path, ...]:
+        """Return the job's existing cgroups."""
+        return self.groups.paths_of(group_of(job.id, job.epoch, self._folder))
+
+    def group_parents(self) -> tuple[Path, ...]:
+        """Return the parent directories of job cgroups."""
+        return self.groups.parents
+
+    def why_no_groups(self) -> str:
+        """Return why cgroups are unavailable or limited; empty if fully supported."""
+        return self.groups.reason
+
+    def checkpoint(self, job: Job, *, keep_running: bool = False) -> None:
+        """Request a checkpoint, unless a request is in flight."""
+        self._checkpointer(job).request(self._state(job), keep_running=keep_running)
+
+    def is_saved(self, job: Job) -> bool:
+        """Return whether the requested save is over, or there is none to wait for."""
+        return self._checkpointer(job).may_stop(self._state(job))
+
+    def saved_at_unix_seconds(self, job: Job) -> float | None:
+        """Return when this attempt last saved, and update what `look` says about saving.
+
+        Unlike `look`, this reads the checkpoint directory of a running job, which may hang.
+        """
+        return self._checkpointer(job).refresh(self._state(job))
+
+    def _checkpointer(self, job: Job) -> Checkpointer:
+        key = job.id, job.attempt, job.started_unix_seconds
+        known = self._checkpointers.get(key)
+        return known or self._checkpointers.setdefault(
+            key, Checkpointer(job, self._folder / job.id, self._container(job.id))
+        )
+
+    def _state(self, job: Job) -> launch.SupervisorState | None:
+        state = read_state(self._folder / job.id)
+        return state if state is not None and _is_of_run(state, job) else None
+
+    def stop(self, job: Job) -> None:
+        """Request a graceful stop."""
+        if (state := self._state(job)) is None:
+            return
+        process = state.supervisor
+        processes.signal_all([(process.pid, process.start_ticks)], signal.SIGTERM)
+        assert job.spec is not None
+        container = self._container(job.id)
+        if container and not container.stop(signal.Signals[f"SIG{job.spec.stop_signal}"]):
+            self.kill(job)
+
+    def kill(self, job: Job) -> None:
+        """Kill all of the job's processes."""
+        if container := self._container(job.id):
+            container.kill()
+        self._leftovers.kill(_runs(job))
+
+    def why_not_dead(self, job: Job) -> str:
+        """Describe the job's remaining processes; empty once all are confirmed gone."""
+        return self._leftovers.why_not_dead(_runs(job)) or self._why_container_remains(job.id)
+
+    def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
+        """Kill job epochs that this node does not own; return a message for each."""
+        lines = list(self._leftovers.sweep(owned))
+        for record in self._folder.glob(f"*/{RECORD_FILE}"):
+            job = JobId(record.parent.name)
+            container = self._container(job)
+            if container is not None and owned.get(job) != container.epoch:
+                left = self._why_container_remains(job)
+                line = f"killed the container of job {job}: not owned by this node"
+                lines.append(line + (f"; but {left}" if left else ""))
+        return tuple(lines)
+
+    def clean(self, job: Job) -> None:
+        """Release an ended attempt's resources, keeping its logs and working directory."""
+        for key in list(self._checkpointers):
+            if key[0] == job.id:
+                self._checkpointers.pop(key, None)
+        self._leftovers.clean(_runs(job))
+
+
+def _why_exit_not_persisted(folder: Path, state: launch.SupervisorState) -> str:
+    """Return an error if a full disk prevents the supervisor from recording the exit."""
+    main = state.main
+    try:
+        if state.phase == "ended" or main is None or processes.is_alive(main.pid, main.start_ticks):
+            return ""
+        disk = os.statvfs(folder)
+    except OSError:  # retried on the next poll
+        return ""
+    free_blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
+    is_full = free_blocks * disk.f_frsize < STATE_BYTES
+    return f"cannot record the job's exit: the disk of {folder} is full" if is_full else ""
+
+
+def _runs(job: Job) -> JobEpochs:
+    return JobEpochs(job=job.id, highest=job.epoch)
+
+
+def _is_of_run(state: launch.SupervisorState, job: Job) -> bool:
+    """Return whether the state belongs to the current attempt."""
+    return state.epoch == job.epoch and state.attempt in (None, job.attempt)
+
+
+def _home(job: Job) -> str:
+    try:
+        return system.find_user(job.owner.uid).pw_dir
+    except KeyError:
+        return "/"

@@ -1,0 +1,387 @@
+"""Runs one job attempt from start or adoption to its persisted exit.
+
+The exit is recorded only once confirmed, and failed writes are retried indefinitely. The job keeps
+running if the agent exits.
+"""
+
+from collections.abc import Awaitable, Callable, Collection
+from typing import TypeVar
+
+import structlog
+import trio
+
+from cluster.base.durable import StorageError
+from cluster.base.structs import dataclass, replace
+from esnode.power.gate import WorkloadGate
+from esnode.workloads._inventory.gpu_contexts import no_other_work
+from esnode.workloads._inventory.metering import JobUsage
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import InvalidJobTransition, Job
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.outcome import (
+    MACHINE_RESTARTED,
+    NOT_STARTED,
+    SUPERVISOR_GONE,
+    AttemptEnd,
+    attempt_end_record,
+    is_requeued,
+)
+from esnode.workloads._model.records import AnyRecord, StopPurpose, StopRequested
+from esnode.workloads._model.time_limits import time_limit_reason
+from esnode.workloads._process.adapters import (
+    Adapter,
+    AdapterFailed,
+    AttemptStatus,
+    JobAllocation,
+    StartRefused,
+)
+
+log = structlog.get_logger("esnode.jobs")
+
+POLL_SECONDS = 2.0
+FAST_POLL_SECONDS = 0.2
+POLL_AGE_RATIO = 0.25
+"""Poll interval as a fraction of the time the attempt has been monitored."""
+RETRY_SECONDS = 1.0
+FAULT_SECONDS = 5.0
+"""Retry delay after an internal error."""
+SAVE_POLL_SECONDS = 0.2
+FOLLOW_SAVES_SECONDS = 15.0
+FOLLOW_HOOK_SECONDS = 2.0
+SAVED_JUST_NOW_SECONDS = 2.0
+"""A checkpoint this recent is not requested again before a stop."""
+KILL_AFTER_SECONDS = 10.0
+"""Time past the grace period after which the agent kills the job itself."""
+
+TERMINAL_PURPOSES = (StopPurpose.CANCEL, StopPurpose.END)
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class RunnerDependencies:
+    """The dependencies of a job runner."""
+
+    journal: JobJournal
+    adapter: Adapter
+    gate: WorkloadGate
+    unix_clock: Callable[[], float]
+    read_boot_id: Callable[[], str]
+    drain: Callable[[Job], Awaitable[None]]
+    """Waits until an engine has no in-flight requests."""
+    lay_out: Callable[[Job], Awaitable[None]]
+    """Restores a migrated checkpoint before the job starts; raises `AdapterFailed`."""
+    use_of: Callable[[Job], JobUsage]
+    """Returns the attempt's usage; called after it ends."""
+    why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]]
+    """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
+    other_work_on_gpus: Callable[[Collection[str]], Awaitable[str]] = no_other_work
+
+
+class JobRunner:
+    """Starts, monitors and stops one job attempt."""
+
+    def __init__(self, means: RunnerDependencies, job: JobId) -> None:
+        self._deps = means
+        self._id = job
+        self._woken = trio.Event()
+        self._limiter = trio.CapacityLimiter(1)
+        self.gpus = means.journal.table.gpus_of(job)
+        """The attempt's GPUs; the job record drops them on requeue."""
+        self._stopping: trio.CancelScope | None = None
+        self._stopping_for: StopPurpose | None = None
+        self._unpersisted_stop: StopRequested | None = None
+        """A stop request that could not be persisted; it is executed now and written at exit."""
+        self._why_unkept = ""
+        self.seen: AttemptStatus | None = None
+        self._pids: tuple[int, ...] = ()
+        """The last observed pids, to check for leftover GPU contexts."""
+        self.error = ""
+        """Why the job cannot be stopped or its exit cannot be persisted."""
+        self._has_saved = True
+        self._saved_at_seconds = -SAVED_JUST_NOW_SECONDS
+        """Time of the last requested checkpoint, on the event loop's clock."""
+        self.saved_unix_seconds: float | None = None
+        """Time of the job's last checkpoint; None if unknown."""
+        self.waiting_for = ""
+        """Describes the save that is awaited; empty if there is none."""
+        self.stage = ""
+        """The stop stage: ``draining``, ``saving`` or ``stopping``."""
+
+    @property
+    def job(self) -> Job:
+        """The job's persisted state."""
+        job = self._deps.journal.table.get(self._id)
+        assert job is not None
+        return job
+
+    @property
+    def _stop(self) -> StopRequested | None:
+        """The latest stop request, persisted or not."""
+        record = self.job.stop
+        unkept = self._unpersisted_stop
+        if record is None or unkept is None:
+            return record or unkept
+        return max(record, unkept, key=lambda record: record.at_unix_seconds)
+
+    def wake(self) -> None:
+        """Poll the job immediately."""
+        self._woken.set()
+
+    def end_unkept(self, order: AnyRecord, why: str) -> bool:
+        """Stop the job although the request was not persisted; the job may be filling the disk.
+
+        Returns False for requeues and migrations. If the agent exits before the write succeeds, the
+        job appears to have been stopped externally.
+        """
+        if not isinstance(order, StopRequested) or order.purpose not in TERMINAL_PURPOSES:
+            return False
+        self._unpersisted_stop = order
+        self.stage = "stopping"
+        self._why_unkept = self.error = f"the stop request is not persisted yet: {why}"
+        self.wake()
+        return True
+
+    async def save(self, *, before_stop: bool = False) -> bool:
+        """Request a checkpoint without stopping the job; return whether it finished in time.
+
+        With `before_stop`, an instrumented job exits after saving, so that it repeats no step.
+        """
+        job = self.job
+        assert job.spec is not None
+        keep_running = job.spec.is_instrumented and not before_stop
+        return await self._saved(job, keep_running=keep_running)
+
+    async def run(self, given: JobAllocation | None) -> None:
+        """Start the job, or adopt it if `given` is None, and monitor it until it ends.
+
+        After an unexpected error the job is adopted again, as after an agent restart.
+        """
+        while True:
+            try:
+                await self._run(given)
+                return
+            except Exception as fault:  # one job's failure must not affect the others
+                log.exception("job_not_tended", job=self._id)
+                self.error = f"internal agent error ({type(fault).__name__}); retrying"
+            given = None
+            self._stopping = None
+            self._stopping_for = None
+            await trio.sleep(FAULT_SECONDS)
+
+    async def _run(self, allocation: JobAllocation | None) -> None:
+        end = None if allocation is None else await self._start(allocation)
+        if end is None:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._follow_saves)
+                end = await self._watch(nursery)
+                nursery.cancel_scope.cancel()
+        await self._persist(end)
+
+    async def _start(self, allocation: JobAllocation) -> AttemptEnd | None:
+        try:
+            await self._deps.lay_out(self.job)
+            job = self.job  # reload: the restore may have taken minutes
+            if job.stop is not None or not job.is_live:
+                return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
+            if not self._deps.gate.is_open:
+                return AttemptEnd(reason=self._deps.gate.reason, is_own=False, has_run=False)
+            self._saw(await self._ask(lambda: self._deps.adapter.start(job, allocation)))
+        except StartRefused as refused:
+            return AttemptEnd(reason=f"cannot start: {refused}", is_own=True, is_refused=True)
+        except AdapterFailed as failed:
+            return AttemptEnd(reason=f"could not be started: {failed}", is_own=False, has_run=False)
+        return None
+
+    async def _watch(self, nursery: trio.Nursery) -> AttemptEnd:
+        started_at = trio.current_time()
+        while True:
+            self._woken = trio.Event()
+            end = await self._poll()
+            if end is not None:
+                return end
+            if not self.job.is_live:  # another node owns the job; keep killing it
+                await self._ask(lambda: self._deps.adapter.kill(self.job))
+            stop = self._stop
+            if stop is not None and stop.purpose is not self._stopping_for:
+                if self._stopping is not None:
+                    self._stopping.cancel()
+                self._stopping = trio.CancelScope()
+                self._stopping_for = stop.purpose
+                nursery.start_soon(self._end_it, stop.purpose, self._stopping)
+            # Poll young attempts more often, so that short jobs free their resources quickly.
+            pause = min(POLL_SECONDS, (trio.current_time() - started_at) * POLL_AGE_RATIO)
+            with trio.move_on_after(FAST_POLL_SECONDS if stop else max(pause, FAST_POLL_SECONDS)):
+                await self._woken.wait()
+
+    async def _poll(self) -> AttemptEnd | None:
+        """Return the attempt's end; None while it runs or its exit is unconfirmed."""
+        job = self.job
+        status = await self._ask(lambda: self._deps.adapter.look(job))
+        self._saw(status)
+        if status.is_ended:
+            return await self._proved(_end_of(status, job))
+        if status.is_supervised:
+            unsaved = "" if self._has_saved else "no checkpoint within checkpoint.timeout"
+            self.error = status.trouble or self._why_unkept or unsaved
+            return None
+        is_new_boot = self._deps.read_boot_id() != job.boot_id
+        if not is_new_boot:
+            await self._ask(lambda: self._deps.adapter.kill(job))
+        left = await self._ask(lambda: self._deps.adapter.why_not_dead(job))
+        self.error = f"cannot kill the job: {left}" if left else ""
+        if left:
+            return None
+        if status.end:
+            return await self._proved(_end_of(status, job))
+        if not status.may_have_run:
+            return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
+        reason = MACHINE_RESTARTED if is_new_boot else SUPERVISOR_GONE
+        return await self._proved(AttemptEnd(reason=reason, is_own=False))
+
+    async def _proved(self, end: AttemptEnd) -> AttemptEnd | None:
+        """Return `end` once the driver has released the job's GPU contexts.
+
+        Any other process on the job's GPUs appeared during the attempt, and may be work that has
+        escaped from the job. It is never killed, but the job does not run again beside it.
+        """
+        left = await self._deps.why_left_on_gpus(self.job.gpus, self._pids)
+        self.error = f"the job has not released its GPUs: {left}" if left else ""
+        if left:
+            return None
+        other = await self._deps.other_work_on_gpus(self.job.gpus)
+        if not other:
+            return end
+        if is_requeued(replace(self.job, stop=self._stop), end):
+            self.error = (
+                f"{other}, and may belong to the job. End that process to let the job run again, "
+                "or cancel the job"
+            )
+            return None
+        return replace(end, warning=f"{other}, and was left running")
+
+    async def _end_it(self, purpose: StopPurpose, scope: trio.CancelScope) -> None:
+        """Drain, checkpoint, stop and finally kill the job; a cancel skips the first two."""
+        deps = self._deps
+        job = self.job
+        assert job.spec is not None
+        with scope:
+            if purpose is not StopPurpose.CANCEL:
+                if job.spec.adapter == "engine":
+                    self.stage = "draining"
+                    with trio.move_on_after(job.spec.drain_timeout_seconds):
+                        await deps.drain(job)
+                age_seconds = trio.current_time() - self._saved_at_seconds
+                if job.spec.checkpoint == "app" and age_seconds > SAVED_JUST_NOW_SECONDS:
+                    self.stage = "saving"
+                    self._has_saved = await self._saved(job)
+            self.stage = "stopping"
+            await self._ask(lambda: deps.adapter.stop(job))
+            await trio.sleep(job.spec.stop_grace_seconds + KILL_AFTER_SECONDS)
+            while True:
+                await self._ask(lambda: deps.adapter.kill(job))
+                await trio.sleep(KILL_AFTER_SECONDS)
+
+    async def _saved(self, job: Job, *, keep_running: bool = False) -> bool:
+        adapter = self._deps.adapter
+        assert job.spec is not None
+        timeout_seconds = job.spec.checkpoint_timeout_seconds
+        options = {"keep_running": True} if keep_running else {}
+        awaited = f"write {job.spec.checkpoint_ready} or exit"
+        if job.spec.is_instrumented:
+            awaited = "save at its next step"
+        try:
+            with trio.move_on_after(timeout_seconds):
+                await self._ask(lambda: adapter.checkpoint(job, **options))
+                while not await self._ask(lambda: adapter.is_saved(job)):
+                    if not self.job.is_live:
+                        return False
+                    self.waiting_for = (
+                        f"waiting up to {timeout_seconds:g} s for the job to {awaited}"
+                    )
+                    await trio.sleep(SAVE_POLL_SECONDS)
+                if not keep_running:
+                    self._saved_at_seconds = trio.current_time()
+                return True
+        finally:
+            self.waiting_for = ""
+        return False
+
+    async def _follow_saves(self) -> None:
+        """Track the last checkpoint time in a separate thread, since that disk may hang."""
+        job = self.job
+        adapter = self._deps.adapter
+        limiter = trio.CapacityLimiter(1)
+        while job.spec is not None and job.spec.checkpoint == "app":
+            self.saved_unix_seconds = await trio.to_thread.run_sync(
+                adapter.saved_at_unix_seconds, job, abandon_on_cancel=True, limiter=limiter
+            )
+            is_instrumented = job.spec.is_instrumented
+            await trio.sleep(FOLLOW_HOOK_SECONDS if is_instrumented else FOLLOW_SAVES_SECONDS)
+
+    async def _persist(self, end: AttemptEnd) -> None:
+        """Persist the exit, retrying until that succeeds, then clean up."""
+        use = self._deps.use_of(self.job)
+        end = replace(
+            end,
+            energy_joules=use.energy_joules,
+            tokens=use.tokens,
+            has_saved=self._has_saved,
+        )
+        while self.job.is_live:  # otherwise already persisted before an internal error
+            stop = self._stop
+            now = self._deps.unix_clock()
+            job = replace(self.job, stop=stop)
+            orders = [stop] if stop is not None and stop is not self.job.stop else []
+            try:
+                await self._deps.journal.add(
+                    *orders, attempt_end_record(job, end, now_unix_seconds=now)
+                )
+                break
+            except StorageError as failed:
+                self.error = f"the job's exit is not persisted yet: {failed}"
+                await trio.sleep(RETRY_SECONDS)
+            except InvalidJobTransition as contradicted:
+                if not self.job.is_live:
+                    break  # already persisted
+                self.error = f"the job's exit is not persisted yet: {contradicted}"
+                await trio.sleep(RETRY_SECONDS)
+        await self._ask(lambda: self._deps.adapter.clean(self.job))
+
+    def _saw(self, status: AttemptStatus) -> None:
+        self.seen = status
+        main = () if status.main_pid is None else (status.main_pid,)
+        self._pids = (*status.pids, *main) or self._pids
+
+    async def _ask(self, verb: Callable[[], T]) -> T:
+        """Call the adapter in a thread, so that a hang blocks only this job."""
+        return await trio.to_thread.run_sync(verb, abandon_on_cancel=True, limiter=self._limiter)
+
+
+def _end_of(status: AttemptStatus, job: Job) -> AttemptEnd:
+    if status.refusal:
+        return AttemptEnd(reason=status.end, is_own=True, is_refused=True)
+    if status.exit_signal is not None:
+        reason = f"ended by signal {status.exit_signal}"
+    elif status.exit_code is not None:
+        reason = f"ended with code {status.exit_code}"
+    else:
+        reason = status.end or "ended"
+    assert job.spec is not None
+    if status.is_time_up:
+        reason = time_limit_reason(job.spec.time_limit_seconds)
+    elif status.is_out_of_memory and status.exit_code != 0:
+        reason += ": out of memory"
+        if limit := job.spec.memory_bytes:
+            reason += f" under its memory limit of {limit / 2**20:,.0f} MiB; raise --mem"
+    was_signalled = status.checkpoint is not None and status.checkpoint.caused_exit
+    return AttemptEnd(
+        reason=f"{reason} after the checkpoint signal" if was_signalled else reason,
+        is_own=status.end == "exited" and not was_signalled,
+        checkpoint=status.checkpoint,
+        is_fenced=status.end == "fenced",
+        exit_code=status.exit_code,
+        exit_signal=status.exit_signal,
+        is_time_up=status.is_time_up,
+        training=status.training,
+    )

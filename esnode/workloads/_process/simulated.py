@@ -1,0 +1,135 @@
+"""Applies load to simulated GPUs while a job runs. Processes and supervision are real."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Protocol
+
+from esnode.drivers.base import DriverUnavailable
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job
+from esnode.workloads._process.adapters import Adapter, AttemptStatus, JobAllocation
+
+
+class SimulatedLoadTarget(Protocol):
+    """The load interface of a simulated machine."""
+
+    def set_load(
+        self,
+        gpu_uuid: str,
+        ratio: float,
+        kind: str = "compute",
+        *,
+        owner_pid: int | None = None,
+        memory_bytes: int | None = None,
+    ) -> None:
+        """Replace a GPU's simulated load."""
+        ...
+
+
+class OnSimulatedGpus:
+    """Wraps an adapter so that its jobs load simulated GPUs."""
+
+    def __init__(self, adapter: Adapter, door: SimulatedLoadTarget) -> None:
+        self._adapter = adapter
+        self._hardware = door
+        self._put: dict[str, int | None] = {}
+        """The pid whose load is on each GPU."""
+
+    def prepare(self) -> None:
+        """Delegate to the wrapped adapter."""
+        self._adapter.prepare()
+
+    def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
+        """Start the job and load its GPUs."""
+        status = self._adapter.start(job, given)
+        self._work(job, status)
+        return status
+
+    def look(self, job: Job) -> AttemptStatus:
+        """Poll the job and match its GPU load to its status."""
+        status = self._adapter.look(job)
+        self._work(job, status)
+        return status
+
+    def groups_of(self, job: Job) -> tuple[Path, ...]:
+        """Delegate to the wrapped adapter."""
+        return self._adapter.groups_of(job)
+
+    def group_parents(self) -> tuple[Path, ...]:
+        """Delegate to the wrapped adapter."""
+        return self._adapter.group_parents()
+
+    def why_no_groups(self) -> str:
+        """Delegate to the wrapped adapter."""
+        return self._adapter.why_no_groups()
+
+    def checkpoint(self, job: Job, **options: bool) -> None:
+        """Delegate to the wrapped adapter."""
+        self._adapter.checkpoint(job, **options)
+
+    def is_saved(self, job: Job) -> bool:
+        """Delegate to the wrapped adapter."""
+        return self._adapter.is_saved(job)
+
+    def saved_at_unix_seconds(self, job: Job) -> float | None:
+        """Delegate to the wrapped adapter."""
+        return self._adapter.saved_at_unix_seconds(job)
+
+    def stop(self, job: Job) -> None:
+        """Delegate to the wrapped adapter."""
+        self._adapter.stop(job)
+
+    def kill(self, job: Job) -> None:
+        """Delegate to the wrapped adapter."""
+        self._adapter.kill(job)
+
+    def why_not_dead(self, job: Job) -> str:
+        """Check for leftover processes, and clear the GPU load if there are none."""
+        left = self._adapter.why_not_dead(job)
+        if not left:
+            self._take_away(job)
+        return left
+
+    def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
+        """Delegate to the wrapped adapter."""
+        return self._adapter.sweep(owned)
+
+    def clean(self, job: Job) -> None:
+        """Clear the GPU load and clean up."""
+        self._take_away(job)
+        self._adapter.clean(job)
+
+    def _work(self, job: Job, status: AttemptStatus) -> None:
+        if not status.is_running or status.main_pid is None:
+            self._take_away(job)
+            return
+        assert job.spec is not None
+        memory = job.spec.gpu_memory_bytes or None
+        for uuid in job.gpus:
+            if self._put.get(uuid) != status.main_pid and self._set(
+                uuid, 1.0, job.spec.load, owner_pid=status.main_pid, memory_bytes=memory
+            ):
+                self._put[uuid] = status.main_pid
+
+    def _take_away(self, job: Job) -> None:
+        for uuid in job.gpus:
+            is_away = self._put.get(uuid, 0) is None
+            if not is_away and self._set(uuid, 0.0, "compute"):
+                self._put[uuid] = None
+
+    def _set(
+        self,
+        uuid: str,
+        ratio: float,
+        kind: str,
+        *,
+        owner_pid: int | None = None,
+        memory_bytes: int | None = None,
+    ) -> bool:
+        try:
+            self._hardware.set_load(
+                uuid, ratio, kind, owner_pid=owner_pid, memory_bytes=memory_bytes
+            )
+        except (DriverUnavailable, ValueError):
+            return False  # retried on the next poll
+        return True

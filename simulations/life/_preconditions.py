@@ -1,0 +1,223 @@
+"""Gives a drawn operation what it needs, as ordinary steps, so that it is seldom skipped.
+
+Steps that are given with `--steps` run as they are, so a life can be repeated and shrunk.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from math import inf
+
+from simulations.life.cluster import ADMIN, Cluster
+from simulations.life.operations import _JOBS, NODES, OPERATIONS
+from simulations.life.steps import Step
+
+_Arguments = dict[str, str]
+"""By parameter. A precondition may replace a value; `node` is always present."""
+_Steps = Iterator[str]
+
+
+def with_preconditions(life: Cluster, step: Step, *, repairs: bool = False) -> Iterator[Step]:
+    """Yield the steps that an operation needs, then the operation. Apply each before the next.
+
+    With `repairs`, partitions end and stopped agents start first.
+    """
+    name, *values = step
+    choices = OPERATIONS[name].choices
+    arguments = {"node": "n1"} | dict(zip(choices, values, strict=True))
+    names = list(life.servers)
+    for parameter, value in arguments.items():
+        if value in NODES and value not in names:
+            fitting = [other for other in names if other in choices.get(parameter, NODES)]
+            if not fitting:
+                return
+            arguments[parameter] = fitting[NODES.index(value) % len(fitting)]
+    needs = _NEEDS.get(name, ())
+    for need in (_key, _connected, *needs, _connected) if repairs else (_key, *needs):
+        for text in need(life, arguments):
+            yield tuple(text.split())
+    yield (name, *(arguments[parameter] for parameter in choices))
+
+
+def _rack(life: Cluster, arguments: _Arguments) -> str:
+    return life.servers[arguments["node"]].rack
+
+
+def _other(life: Cluster, name: str) -> str:
+    return next((other for other in life.servers if other != name), name)
+
+
+def _key(life: Cluster, arguments: _Arguments) -> _Steps:
+    if not life.key_folder(arguments.get("key", ADMIN)).exists():
+        arguments["key"] = ADMIN
+    yield from ()
+
+
+def _running(life: Cluster, arguments: _Arguments) -> _Steps:
+    if life.servers[arguments["node"]].agent is None:
+        yield f"up {arguments['node']}"
+        yield "wait 3"
+
+
+def _connected(life: Cluster, arguments: _Arguments) -> _Steps:
+    """Every agent runs and has the whole operator log."""
+    stopped = [name for name, server in life.servers.items() if server.agent is None]
+    yield from (f"up {name}" for name in stopped)
+    if stopped or life.network.isolated:
+        yield "heal"
+        yield "wait 3"
+    if not all(map(life.is_current, life.servers.values())):
+        yield "wait 3"
+
+
+def _peers(life: Cluster, arguments: _Arguments) -> _Steps:
+    if len(life.rack(_rack(life, arguments))) == 1:
+        arguments["node"] = next(iter(life.servers))
+    yield from _connected(life, arguments)
+
+
+def _enforcing(life: Cluster, arguments: _Arguments) -> _Steps:
+    for server in life.rack(_rack(life, arguments)):
+        if server.is_observing:
+            yield f"switch-mode {server.name}"
+
+
+def _budget(life: Cluster, arguments: _Arguments) -> _Steps:
+    yield from _running(life, arguments)
+    if life.expected.budget(_rack(life, arguments)).watts == inf:
+        yield f"budget {arguments['node']} 0.7 0 admin 8"
+
+
+def _no_budget(life: Cluster, arguments: _Arguments) -> _Steps:
+    if life.expected.budget(_rack(life, arguments)).watts < inf and not life.domains:
+        yield f"remove-budget {arguments['node']}"
+        yield "wait 1"
+
+
+def _confirmed_cut(life: Cluster, arguments: _Arguments) -> _Steps:
+    yield f"budget {arguments['node']} 1.2 0 admin 0"
+    yield f"budget {arguments['node']} 0.4 0 admin 0"
+    yield "wait 10"
+
+
+def _ledger(life: Cluster, arguments: _Arguments) -> _Steps:
+    """The node has enforced for a moment."""
+    if not life.servers[arguments["node"]].is_observing:
+        yield from _budget(life, arguments)
+        yield "wait 3"
+
+
+def _worked(life: Cluster, arguments: _Arguments) -> _Steps:
+    yield f"load {arguments['node']} 1.0"
+    yield "wait 10"
+
+
+def _limit(life: Cluster, arguments: _Arguments) -> _Steps:
+    if not any(life.now < limit.end_seconds for limit in life.expected.limits):
+        yield from _budget(life, arguments)
+        yield f"limit {arguments['node']} 0.1 3600 admin"
+
+
+def _fallback(life: Cluster, arguments: _Arguments) -> _Steps:
+    config = life.config(_rack(life, arguments))
+    is_missing = config is None or config.is_removed or config.fallback is None
+    if is_missing and arguments["node"] in OPERATIONS["fallback"].choices["node"]:
+        yield f"fallback {arguments['node']} 0.3 0"
+
+
+def _site(life: Cluster, arguments: _Arguments) -> _Steps:
+    if not life.domains:
+        yield f"apply-site {arguments['node']} together 0.6 0.7 15"
+    if arguments.get("domain") == "row:b" and "row:b" not in life.domains:
+        arguments["domain"] = "row:a"
+
+
+def _job(life: Cluster, arguments: _Arguments) -> _Steps:
+    """A job runs, on another node than the destination."""
+    unused = [job for job in _JOBS if job not in life.expected.jobs]
+    if unused and not any(server.hardware.running for server in life.servers.values()):
+        job = arguments["job"] if arguments["job"] in unused else unused[0]
+        yield f"load {arguments['node']} 0.0"
+        yield f"submit {arguments['node']} {job} 0"
+        yield "wait 3"
+    hosts = {
+        process.name: name
+        for name, server in life.servers.items()
+        for process in server.hardware.running
+    }
+    if hosts and arguments["job"] not in hosts:
+        arguments["job"] = min(hosts)
+    if hosts and arguments.get("to") == hosts[arguments["job"]]:
+        arguments["to"] = _other(life, arguments["to"])
+
+
+def _two_nodes(life: Cluster, arguments: _Arguments) -> _Steps:
+    if arguments["via"] == arguments["node"]:
+        arguments["via"] = _other(life, arguments["node"])
+    yield from _budget(life, {"node": arguments["via"]})
+
+
+def _newcomer(life: Cluster, arguments: _Arguments) -> _Steps:
+    if "n4" not in life.servers:
+        yield "add-server"
+        yield "wait 3"
+        yield f"budget {arguments['node']} 0.7 0 admin 0"
+    if "n4" in life.servers:
+        arguments["node"] = "n4"
+
+
+def _loss(life: Cluster, arguments: _Arguments) -> _Steps:
+    if not life.destroyed:
+        yield from _connected(life, arguments)
+        yield f"destroy {_other(life, arguments['via'])} server"
+        yield "wait 10"
+
+
+def _stopped(life: Cluster, arguments: _Arguments) -> _Steps:
+    """Prefers an agent that is down, and stops none: other operations do that often enough."""
+    stopped = (name for name, server in life.servers.items() if server.agent is None)
+    arguments["node"] = next(stopped, arguments["node"])
+    yield from ()
+
+
+def _after(
+    text: str, is_met: Callable[[Cluster, str], object]
+) -> Callable[[Cluster, _Arguments], _Steps]:
+    """Return a precondition that is one step on the same node."""
+
+    def need(life: Cluster, arguments: _Arguments) -> _Steps:
+        if not is_met(life, arguments["node"]):
+            yield text.format(node=arguments["node"])
+            yield "wait 1"
+
+    return need
+
+
+_UNDER_A_BUDGET = (
+    "remove-budget", "reset", "limit", "confirmed-limit", "mean-limit", "churn-limits",
+    "static-load", "long-log", "set-floor", "saturate", "lose-ledger",
+)  # fmt: skip
+_UNDER_A_ROW = ("limit-row", "cut-row", "freeze-row", "lose-ledgers", "reset-row", "compare-views")
+_NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
+    **dict.fromkeys(_UNDER_A_BUDGET, (_budget,)),
+    **dict.fromkeys(_UNDER_A_ROW, (_running, _site)),
+    **dict.fromkeys(("cancel-limit", "limit-report"), (_limit,)),
+    **dict.fromkeys(("feed", "remove-fallback"), (_running, _fallback)),
+    **dict.fromkeys(("lose-reader", "lose-pdu"), (_peers, _enforcing, _fallback)),
+    **dict.fromkeys(("finish", "stop-job", "migrate"), (_running, _job)),
+    "crash-migration": (_connected, _job),
+    "fork": (_budget, _two_nodes, _connected),
+    "fork-budget": (_peers, _budget, _connected),
+    "handover": (_peers, _no_budget),
+    "blackout": (_peers, _confirmed_cut),
+    "shutdown": (_budget, _worked),
+    "switch-mode": (_ledger,),
+    "give-slot": (_budget, _newcomer),
+    "destroy": (_connected,),
+    "recover": (_loss,),
+    "up": (_stopped,),
+    "heal": (_after("isolate {node}", lambda life, node: life.network.isolated),),
+    "undrain": (_after("drain {node}", lambda life, node: node in life.expected.drained),),
+    "remove-key": (_after("add-key {node}", lambda life, node: life.key_folder("ops").exists()),),
+    "delete-policy": (
+        _after("policy {node} 300", lambda life, node: node in life.expected.policies),
+    ),
+}

@@ -1,0 +1,196 @@
+"""`esnode instrument` turns a scheduler's signal into a save, under any launcher."""
+
+import contextlib
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from esnode._instrument import install, read_status
+from tests.support.harness.agents import clean_environment, run_esnode
+from tests.support.harness.hooked_jobs import Attempt, process_tree
+from tests.support.harness.training_programs import (
+    LIGHTNING,
+    LOOP_COUNTER,
+    LOOP_HOOK,
+    TRAINER,
+    training_environment,
+)
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+slow = pytest.mark.slow
+
+ALL_STEPS = list(range(1, 21))
+COUNTER = [sys.executable, str(LOOP_COUNTER)]
+POD = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "ESNODE_JOB_UID": "uid1"}
+
+
+class Runs:
+    """Runs commands under `python FOLDER`, which is `esnode instrument` without esnode."""
+
+    def __init__(self, folder, stack):
+        install(folder / "hook")
+        (folder / "tmp").mkdir()
+        self.folder = folder
+        self.prefix = [sys.executable, "-S", str(folder / "hook")]
+        self.options = ["--checkpoint=out", "--job-id=run1"]
+        self.variables = {"PATH": os.defpath, "HOME": str(folder), "TMPDIR": str(folder / "tmp")}
+        self._stack = stack
+        self._count = 0
+
+    def start(self, command, *pauses):
+        self._count += 1
+        attempt = Attempt(self.folder / f"attempt-{self._count}", pauses)
+        self._stack.callback(attempt.kill)
+        attempt.spawn([*self.prefix, *self.options, "--", *command], self.folder, self.variables)
+        return attempt
+
+    def stopped(self, command, number=signal.SIGTERM, *, targets=slice(1)):
+        """Signal some of the attempt's processes, parents first, after its fifth step."""
+        attempt = self.start(command, "step 5")
+        attempt.wait_for("step 5")
+        for pid in process_tree(attempt.pid)[targets]:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
+        attempt.wait_for("saving at the next step")
+        attempt.release("step 5")
+        return attempt.finish(143)
+
+
+@pytest.fixture
+def runs(tmp_path):
+    with contextlib.ExitStack() as stack:
+        yield Runs(tmp_path, stack)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGUSR1], ids=lambda number: number.name)
+def test_signal_saves_and_the_same_command_resumes(runs, number):
+    runs.prefix = [sys.executable, "-m", "esnode", "instrument"]
+    runs.variables |= clean_environment(runs.folder, TMPDIR=runs.variables["TMPDIR"])
+
+    first = runs.stopped(COUNTER, number)
+    second = runs.start(COUNTER).finish()
+
+    assert (first.steps, second.steps) == (ALL_STEPS[:5], ALL_STEPS[5:])
+    status = read_status(runs.folder / "out", "run1")
+    assert (status.attempt, status.resumed_step) == (2, 5)
+    assert list((runs.folder / "tmp").iterdir()) == []
+
+
+@pytest.mark.parametrize("targets", [slice(1), slice(None)], ids=["first-process", "all-processes"])
+def test_shell_script_that_hides_the_exit_code_still_ends_with_143(runs, targets):
+    command = ["sh", "-c", f"{shlex.join(COUNTER)}; exit 0"]
+
+    first = runs.stopped(command, targets=targets)
+
+    assert first.steps + runs.start(command).finish().steps == ALL_STEPS
+
+
+def test_hook_works_as_the_first_process_of_a_pod(runs):
+    namespace = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    if subprocess.run([*namespace, "true"], capture_output=True, check=False).returncode:
+        pytest.skip("needs the right to create a PID namespace")
+    runs.prefix = [*namespace, *runs.prefix]
+    runs.options = ["--checkpoint=out"]
+    runs.variables |= POD
+
+    first = runs.stopped(COUNTER, targets=slice(1, 2))
+
+    assert first.steps + runs.start(COUNTER).finish().steps == ALL_STEPS
+    assert read_status(runs.folder / "out", "kubernetes-uid1").resumed_step == 5
+
+
+@pytest.mark.parametrize(
+    ("number", "code"), [(signal.SIGTERM, 143), (signal.SIGUSR1, 143), (signal.SIGUSR2, 140)]
+)
+def test_signal_outside_training_ends_the_command(runs, number, code):
+    program = "import time; print('loading', flush=True); time.sleep(3600)"
+    attempt = runs.start([sys.executable, "-c", program])
+    attempt.wait_for("loading")
+
+    os.kill(attempt.pid, number)
+
+    attempt.finish(code)
+
+
+def test_program_can_still_terminate_its_own_children(runs):
+    program = (
+        "import multiprocessing, time\n"
+        "child = multiprocessing.get_context('fork').Process(target=time.sleep, args=[3600])\n"
+        "child.start(); child.terminate(); child.join(); print('child', child.exitcode)"
+    )
+
+    assert runs.start([sys.executable, "-c", program]).finish().output == "child -15\n"
+
+
+@pytest.mark.parametrize(("command", "code"), [(["sh", "-c", "exit 7"], 7), (["no-program"], 127)])
+def test_exit_code_is_that_of_the_command(runs, command, code):
+    runs.start(command).finish(code)
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (["--job-id=a", "--", "true"], "--checkpoint DIR is required"),
+        (["--checkpoint=out", "--job-id=a"], "No command was given"),
+        (["--checkpoint=out", "--", "true"], "Pass --job-id NAME"),
+        (["--checkpoint=file/out", "--job-id=a", "--", "true"], "file is not a folder"),
+        (["--install=hook", "--", "true"], "--install runs no command"),
+    ],
+)
+def test_bad_usage_gets_one_error(tmp_path, words, message):
+    (tmp_path / "file").touch()
+
+    done = run_esnode(tmp_path, "instrument", *words)
+
+    assert done.returncode == 2
+    assert message in " ".join(done.stderr.split())
+
+
+@slow
+def test_hook_runs_on_python_3_9(runs, tmp_path):
+    micromamba = shutil.which("micromamba") or pytest.skip("needs micromamba to install Python 3.9")
+    channel = ("--override-channels", "-c", "conda-forge")
+    create = [micromamba, "create", "-qy", "-p", tmp_path / "python", *channel, "python=3.9"]
+    subprocess.run(create, check=True)
+    python = str(tmp_path / "python" / "bin" / "python")
+    runs.prefix[0] = python
+    modules = ", ".join(path.stem for path in (tmp_path / "hook" / "esnode_hook").glob("[a-z]*.py"))
+
+    runs.start([python, "-c", f"from esnode_hook import {modules}"]).finish()
+    first = runs.stopped([python, str(LOOP_COUNTER)])
+
+    assert first.steps + runs.start([python, str(LOOP_COUNTER)]).finish().steps == ALL_STEPS
+
+
+@slow
+@pytest.mark.peers
+@pytest.mark.parametrize(
+    ("script", "launcher"),
+    [
+        (LOOP_HOOK, "uv-torchrun"),
+        (LOOP_HOOK, "accelerate"),
+        (TRAINER, "accelerate"),
+        (TRAINER, "shell"),
+        (TRAINER, "uv"),
+        (LIGHTNING, "uv"),
+        (LIGHTNING, "shell"),
+        (LIGHTNING, "accelerate"),
+    ],
+    ids=lambda value: getattr(value, "stem", value),
+)
+def test_program_repeats_no_step_when_every_process_is_signalled(runs, script, launcher):
+    training = training_environment()
+    runs.variables |= training.variables
+    command = training.command(launcher, script, "--step-seconds=0", "--steps=32", "--rows=256")
+
+    first = runs.stopped(command, targets=slice(None))
+    second = runs.start(command).finish()
+
+    assert first.steps + second.steps == list(range(1, 33))
+    assert first.weights == []
+    assert "script finished" not in first.output

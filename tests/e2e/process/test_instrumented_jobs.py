@@ -1,0 +1,144 @@
+"""Unmodified training scripts move between real agents without repeating a step."""
+
+import json
+import os
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+from esnode._instrument import read_status
+from tests.support.harness.agents import wait_until
+from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.training_programs import (
+    LIGHTNING,
+    TRAINER,
+    printed_steps,
+    printed_weights,
+    training_environment,
+)
+
+pytestmark = pytest.mark.process
+ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
+ENFORCE = ("--control-mode=enforce", "--control-settle=1s")
+
+
+class InstrumentedJob:
+    """A job that takes 1 s per step until `finish`, so that it outlasts any interruption."""
+
+    def __init__(self, rack, launcher, script, steps):
+        self.rack, self.training = rack, training_environment()
+        self.command = self.training.command(launcher, script, f"--steps={steps}")
+        variables = [f"--env={name}={value}" for name, value in self.training.variables.items()]
+        submitted = rack.run(
+            *("job", "submit", "--json", "--name=train"),
+            *("--gpus=2", "--preemptible", "--instrument", "--checkpoint=out", *variables),
+            *(f"--workdir={rack.folder}", "--", *self.command),
+            *("--step-seconds=1", "--fast-file=fast"),
+        )
+        self.id = json.loads(submitted)["id"]
+
+    def show(self):
+        return json.loads(self.rack.run("job", "show", "train", "--json"))
+
+    def wait_until_training(self, attempt):
+        """Return the node on which this attempt has trained a step."""
+        nodes = []
+
+        def is_training():
+            status = read_status(self.rack.folder / "out", self.id)
+            if status is None or status.attempt != attempt:
+                return False
+            checkpoint = self.show()["checkpoint"]
+            nodes[:] = self.rack.running_at(self.id)
+            return nodes and (checkpoint["step"] or 0) > (checkpoint["resumed_step"] or 0)
+
+        wait_until(is_training, seconds=600, why=f"attempt {attempt} trains")
+        checkpoint = self.show()["checkpoint"]
+        if attempt > 1:
+            step = checkpoint["resumed_step"]
+            assert f"saved at step {step}, resumed at step {step}" in checkpoint["summary"]
+        (node,) = nodes
+        return node
+
+    def finish(self, node):
+        """Return the job's whole log."""
+        (self.rack.folder / "fast").touch()
+        wait_until(
+            lambda: self.rack.job(node, self.id)["phase"] == "ended", seconds=600, why="the end"
+        )
+        log, shown = self.rack.run("job", "logs", "train", "--tail", "all"), self.show()
+        assert (shown["result"], shown["progress_lost"]) == ("succeeded", None), log
+        return log
+
+    def undisturbed_weights(self):
+        (folder := self.rack.folder / "undisturbed").mkdir()
+        output = subprocess.check_output(
+            [*self.command, "--step-seconds=0"],
+            cwd=folder,
+            env=os.environ | self.training.variables,
+            text=True,
+        )
+        return printed_weights(output)
+
+
+@pytest.mark.parametrize(
+    ("script", "launcher"),
+    [
+        pytest.param(TRAINER, "shell"),
+        pytest.param(TRAINER, "uv-torchrun", marks=pytest.mark.slow),
+        pytest.param(LIGHTNING, "alone", marks=pytest.mark.slow),
+    ],
+    ids=lambda value: getattr(value, "stem", value),
+)
+def test_migration_repeats_no_step(tmp_path, script, launcher):
+    training_environment()
+    with ExitStack() as stack:
+        rack = MovingRack(tmp_path, stack, ("--jobs-to-peers=false",))
+        rack.form()
+        job = InstrumentedJob(rack, launcher, script, steps=200)
+        job.wait_until_training(1)
+
+        assert "progress" not in rack.run("job", "migrate", "train", "--to", TWO, on=THREE)
+
+        log = job.finish(job.wait_until_training(2))
+        assert printed_steps(log) == list(range(1, 201))
+        assert len(printed_weights(log)) == 1
+
+
+def set_budgets(rack, **budgets):
+    for name, watts in budgets.items():
+        rack.run("power", "budget", "set", name, str(watts), "--yes", "--wait=50s")
+
+
+@pytest.mark.slow
+def test_trainer_survives_shortage_preemption_heat_and_drain_with_the_same_weights(tmp_path):
+    training_environment()
+    with ExitStack() as stack:
+        rack = MovingRack(tmp_path, stack, ENFORCE)
+        rack.form(racks={TWO: "r02", THREE: "r02"})
+        set_budgets(rack, r01=2200, r02=2400)
+        job = InstrumentedJob(rack, "torchrun", TRAINER, steps=600)
+        assert job.wait_until_training(1) == ONE
+
+        set_budgets(rack, r01=1200, r02=4400)
+        second = job.wait_until_training(2)
+        assert second != ONE
+        assert "power" in rack.run("migrations")
+        set_budgets(rack, r01=2200)
+
+        urgent = (f"--node={second}", "--gpus=2", "--priority=9", "--wait", "--", "true")
+        rack.run("job", "submit", *urgent, on=second)
+        hot = job.wait_until_training(3)
+
+        rack.run("simulated", "heat", "0", "--cooling-ratio", "0.15", on=hot)
+        cool = job.wait_until_training(4)
+        assert cool != hot
+
+        rack.run("cluster", "drain", cool, "--wait", "0s")
+        last = job.wait_until_training(5)
+        assert last != cool
+
+        log = job.finish(last)
+        assert printed_steps(log) == list(range(1, 601))
+        assert printed_weights(log) == job.undisturbed_weights() != []

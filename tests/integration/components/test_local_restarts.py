@@ -1,0 +1,130 @@
+"""Which jobs restart on another GPU of their node, in virtual time."""
+
+import socket
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from cluster.rack.migration.policy import NodeConditions
+from esnode.control.guardrails.types import Mode
+from esnode.migration._placement.evacuation import Evacuator
+from esnode.migration._placement.local_restarts import LocalRestarts
+from esnode.migration._transfer.outbound import CheckpointProvider
+from esnode.migration._transfer.outbound_manager import OutboundManager
+from esnode.workloads._placement.decisions import JobActionPermit
+from tests.support.harness.cooling_bench import MOVABLE, CoolingBench
+
+TRAINING = replace(MOVABLE, is_preemptible=False)
+UNSAVED = replace(TRAINING, checkpoint="none")
+SERVER = replace(UNSAVED, adapter="engine", engine="vllm")
+
+
+class Guardrails:
+    def __init__(self):
+        self.refusal = ""
+        self.results = []
+
+    async def ask(self, proposal, job, to):
+        return JobActionPermit(why_not=self.refusal)
+
+    async def record(self, permit, outcome, *, has_moved):
+        self.results.append(has_moved)
+
+
+@pytest.fixture
+def bench(tmp_path, mock_clock):
+    return CoolingBench(tmp_path, mock_clock, mode=Mode.OFF)
+
+
+@pytest.fixture
+def refusing_url():
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        yield f"http://127.0.0.1:{unused.getsockname()[1]}"
+
+
+@asynccontextmanager
+async def evacuating(bench, hot):
+    """Run an evacuator on a node without a cluster. `hot` holds the overheating GPUs."""
+    async with bench.life() as life, trio.open_nursery() as nursery:
+        scheduler = life.work.deps.scheduler
+        scheduler.refusals = lambda: hot
+        rules = Guardrails()
+        common = {
+            "work": life.work,
+            "clock": trio.current_time,
+            "unix_clock": life.work.deps.unix_clock,
+        }
+        peers = SimpleNamespace(own=lambda: None, has_others=lambda: False)
+        evacuator = Evacuator(
+            mover=OutboundManager(
+                neighbours=peers, checkpoint_of=CheckpointProvider(), tell=None, **common
+            ),
+            seeker=None,
+            condition=lambda: NodeConditions(hot=hot),
+            rules=rules,
+            restarts=LocalRestarts(life.work, scheduler, rules),
+            **common,
+        )
+        nursery.start_soon(evacuator.run)
+        yield evacuator
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("spec", [TRAINING, SERVER, replace(UNSAVED, is_idempotent=True)])
+async def test_movable_job_restarts_up_to_the_daily_limit(bench, mock_clock, spec, refusing_url):
+    if spec.adapter == "engine":
+        spec = replace(spec, engine_url=refusing_url)
+    hot = {}
+    async with evacuating(bench, hot) as evacuator:
+        job = await bench.submit(spec)
+        visited = []
+        for _ in range(4):
+            visited.append(bench.on(job))
+            hot.clear()
+            hot[bench.gpus[bench.on(job)]] = "too hot"
+            await bench.run(15)
+
+        assert visited in ([0, 1, 0, 1], [1, 0, 1, 0])
+        assert evacuator.rules.results == [True] * 3
+        assert "3 times within a day" in evacuator.why_held(job)
+        assert not evacuator.work.deps.scheduler.kept
+
+
+@pytest.mark.parametrize(
+    ("spec", "guardrail", "reason"),
+    [
+        (UNSAVED, "", "would lose its work"),
+        (replace(TRAINING, is_pinned=True), "", "pinned"),
+        (replace(TRAINING, gpu_count=2), "", "cannot restart on this node"),
+        (TRAINING, "only observing", "only observing"),
+    ],
+)
+async def test_held_job_keeps_running_with_a_reason(bench, mock_clock, spec, guardrail, reason):
+    hot = {}
+    async with evacuating(bench, hot) as evacuator:
+        evacuator.rules.refusal = guardrail
+        job = await bench.submit(spec)
+        hot[evacuator.work.find(job).gpus[0]] = "too hot"
+        await bench.run(10)
+
+        assert reason in evacuator.why_held(job)
+        assert job in bench.jobs.running()
+        assert len(bench.jobs.starts) == 1
+
+
+async def test_job_that_exits_after_saving_restarts_once(bench, mock_clock):
+    hot = {}
+    bench.jobs.exits_after_saving = True
+    async with evacuating(bench, hot) as evacuator:
+        job = await bench.submit(TRAINING)
+        first = bench.on(job)
+        hot[bench.gpus[first]] = "too hot"
+        await bench.run(15)
+
+        assert bench.on(job) != first
+        assert len(bench.jobs.starts) == 2
+        assert evacuator.rules.results == [True]

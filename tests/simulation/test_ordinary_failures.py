@@ -1,0 +1,55 @@
+"""Runs the scenarios of `failure_life`."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.slow_cases import slow_cases
+
+
+def run(*words):
+    command = [sys.executable, "-m", "tests.simulation.failure_life", *words]
+    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        "feed_and_pdu",
+        "blackout",
+        *slow_cases(
+            [
+                "failing_meters_without_fallback",
+                "slow_meters",
+                "tight_fallback",
+                "restart_and_partition",
+            ]
+        ),
+    ],
+)
+def test_failure_costs_busy_nodes_only_what_safety_requires(scenario):
+    run(scenario)
+
+
+@pytest.mark.parametrize("scenario", slow_cases(["undeclared_load", "missed_cut"]))
+def test_load_that_is_no_longer_reported_still_counts(scenario):
+    run(scenario)
+
+
+@pytest.mark.parametrize("how", ["sigterm", *slow_cases(["shutdown", "leave", "drain"])])
+def test_node_that_stops_leaves_its_peer_the_static_limit(how):
+    run("neighbour_leaves", how)
+
+
+@pytest.mark.parametrize(
+    "scenario", ["guarded_fallback", *slow_cases(["renamed_row", "undone_cut"])]
+)
+def test_plan_lifts_a_bound_only_on_request(scenario):
+    run(scenario)
+
+
+def test_shadow_mode_works_again_after_a_removal():
+    run("way_back")

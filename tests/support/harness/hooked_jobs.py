@@ -1,0 +1,230 @@
+"""Runs the attempts of a training job with the hook, through the files that an agent uses."""
+
+import contextlib
+import json
+import os
+import select
+import signal
+import subprocess
+from pathlib import Path
+
+import psutil
+
+from esnode._instrument import HookStatus, hook_environment, install, read_status, write_request
+from tests.support.harness.agents import wait_until
+from tests.support.harness.training_programs import (
+    PROGRAMS,
+    TrainingEnvironment,
+    printed_steps,
+    printed_weights,
+)
+
+TIMEOUT_SECONDS = 300
+
+
+class Attempt:
+    """A program in a process group of its own. It waits after each line in `pauses`."""
+
+    def __init__(self, folder: Path, pauses: tuple[str, ...] = ()) -> None:
+        self.pid = 0
+        self.poll = lambda: None
+        self.exit_code: int | None = None
+        self.output_file = folder / "output"
+        self._pauses = folder / "pauses"
+        self._pauses.mkdir(parents=True)
+        self.output_file.touch()
+        for line in pauses:
+            (self._pauses / line).touch()
+        self.variables = {"PAUSE_FOLDER": str(self._pauses)}
+
+    def spawn(self, command: list[str], folder: Path, variables: dict[str, str]) -> None:
+        with self.output_file.open("ab") as output:
+            process = subprocess.Popen(
+                command,
+                cwd=folder,
+                env=variables | self.variables,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+            )
+        self.pid = process.pid
+        self.poll = process.poll
+
+    @property
+    def output(self) -> str:
+        return self.output_file.read_text(errors="replace")
+
+    @property
+    def steps(self) -> list[int]:
+        return printed_steps(self.output)
+
+    @property
+    def weights(self) -> list[str]:
+        return printed_weights(self.output)
+
+    def has_ended(self) -> bool:
+        if self.exit_code is None:
+            self.exit_code = self.poll()
+        return self.exit_code is not None
+
+    def wait_for(self, line: str) -> None:
+        def is_printed() -> bool:
+            return f"{line}\n" in self.output
+
+        wait_until(lambda: is_printed() or self.has_ended(), seconds=TIMEOUT_SECONDS, why=line)
+        assert is_printed(), self.output
+
+    def release(self, line: str) -> None:
+        (self._pauses / line).unlink()
+
+    def finish(self, expected_code: int | None = 0) -> "Attempt":
+        """Wait for the exit. None accepts any code."""
+        wait_until(self.has_ended, seconds=TIMEOUT_SECONDS, why="the end of the program")
+        assert expected_code in (None, self.exit_code), f"exit {self.exit_code}\n{self.output}"
+        return self
+
+    def kill(self) -> None:
+        """Kill the program, with the process groups that its launcher has started."""
+        if self.pid and not self.has_ended():
+            for process in process_tree(self.pid):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(process, signal.SIGKILL)
+            self.finish(None)
+
+
+def process_tree(pid: int) -> list[int]:
+    """A process and its descendants, parents first."""
+    try:
+        return [pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))]
+    except psutil.NoSuchProcess:
+        return []
+
+
+class ForkServer:
+    """Runs one script at a time, in a Python that has loaded the hook and the frameworks."""
+
+    def __init__(self, training: TrainingEnvironment, folder: Path) -> None:
+        self.training = training
+        self.hook_folder = folder / "hook"
+        install(self.hook_folder)
+        # Without a job id, the hook attaches to the frameworks and then does nothing.
+        variables = hook_environment(
+            hook_folder=self.hook_folder,
+            checkpoint_folder=str(folder),
+            job_id="",
+            attempt=None,
+            request_file=None,
+            python_path=None,
+        )
+        self._process = subprocess.Popen(
+            [training.program("python"), str(PROGRAMS / "fork_server.py")],
+            env=training.variables | variables | {"HOME": str(folder)},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            bufsize=0,
+        )
+
+    def start(
+        self, attempt: Attempt, words: list[str], folder: Path, variables: dict[str, str]
+    ) -> None:
+        request = {
+            "imports": _imports(words),
+            "arguments": words,
+            "folder": str(folder),
+            "variables": variables | attempt.variables,
+            "output": str(attempt.output_file),
+        }
+        self._process.stdin.write(json.dumps(request).encode() + b"\n")
+        attempt.pid = int(self._process.stdout.readline())
+        attempt.poll = self._exit_code
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.communicate()
+
+    def _exit_code(self) -> int | None:
+        is_ready = select.select([self._process.stdout], [], [], 0)[0]
+        return int(self._process.stdout.readline()) if is_ready else None
+
+
+def _imports(words: list[str]) -> list[str]:
+    by_prefix = {
+        "torchrun": ["torch.distributed.run"],
+        "loop": ["torch", "torch._dynamo"],
+        "trainer": ["transformers.trainer", "transformers.models.gpt2.modeling_gpt2"],
+        "trainer_trl": ["trl.trainer.sft_trainer"],
+        "lightning": ["lightning"],
+        "timed": ["transformers.trainer", "lightning"],
+    }
+    names = [Path(word).name for word in words if os.path.isabs(word)]
+    return [
+        module
+        for prefix, modules in by_prefix.items()
+        for module in modules
+        if any(name.startswith(prefix) for name in names)
+    ]
+
+
+class HookedJob:
+    """A job whose working directory is `folder`, and whose checkpoint folder is `out`."""
+
+    def __init__(self, server: ForkServer, folder: Path) -> None:
+        self.folder = folder
+        self.id = "job1"
+        self.ranks_count = 1
+        self.variables: dict[str, str] = {}
+        self._server = server
+        self._request_file = folder / "request.json"
+        self._attempts: list[Attempt] = []
+
+    def start(self, script: Path, *arguments: str, pauses: tuple[str, ...] = ()) -> Attempt:
+        """Start the next attempt. Its steps take no added time."""
+        self._request_file.unlink(missing_ok=True)
+        variables = hook_environment(
+            hook_folder=self._server.hook_folder,
+            checkpoint_folder=str(self.folder / "out"),
+            job_id=self.id,
+            attempt=len(self._attempts) + 1,
+            request_file=str(self._request_file),
+            python_path=None,
+        )
+        return self._start([str(script), *arguments], self.folder, variables, pauses)
+
+    def undisturbed(self, script: Path, *arguments: str) -> Attempt:
+        """Run a script to its end in another folder, with the hook switched off."""
+        folder = self.folder / f"undisturbed-{len(self._attempts)}"
+        folder.mkdir()
+        return self._start([str(script), *arguments], folder, {}, ()).finish()
+
+    def stopped_after(self, line: str, script: Path, *arguments: str) -> Attempt:
+        """Run an attempt that is asked to save and exit when it has printed a line."""
+        attempt = self.start(script, *arguments, pauses=(line,))
+        attempt.wait_for(line)
+        self.request(then_exit=True)
+        attempt.release(line)
+        attempt.finish(143 if self.ranks_count == 1 else None)
+        assert self.status().state == "exited", attempt.output
+        return attempt
+
+    def request(self, request_id: str = "request1", *, then_exit: bool) -> None:
+        write_request(self._request_file, request_id=request_id, then_exit=then_exit)
+
+    def status(self) -> HookStatus | None:
+        return read_status(self.folder / "out", self.id)
+
+    def close(self) -> None:
+        for attempt in self._attempts:
+            attempt.kill()
+
+    def _start(
+        self, words: list[str], folder: Path, variables: dict[str, str], pauses: tuple[str, ...]
+    ) -> Attempt:
+        attempt = Attempt(self.folder / f"attempt-{len(self._attempts) + 1}", pauses)
+        self._attempts.append(attempt)
+        words = [words[0], "--step-seconds=0", *words[1:]]
+        if self.ranks_count > 1:
+            torchrun = self._server.training.command("torchrun", Path(words[0]), *words[1:])
+            words = [torchrun[0], "--start-method=fork", "--run-path", *torchrun[1:]]
+        self._server.start(attempt, words, folder, variables | self.variables)
+        return attempt

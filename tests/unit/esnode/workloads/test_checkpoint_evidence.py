@@ -1,0 +1,75 @@
+"""Lost progress and resumes are reported from evidence, never from the job's declaration."""
+
+from dataclasses import replace
+
+import pytest
+
+from esnode.workloads._model.checkpoint_evidence import (
+    CheckpointEvidence,
+    TrainingProgress,
+    describe_training,
+)
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.outcome import (
+    NOT_SAVED,
+    AttemptEnd,
+    CheckpointOutcome,
+    attempt_end_record,
+)
+from esnode.workloads._model.spec_parser import SpecRefused, spec_of
+from tests.support.builders.job_records import JOB
+
+SAVED = CheckpointOutcome(caused_exit=True, is_saved=True)
+
+
+def record_of(*, instrument=False, **end):
+    document = {"name": "a", "command": ["true"], "checkpoint": {"class": "app"}}
+    spec = spec_of(document | {"instrument": instrument})
+    job = Job(id=JOB, epoch=1, phase=Phase.RUNNING, spec=spec, attempt=1)
+    return attempt_end_record(job, AttemptEnd(reason="", is_own=False, **end), now_unix_seconds=9)
+
+
+def test_the_age_of_a_file_is_not_reported_as_the_loss():
+    record = record_of(checkpoint=replace(SAVED, is_saved=False, unsaved_seconds=1.6))
+
+    assert "1.6 s earlier, and it starts over unless it resumes by itself" in record.progress_lost
+    assert not record.checkpoint.has_saved_on_request
+
+
+def test_a_save_without_the_hook_claims_no_resume():
+    record = record_of(checkpoint=SAVED)
+
+    assert record.progress_lost == ""
+    assert record.checkpoint.has_saved_on_request
+    assert "only --instrument can confirm a resume" in record.checkpoint.summary
+
+
+@pytest.mark.parametrize(
+    ("saved_step", "loss"),
+    [(None, NOT_SAVED), (400, "the steps since the checkpoint at step 400 (at least 12)")],
+)
+def test_a_killed_instrumented_job_reports_its_unsaved_steps(saved_step, loss):
+    training = TrainingProgress(is_training=True, step=412, saved_step=saved_step)
+
+    record = record_of(instrument=True, training=training)
+
+    assert loss in record.progress_lost
+    assert record.checkpoint.saved_step == saved_step
+
+
+@pytest.mark.parametrize(
+    ("progress", "summary"),
+    [
+        (None, "saved at step 412, not resumed yet"),
+        (TrainingProgress(step=412, resumed_step=412), "saved at step 412, resumed at step 412"),
+        (TrainingProgress(step=3), "saved at step 412, but started over"),
+        (TrainingProgress(problem="old Trainer"), "the training hook is inactive: old Trainer"),
+    ],
+)
+def test_a_resume_is_claimed_only_once_the_hook_reports_it(progress, summary):
+    assert describe_training(CheckpointEvidence(saved_step=412), progress) == summary
+
+
+def test_instrument_needs_a_checkpoint_directory():
+    with pytest.raises(SpecRefused, match="--checkpoint DIR"):
+        spec_of({"name": "a", "command": ["true"], "instrument": True})
