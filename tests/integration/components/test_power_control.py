@@ -364,8 +364,9 @@ async def test_a_node_that_may_not_write_opens_no_ledger_and_shows_its_rack(
         rack.sign(rack.genesis(150, node))
         assert node.controller is not None
         controller = node.controller
-        await until(lambda: bool(power_status_of(controller).charters))
+        await until(lambda: controller.deps.facts.has_capped_slot)
 
+        assert power_status_of(controller).charters
         assert node.state == state
         assert controller.deps.gate.is_open == terms.is_observing
         assert node.device.requested_watts == 700
