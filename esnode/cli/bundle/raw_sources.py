@@ -3,15 +3,17 @@
 import contextlib
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
 from cluster.base import system
 from esnode.config import Config
 from esnode.drivers.calls import DeviceCalls
-from esnode.drivers.ipmi import DCMI_COMMAND, SENSORS_COMMAND, ProcessRunner
+from esnode.drivers.ipmi import DCMI_COMMAND, SENSORS_COMMAND, ProcessOutcome, ProcessRunner
 from esnode.drivers.ipmi_supplies import SUPPLIES_COMMAND
+from esnode.runtime.clock import monotonic_seconds
+from esnode.telemetry.collectors._sensor_records import DUMP_DEADLINES, SensorRecords
 
 Source = Callable[[], object]
 
@@ -50,8 +52,7 @@ def read_raw_sources(config: Config) -> dict[str, object]:
     if config.enable_gpu and config.hardware == "auto":
         sources["raw/nvidia-smi.txt"] = partial(_run, NVIDIA_SMI)
     if config.enable_ipmi:
-        commands = (DCMI_COMMAND, SUPPLIES_COMMAND, SENSORS_COMMAND)
-        sources["raw/ipmitool.txt"] = partial(_run, *(("ipmitool", *words) for words in commands))
+        sources["raw/ipmitool.txt"] = partial(_read_bmc, ProcessRunner())
     return {
         name: f"unavailable: {result}\n" if isinstance(result, Exception) else result
         for name, result in DeviceCalls(DEADLINE_SECONDS + 5).run(sources).items()
@@ -89,10 +90,30 @@ def _read_kernel_log(path: str) -> str:
     return "".join([line for line in lines if _HARDWARE_LINE.search(line)][-LOG_LINES_MAX:])
 
 
-def _run(*commands: tuple[str, ...]) -> str:
-    run, text = ProcessRunner(), ""
-    for command in commands:
-        outcome = run(command, DEADLINE_SECONDS / len(commands))
-        status = "timed out" if outcome.is_overdue else f"exit status {outcome.exit_status}"
-        text += f"$ {' '.join(command)}  # {status}\n{outcome.output}{outcome.errors}\n"
-    return text
+def _read_bmc(run: Callable[[Sequence[str], float], ProcessOutcome]) -> str:
+    """Query the BMC as the agent does, fetching its sensor records only once."""
+    transcripts = []
+
+    def run_ipmitool(words: Sequence[str], seconds: float) -> tuple[ProcessOutcome, str]:
+        command = ("ipmitool", *words)
+        outcome = run(command, seconds)
+        transcripts.append(_transcript(command, outcome))
+        return outcome, "failed" if outcome.is_overdue or outcome.exit_status else ""
+
+    listings = (SUPPLIES_COMMAND, SENSORS_COMMAND)
+    seconds = DEADLINE_SECONDS / (1 + DUMP_DEADLINES + len(listings))
+    run_ipmitool(DCMI_COMMAND, seconds)
+    records = SensorRecords(run_ipmitool, seconds, monotonic_seconds)
+    records.refresh()
+    for listing in listings:
+        records.run(listing)
+    return "".join(transcripts)
+
+
+def _run(command: Sequence[str]) -> str:
+    return _transcript(command, ProcessRunner()(command, DEADLINE_SECONDS))
+
+
+def _transcript(command: Sequence[str], outcome: ProcessOutcome) -> str:
+    status = "timed out" if outcome.is_overdue else f"exit status {outcome.exit_status}"
+    return f"$ {' '.join(command)}  # {status}\n{outcome.output}{outcome.errors}\n"

@@ -9,6 +9,7 @@ from contextlib import suppress
 import psutil
 import pytest
 
+from esnode.cli.bundle.raw_sources import _read_bmc
 from esnode.drivers.ipmi import ProcessRunner
 from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.collectors.ipmi_total import IpmiTotalCollector
@@ -139,3 +140,12 @@ def test_large_bmc_is_read_with_one_request_per_sensor(ipmitool):
     assert dump > 2 * TEMPERATURES
     assert max(supplies, total) < 50
     assert TEMPERATURES < listing < TEMPERATURES + 50
+
+
+def test_support_bundle_fetches_the_records_once(ipmitool):
+    text = _read_bmc(ipmitool)
+
+    assert text.index("PS2 Status") < text.index(f"Temp {TEMPERATURES}")
+    _, _, supplies, listing = ipmitool.requests
+    assert supplies < 50
+    assert listing < TEMPERATURES + 50
