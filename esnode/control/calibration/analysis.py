@@ -6,7 +6,7 @@ The second half of each step counts as steady. A figure that was not measured is
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
-from statistics import fmean
+from statistics import fmean, median
 from typing import Literal
 
 from cluster.base.structs import dataclass
@@ -34,6 +34,7 @@ _QUICK_RUN = (
     "The GPUs were not held at full load, so the fans may run faster than measured. To lower the "
     f"reserve, use a --hold of at least {HOLD_SECONDS_MIN:g}s."
 )
+_FINAL_SAMPLES = 5
 _REST_RATIO_MIN = 0.03
 """A smaller non-GPU draw, relative to the GPUs' draw, is implausible."""
 _RESPONSE_RATIO_MIN = 1.1
@@ -195,7 +196,7 @@ def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResul
         return GpuResult(uuid=gpu, verdict="unknown", lowest_limit_watts=lowest_watts)
     low = [step for step in steps if step.is_low]
     high = [step for step in steps if not step.is_low]
-    low_watts = max(fmean(step.steady_watts(gpu)) for step in low)
+    low_watts = max(fmean(_settled_watts(step, gpu)) for step in low)
     high_watts = max(fmean(step.steady_watts(gpu)) for step in high)
     reachable = float(lowest_watts)
     responds = high_watts >= _RESPONSE_RATIO_MIN * low_watts
@@ -204,7 +205,7 @@ def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResul
     ratios = []
     for step in steps:
         limit = reachable if step.is_low else max(s.limit_watts for s in step.samples[gpu])
-        ratios.append([watts / limit for watts in step.steady_watts(gpu)])
+        ratios.append([watts / limit for watts in _settled_watts(step, gpu)])
     verdict: Verdict = "obeyed"
     if not all(gpu in step.written_seconds for step in low):
         verdict = "rejected"
@@ -223,6 +224,17 @@ def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResul
         if verdict == "rejected"
         else round(max(0.0, max(map(max, ratios)) - 1.0), 3),
     )
+
+
+def _settled_watts(step: Step, gpu: str) -> list[float]:
+    """Return the steady readings, without those of a short step in which the draw still fell."""
+    if not step.is_low:
+        return step.steady_watts(gpu)
+    samples = step.samples[gpu]
+    final_watts = median(sample.draw_watts for sample in samples[-_FINAL_SAMPLES:])
+    allowed = final_watts * (1.0 + ERROR_RATIO)
+    settled = next(sample for sample in samples if sample.draw_watts <= allowed)
+    return step.steady_watts(gpu, settled.at_seconds)
 
 
 def _settle_seconds(step: Step, gpu: str, limit_watts: float) -> float | None:

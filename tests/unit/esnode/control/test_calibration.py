@@ -173,6 +173,16 @@ def test_a_gpu_that_cannot_reach_its_lowest_limit_raises_the_floor():
     assert result.recommended.floor_watts >= (2 * 300 + 900) / 0.92
 
 
+@pytest.mark.parametrize(("hold_seconds", "settle"), [(2, 1.2), (4, 2.05), (4, 3.0)])
+def test_short_steps_do_not_count_settling_as_overshoot(hold_seconds, settle):
+    gpu = Machine(settle=settle).calibrate(hold_seconds=hold_seconds).gpus[0]
+
+    assert gpu.verdict == "obeyed"
+    assert gpu.overshoot_ratio <= 0.03
+    assert gpu.low_draw_watts == pytest.approx(200, rel=0.02)
+    assert gpu.settle_seconds == pytest.approx(settle, rel=0.1)
+
+
 def test_rejected_limits_are_reported():
     result = Machine(accepts_limits=False).calibrate()
     assert result.gpus[0].verdict == "rejected"
