@@ -10,7 +10,9 @@ _CAPTURE = (
     "nvidia-smi capture in NVIDIA/k8s-test-infra at 3b2b865d, "
     "tests/e2e/go/assertions/nvidiasmi/testdata/hardware"
 )
-_REFERENCE_BOARD = "the reference board's limits, without a capture; the idle draw is assumed"
+_SWEEPS = "owners' power sweeps in noonghunna/club-3090 at 0c9fb8ea, docs/HARDWARE.md"
+_SWEPT_DEFAULT = f"{_SWEEPS}; the lowest limit and the idle draw are assumed"
+_SWEPT_RANGE = f"{_SWEEPS}, where some boards default to 600 W; the idle draw is assumed"
 
 
 class ModelPower(NamedTuple):
@@ -38,9 +40,9 @@ MODELS = {
     "a100": ModelPower("NVIDIA A100-SXM4-80GB", 100, 400, 58, "nvidia-docker issue 1648"),
     "a100-40gb": ModelPower("NVIDIA A100-SXM4-40GB", 100, 400, 58, "as the 80 GB model"),
     "l40s": ModelPower("NVIDIA L40S", 100, 350, 37, "data sheet; lowest and idle are assumed"),
-    "rtx3090": ModelPower("NVIDIA GeForce RTX 3090", 100, 350, 30, _REFERENCE_BOARD),
-    "rtx4090": ModelPower("NVIDIA GeForce RTX 4090", 150, 450, 30, _REFERENCE_BOARD),
-    "rtx5090": ModelPower("NVIDIA GeForce RTX 5090", 400, 575, 30, _REFERENCE_BOARD),
+    "rtx3090": ModelPower("NVIDIA GeForce RTX 3090", 100, 350, 30, _SWEPT_DEFAULT),
+    "rtx4090": ModelPower("NVIDIA GeForce RTX 4090", 150, 450, 30, _SWEPT_DEFAULT),
+    "rtx5090": ModelPower("NVIDIA GeForce RTX 5090", 400, 575, 30, _SWEPT_RANGE),
 }
 
 _WORKSTATION_CARD = re.compile(

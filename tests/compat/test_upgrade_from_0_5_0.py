@@ -8,8 +8,9 @@ import pytest
 from tests.compat.racks import ONE, TWO, UpgradingRack, eventually
 from tests.compat.release import install
 from tests.support.builders.meters import config_text, table
+from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.fakes.redfish import linked_pdus, redfish_service
-from tests.support.harness.agents import esnode_command, run_esnode, wait_until
+from tests.support.harness.agents import esnode_command, run_esnode, running_agent, wait_until
 from tests.support.harness.power_racks import boottime_seconds
 
 pytestmark = pytest.mark.process
@@ -159,3 +160,39 @@ def test_merged_fork_stays_merged_after_an_upgrade(rack):
     set_budget(budget, TWO)
     wait_for_budget(budget)
     assert rack.check_budget().over == 0
+
+
+@pytest.mark.slow
+def test_workstation_keeps_its_limits_until_its_reserve_is_set(tmp_path, tmp_path_factory):
+    release = install(tmp_path_factory.mktemp("release"), "0.5.0")
+    library = NvmlLibrary(tmp_path, gpu_count=2)
+    highest = ("power_limit", "enforced_power_limit", "power_limit_default", "power_limit_max")
+    library.change({f"gpu.{key}": 450_000 for key in highest})
+    library.change({"gpu.name": "NVIDIA GeForce RTX 4090", "gpu.power_limit_min": 150_000})
+    (tmp_path / "sys").mkdir()
+    flags = "--cluster-bind=127.0.0.1:0", "--enable-ipmi=false", f"--sysfs-path={tmp_path / 'sys'}"
+
+    def enforced_watts(agent):
+        def is_enforcing():
+            power = agent.get("/v1/power").json()
+            return power["state"] == "enforcing" and power["gate"]["is_open"]
+
+        until(is_enforcing, "the cap is confirmed")
+        return sum(library.limits_watts())
+
+    with running_agent(tmp_path, *flags, **library.environment, **release.environment) as agent:
+        assert release.is_running(agent)
+        for command in ("cluster init home", "power budget set r01 1400W --yes"):
+            words = f"--state-dir={agent.state_dir}", *command.split()
+            done = run_esnode(tmp_path, *words, timeout_seconds=300, **release.environment)
+            assert done.returncode == 0, done.stderr
+        until(lambda: 440 <= enforced_watts(agent) <= 450, "225 W for each card")
+
+    for _ in range(2):  # the first start must not mark the budget as its own
+        with running_agent(tmp_path, *flags, **library.environment) as agent:
+            assert enforced_watts(agent) <= 450
+            parts = agent.get("/v1/power").json()["cap"]["floor_parts"]
+            assert (parts["reserve_watts"], parts["reserve_source"]) == (800, "kept")
+
+    with running_agent(tmp_path, *flags, "--power-rest-watts=500", **library.environment) as agent:
+        until(lambda: 740 <= enforced_watts(agent) <= 750, "375 W for each card")
