@@ -223,8 +223,7 @@ def next_budget(
     if watts > config.budget_watts or (peak_watts or watts) > config.limit_watts:
         check_division_holds(session, context, config)
     peak_notes = _peak_notes(context, config.domain_id, watts, peak_watts, power)
-    holders = [node for node in context.machines if node.node_id in config.holders]
-    with _explaining_floors(session, holders, config):
+    with explaining_floors(session, context, config):
         effect = budgets.plan_budget(
             config,
             watts,
@@ -237,15 +236,16 @@ def next_budget(
 
 
 @contextmanager
-def _explaining_floors(
-    session: Session, nodes: Sequence[InventoryNode], config: DomainConfig | None = None
+def explaining_floors(
+    session: Session, context: PowerContext, config: DomainConfig | None = None
 ) -> Iterator[None]:
-    """Add the parts of these nodes' floors to the refusal of a budget that is too low."""
+    """Add the parts of the nodes' floors to the refusal of a budget that is too low."""
     try:
         yield
     except _FloorsDoNotFit as error:
         from esnode.sdk import _demand, _slowdown
 
+        nodes = [node for node in context.machines if node.node_id in error.node_ids]
         readings = _demand.read_demand(session.endpoint, session.endpoint, nodes)
         raise PowerCommandError(*error.lines, *_slowdown.floor_lines(readings, config)) from None
 
@@ -341,7 +341,7 @@ def _plan_first_budget(
             f"--rack {rack} --budget {watts}` and pass it to `esnode power create --file`"
         )
     notes = [f"the floor of {slot.machine.name} is an estimate: {slot.reason}" for slot in guessed]
-    with _explaining_floors(session, reporting(context)):
+    with explaining_floors(session, context):
         return plan_custom_budget(context, proposal.spec, peak_watts, notes=(*notes, *peak_notes))
 
 

@@ -19,7 +19,13 @@ from esnode.power.admin.nested_domains import (
 from esnode.power.admin.peaks import check_peak, check_peak_margin
 from esnode.power.admin.quantities import watts_text
 from esnode.readings._features import Feature, lacks, who_lacks
-from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan, plan_budget, plan_custom_budget
+from esnode.sdk._budgets import (
+    BudgetChangePlan,
+    FirstBudgetPlan,
+    explaining_floors,
+    plan_budget,
+    plan_custom_budget,
+)
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._domain_growth import DomainGrowthPlan, plan_growth
 from esnode.sdk._errors import InvalidRequest, Rejected
@@ -86,7 +92,8 @@ def plan_domain(
         notes += check_peak(domain, watts, peak_watts, config=None, machines=(), support={})
     if watts >= (total := sum(config.limit_watts for config in configs)):
         notes.append(f"the racks allow only {watts_text(total)} together, so {domain} never binds")
-    return plan_custom_budget(context, spec, peak_watts, notes=notes)
+    with explaining_floors(session, context):
+        return plan_custom_budget(context, spec, peak_watts, notes=notes)
 
 
 def older_racks(context: PowerContext) -> frozenset[str]:

@@ -6,6 +6,7 @@ from math import ceil
 from cluster.identity.limit_records import LimitAdded
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.regulator import SLACK_RATIO_MAX
+from esnode.power.admin._floors import explain_floor, slot_of
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.nested_domains import racks_in
 from esnode.power.admin.quantities import percent_text, watts_text
@@ -70,6 +71,21 @@ def shortfalls(
     if unlimited:
         lines.append(f"not limited, for lack of a power budget: {sentence_list(unlimited)}")
     return lines
+
+
+def floor_notes(context: PowerContext, targets: Sequence[RackTarget]) -> list[str]:
+    """Explain this node's floor if it blocks a limit. A cut must not wait for other nodes."""
+    own = next((node for node in context.machines if node.is_asked), None)
+    parts = (context.power.get("cap") or {}).get("floor_parts")
+    for target in targets:
+        if (
+            own
+            and parts
+            and own.node_id in target.config.holders
+            and target.watts < target.reachable_watts
+        ):
+            return [explain_floor([own.name], parts, slot_of(target.config, own.node_id))]
+    return []
 
 
 def _reachable_watts(target: RackTarget, regulated: Collection[str]) -> int:

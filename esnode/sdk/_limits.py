@@ -37,7 +37,13 @@ from esnode.runtime.times import utc_text
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._errors import Incomplete, InvalidRequest, NotAllowed, Rejected
 from esnode.sdk._limit_status import Compliance, find_limit
-from esnode.sdk._limit_warnings import limit_notes, metered_racks, shortfalls, tighter_domain_notes
+from esnode.sdk._limit_warnings import (
+    floor_notes,
+    limit_notes,
+    metered_racks,
+    shortfalls,
+    tighter_domain_notes,
+)
 from esnode.sdk._log import VerifiedLog, check_limit_allowed, limit_records, log_heads
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
@@ -168,6 +174,8 @@ def plan_limit(
     regulated = metered_racks(context) if is_mean else ()
     problems = shortfalls(targets, unlimited, is_total=racks is None, regulated=regulated)
     notes = tuple(limit_notes(session, context, targets, terms))
+    if problems:
+        notes += tuple(floor_notes(context, targets))
     if racks is None:
         notes += tuple(tighter_domain_notes(context, targets))
     begin, end = utc_text(terms.periods[0].start_unix_seconds), utc_text(terms.end_unix_seconds)

@@ -298,7 +298,8 @@ def plan_site(
         fallback_ceiling=partial(_fallback_ceiling, log=context.log.log),
         undo_cuts=undo_cuts,
     )
-    changes, warnings = compare_site(site, state, prune=prune)
+    with _budgets.explaining_floors(session, context):
+        changes, warnings = compare_site(site, state, prune=prune)
     changes = [one for one in changes if has_racks or not is_rack_domain(one.domain_id)]
     plans = _planned_domains(context, site, state, changes)
     warnings += _compare_all_bounds(session, context, site, plans.values())

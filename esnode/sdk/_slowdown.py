@@ -5,12 +5,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.commands import GenesisCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint
-from esnode.power.admin._floors import explain_floor
+from esnode.power.admin._floors import explain_floor, slot_of
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity.model import Prediction
 from esnode.power.capacity.rack import (
@@ -94,10 +93,7 @@ def floor_lines(
             ].append(node_id)
     lines = []
     for node_ids in sorted(kinds.values(), key=len, reverse=True)[:_FLOOR_LINES_MAX]:
-        slot = slots.get(node_ids[0])
-        place = None
-        if config and slot and is_rack_domain(config.domain_id):
-            place = domain_argument(config.domain_id), slot.name, slot.floor_watts
+        place = slot_of(config, node_ids[0])
         names = [readings[node_id].name for node_id in node_ids]
         lines.append(explain_floor(names, readings[node_ids[0]].floor_parts or {}, place))
     return lines

@@ -67,7 +67,7 @@ def genesis(
     from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_genesis
     from esnode.cli.power.slowdown import genesis_slowdown
-    from esnode.sdk._budgets import plan_custom_budget
+    from esnode.sdk._budgets import explaining_floors, plan_custom_budget
 
     if sum((file is not None, wizard, propose)) != 1:
         fail("pass exactly one of --file FILE, --wizard, or --propose", code=EXIT_USAGE)
@@ -88,7 +88,8 @@ def genesis(
         from esnode.cli.power.wizard import run_wizard
 
         spec = run_wizard(context, rack)
-    plan = plan_custom_budget(context, spec)
+    with explaining_floors(session, context):
+        plan = plan_custom_budget(context, spec)
     slowdown = genesis_slowdown(session.endpoint, context.machines, plan.effect)
     slowdown = with_other_bounds(slowdown, context, [plan.effect.genesis])
     echo(preview_genesis(plan.effect, slowdown), err=as_json or not dry_run)

@@ -139,7 +139,8 @@ def plan_budget(
         raise _FloorsDoNotFit(
             f"a budget of {watts_text(watts)} is too low: floors and static loads of "
             f"{charter.domain_id} total {watts_text(floors)}; with {margin} margin the minimum is "
-            f"{watts_text(lowest)}{advice}"
+            f"{watts_text(lowest)}{advice}",
+            node_ids=charter.holders,
         )
     support = {} if known is None else known.layout_support or {}
     outdated = [

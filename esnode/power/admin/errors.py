@@ -1,6 +1,8 @@
 """Errors of power administration commands."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+
+from cluster.base.ids import NodeId
 
 
 class PowerCommandError(Exception):
@@ -21,3 +23,7 @@ def raise_if_any(lines: Sequence[str], *, is_usage: bool = False) -> None:
 
 class _FloorsDoNotFit(PowerCommandError):
     """A budget is too low for its floors. The caller can add what the nodes say about them."""
+
+    def __init__(self, *lines: str, node_ids: Iterable[NodeId | None]) -> None:
+        super().__init__(*lines)
+        self.node_ids = frozenset(node_ids)

@@ -94,7 +94,8 @@ def plan_genesis(
     holders = [slot for slot in wish.slots if slot.name in node_by_slot and not slot.is_static]
     lines += _share_problems(wish.slots)
     if floor_problems := _floor_problems(wish):
-        raise _FloorsDoNotFit(*lines, *floor_problems)
+        node_ids = (node_by_slot[slot.name].node_id for slot in holders)
+        raise _FloorsDoNotFit(*lines, *floor_problems, node_ids=node_ids)
     raise_if_any(lines)
     genesis = GenesisCommand(
         currency=domain_id,
@@ -203,10 +204,11 @@ def _floor_problems(spec: RackSpec) -> list[str]:
     usable = spec.budget_watts * (MILLION - spec.margin_ppm) // MILLION
     if floors <= usable:
         return []
+    minimum = -(-floors * MILLION // (MILLION - spec.margin_ppm))
     return [
         f"floors and static loads add up to {watts_text(floors)}; the budget of "
         f"{watts_text(spec.budget_watts)}, less {percent_text(spec.margin_ppm / MILLION)} margin, "
-        f"is {watts_text(usable)}"
+        f"is {watts_text(usable)}. The budget must be at least {watts_text(minimum)}"
     ]
 
 

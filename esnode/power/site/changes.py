@@ -23,7 +23,7 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import fixed_racks, nested_slot_name
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import first_errors
-from esnode.power.admin.errors import PowerCommandError, raise_if_any
+from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit, raise_if_any
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import floor_for, slot_name
 from esnode.power.admin.nested_domains import check_any_member, check_domain_name, slots_by_rack
@@ -138,12 +138,15 @@ def compare_site(
     """Return the changes in order, and warnings. Raises `PowerCommandError` with all problems."""
     changes: list[SiteChange] = []
     warnings, errors = list[str](), list[str]()
+    too_low: _FloorsDoNotFit | None = None
     for domain in site.values():
         try:
             changes += _changes(domain, site, state, warnings)
             changes += _fallback_change(domain, state, warnings, prune=prune)
         except PowerCommandError as error:
             errors += map(domain.problem, error.lines)
+            if too_low is None and isinstance(error, _FloorsDoNotFit):
+                too_low = error
     parts = {part for one in changes for part in one.parts}
     parts.update(part for one in state.divided.values() for part in one.parts)
     errors += (
@@ -151,6 +154,8 @@ def compare_site(
         for one in changes
         if one.is_late and one.action is Action.LOWER and one.before and one.domain_id in parts
     )
+    if too_low:
+        raise _FloorsDoNotFit(*first_errors(errors), node_ids=too_low.node_ids)
     raise_if_any(first_errors(errors))
     fixed = {one.load[0] for one in changes if one.action is Action.FIXED_RACK}
     fixed.update(rack_domain_id(r) for one in state.configs.values() for r in fixed_racks(one))
@@ -205,9 +210,10 @@ def _changes(
         yield from _division(domain, site, state.divided.get(domain.domain_id))
         return
     if wanted.watts < layout.lowest_budget_watts:
-        raise PowerCommandError(
+        raise _FloorsDoNotFit(
             f"{watts_text(wanted.watts)} cannot hold its floors, static loads and margin; it needs "
-            f"at least {watts_text(layout.lowest_budget_watts)}"
+            f"at least {watts_text(layout.lowest_budget_watts)}",
+            node_ids=(slot.node_id for slot in layout.slots if not slot.is_static),
         )
     change = replace(change, layout=layout, fixed=tuple(membership.fixed) if membership else ())
     if membership:

@@ -33,6 +33,12 @@ policies:
 """
 
 
+def failure(machine, command):
+    done = machine.attempt(*command.split())
+    assert done.returncode == 1, done.stderr
+    return " ".join((done.stdout + done.stderr).split())
+
+
 def test_page_gives_the_documented_results(tmp_path, capfd):
     start, budget, queue = bash_blocks("one-machine.md")
     script = [
@@ -101,6 +107,12 @@ def test_two_4090_keep_their_speed_and_each_obstacle_names_its_remedy(tmp_path):
         refusal = " ".join(machine.attempt(*budget, "800W", "--yes").stderr.split())
         assert "a reserve of 500 W" in refusal
         assert "`power_rest_watts`" in refusal
+        assert "must be at least 897 W" in refusal
+        proposal = machine.attempt("power", "create", "--propose", "--budget=800W").stdout
+        (tmp_path / "rack.toml").write_text(proposal)
+        (tmp_path / "site.toml").write_text('[racks.r01]\nbudget = "800W"\n')
+        assert "a reserve of 500 W" in failure(machine, "power create --file=rack.toml --yes")
+        assert "a reserve of 500 W" in failure(machine, "power site apply site.toml --yes")
         assert "power_limit_watts = 1400 has no effect" in machine.attempt("power", "status").stdout
 
         machine.run("simulated", "fault", "0", "persistence-off")
@@ -120,6 +132,9 @@ def test_two_4090_keep_their_speed_and_each_obstacle_names_its_remedy(tmp_path):
         machine.run("power", "slot", "set", "r01", "u01", "--floor=1200W", "--yes")
         refusal = " ".join(machine.attempt(*budget, "1000W", "--yes").stderr.split())
         assert "`esnode power slot set r01 u01 --floor 870W`" in refusal
+        assert "a reserve of 500 W" in failure(machine, "power site apply site.toml --yes")
+        cut = "power limit add r01 --to=1000W --for=1h --reason=UPS --dry-run"
+        assert "u01 --floor 870W`" in failure(machine, cut)
 
     with agent_on(tmp_path, "rtx4090x2") as agent:
         machine = Machine(tmp_path, agent)
