@@ -3,7 +3,7 @@
 import json
 
 from tests.support.builders.profiles import ALWAYS, policy
-from tests.support.harness.agents import run_esnode, wait_until
+from tests.support.harness.agents import eventually, run_esnode, wait_until
 from tests.support.harness.migration_racks import MovingRack
 from tests.support.harness.policy_agents import write_profile
 from tests.support.harness.power_racks import NAMES
@@ -111,19 +111,3 @@ class UpgradingRack(MovingRack):
             "pauses": [feature["pause"] for feature in control["features"] if feature["pause"]],
             "thermal": [(held["gpu"], held["before_watts"]) for held in control["held_limits"]],
         }
-
-
-def eventually(check):
-    """Repeat `check` until its assertions hold; after a minute, let it fail."""
-
-    def passes():
-        try:
-            check()
-        except AssertionError:
-            return False
-        return True
-
-    try:
-        wait_until(passes, seconds=60, why="the check passes")
-    except AssertionError:
-        check()

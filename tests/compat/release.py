@@ -7,6 +7,8 @@ Tests get an installation from the session fixture `release`:
     run_esnode(folder, "status", **release.environment)   # a command of the release
 """
 
+import fcntl
+import os
 import shutil
 import subprocess
 import sys
@@ -55,7 +57,24 @@ class Release:
 
 
 def install(folder, version="0.1.0"):
-    """Unpack the release into `folder`; skip the test if git history does not contain it."""
+    """Return the release; skip the test if git history does not contain it.
+
+    It is unpacked into `folder`, unless RELEASE_CACHE names a folder in which tests share one
+    copy, and with it the bytecode.
+    """
+    if "RELEASE_CACHE" not in os.environ:
+        return _unpack(folder, version)
+    shared = Path(os.environ["RELEASE_CACHE"], version)
+    shared.mkdir(parents=True, exist_ok=True)
+    with (shared / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (shared / "complete").exists():
+            _unpack(shared, version)
+            (shared / "complete").touch()
+    return Release(shared, version)
+
+
+def _unpack(folder, version):
     release, commit = Release(folder, version), COMMITS[version]
     if shutil.which("git") is None:
         pytest.skip(f"git is needed to install commit {commit}")

@@ -112,7 +112,11 @@ def test_a_job_on_a_hot_gpu_resumes_on_another_node(slurm, tmp_path, stack, cool
         return [(row["kind"], row["id"], len(row["nodes"])) for row in rows]
 
     wait_until(lambda: usage() == [("slurm", job, 2)], seconds=60, why="one row for both nodes")
-    assert f"restarted on {node}" in esnode(hot, "migrations", job)
+    wait_until(
+        lambda: f"restarted on {node}" in esnode(hot, "migrations", job),
+        seconds=30,
+        why="the source sees the restart",
+    )
     assert "drained by esnode" in esnode(hot, "scheduler")
     assert "intact" in esnode(hot, "audit", "verify")
     if cools:  # a GPU counts as recovered only after minutes
@@ -183,7 +187,7 @@ def test_a_budget_cut_takes_watts_from_the_low_priority_job_even_with_slurm_down
     assert [(rows()[name]["id"], rows()[name]["priority"]) for name in NAMES] == [
         (low, 3), (high, 0), (high, 0),
     ]  # fmt: skip
-    assert rows()[ONE]["energy_joules"] > 0
+    wait_until(lambda: rows()[ONE]["energy_joules"] > 0, seconds=30, why="the energy")
     gangs = [slot["gang"] for slot in rack.power(ONE)["currencies"][0]["slots"]]
     assert gangs[0] is None
     assert gangs[1] == gangs[2] is not None

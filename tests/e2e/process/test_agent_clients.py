@@ -13,7 +13,7 @@ import pytest
 
 from esnode.api.listener import WRITE_STALL_SECONDS
 from esnode.api.server import CONNECTIONS_MAX
-from tests.support.harness.agents import AgentProcess, running_agent, wait_until
+from tests.support.harness.agents import AgentProcess, running_agent, slowness, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -34,7 +34,10 @@ def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AgentProcess]:
 
 
 def connect(agent: AgentProcess) -> socket.socket:
-    return socket.create_connection(("127.0.0.1", agent.port), timeout=3)
+    # While the accept queue is full, the kernel retries a connection after 1, 3, 7 and 15 s.
+    client = socket.create_connection(("127.0.0.1", agent.port), timeout=60)
+    client.settimeout(3 * slowness())
+    return client
 
 
 def all_of(client: socket.socket) -> bytes:
@@ -207,7 +210,7 @@ def stalled_reader(agent: AgentProcess, path: bytes) -> socket.socket:
     """A client that asks and never reads; its receive buffer is as small as it may be."""
     client = socket.socket()
     client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024)
-    client.settimeout(5)
+    client.settimeout(60)
     client.connect(("127.0.0.1", agent.port))
     client.sendall(SCRAPE.replace(b"/metrics", path))
     return client

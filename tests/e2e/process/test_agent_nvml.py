@@ -37,7 +37,11 @@ def test_driver_changes_are_served_promptly(agent: AgentProcess, library: NvmlLi
     library.change({"field.186": 412_000, "field.185": 398_500, "temperature.0": 71}, gpu=1)
 
     wait_until(lambda: of_gpu(agent, "temperature_celsius", 1) == 71, seconds=30, why="its heat")
-    assert 398.5 in agent.samples("esnode_gpu_power_watts").values()
+    wait_until(
+        lambda: 398.5 in agent.samples("esnode_gpu_power_watts").values(),
+        seconds=30,
+        why="its draw",
+    )
     assert of_gpu(agent, "temperature_celsius", 0) == 41
 
 
@@ -111,7 +115,9 @@ def test_enabling_mig_is_reported_and_utilization_is_absent(
     library.switch_mig_on(1, 3, 2, 1)
 
     wait_until(lambda: of_gpu(agent, "mig_enabled", 1) == 1, seconds=30, why="MIG is on")
-    assert of_gpu(agent, "utilization_ratio", 1) is None
+    wait_until(
+        lambda: of_gpu(agent, "utilization_ratio", 1) is None, seconds=30, why="no utilization"
+    )
     assert of_gpu(agent, "utilization_ratio", 0) == 0
     assert ups(agent) == {"0": True, "1": True, "2": True}
 

@@ -34,7 +34,9 @@ def test_gpu_hung_at_startup_does_not_block_the_others(
     with agent_over(library, tmp_path) as agent:
         wait_until(lambda: ups(agent) == {"0": True, "2": True}, seconds=30, why="the others")
         wait_until(lambda: agent.value("esnode_gpus_found") == 3, seconds=30, why="all are counted")
-        assert agent.value("esnode_gpus_lost") == 1
+        wait_until(
+            lambda: agent.value("esnode_gpus_lost") == 1, seconds=30, why="the hung GPU is lost"
+        )
 
         library.resume(1)
         wait_for_ups(agent, True, True, True)

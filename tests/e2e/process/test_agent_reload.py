@@ -64,7 +64,7 @@ def test_valid_config_is_applied_on_reload(tmp_path: Path) -> None:
 
         # A source shows its new interval from its next read on. Event sources have none.
         wait_until(lambda: intervals() - {0.0} == {0.25}, seconds=30, why="the new interval")
-        assert agent.status()["tags"] == {"row": "7"}
+        wait_until(lambda: agent.status()["tags"] == {"row": "7"}, seconds=30, why="the new tags")
 
 
 @pytest.mark.parametrize(

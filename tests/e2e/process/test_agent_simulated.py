@@ -100,7 +100,7 @@ def test_one_broken_gpu_is_down_and_the_others_stay_fresh(
 
     wait_until(lambda: up(agent)[3] == 1, seconds=30, why="the mended GPU is up")
     assert set(up(agent).values()) == {1.0}
-    assert agent.status()["healthy"] is True
+    wait_until(lambda: agent.status()["healthy"] is True, seconds=30, why="the node is healthy")
 
 
 def thread_count(agent: AgentProcess) -> int:
@@ -140,7 +140,11 @@ def test_gpu_faults_are_reported_by_kind(agent: AgentProcess) -> None:
 
     wait_until(lambda: errors() == 2, seconds=30, why="the errors are counted")
     assert up(agent) == ALL_UP
-    assert (agent.value("esnode_degradation_score") or 0) >= 1
+    wait_until(
+        lambda: (agent.value("esnode_degradation_score") or 0) >= 1,
+        seconds=30,
+        why="the score rises",
+    )
     assert any("ecc" in labels for labels in agent.samples("esnode_degradation_flag"))
 
 

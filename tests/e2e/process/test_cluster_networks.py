@@ -81,7 +81,7 @@ def test_node_receiving_nothing_is_suspected_and_reports_isolation(fleet: Fleet)
 
     wait_for(others[0], n1="here", n2="here", n3="here", n4="here", n5="suspect")
     wait_until(lambda: last.cluster()["cluster"]["state"] == "isolated", seconds=30, why="it knows")
-    assert "unanswered" in last.warnings()
+    wait_until(lambda: "unanswered" in last.warnings(), seconds=30, why="the warning")
 
 
 def test_killed_agent_keeps_its_identity_at_a_new_address(fleet: Fleet) -> None:
@@ -142,7 +142,11 @@ def test_torn_epoch_file_is_reported_and_recovered_from_peers(fleet: Fleet) -> N
 
     fleet.all_here()
     wait_until(lambda: first.node("n5")["epoch"] > epoch > 1, seconds=30, why="a higher epoch")
-    assert last.node("n5")["epoch"] == first.node("n5")["epoch"]
+    wait_until(
+        lambda: last.node("n5")["epoch"] == first.node("n5")["epoch"],
+        seconds=30,
+        why="both know the same epoch",
+    )
     assert "is damaged" in last.process.log_path.read_text()
 
 

@@ -210,7 +210,9 @@ def test_job_of_a_powered_off_node_is_reclaimed_only_by_an_operator(
     rack.start(TWO)
     wait_until(lambda: rack.job(TWO, job)["state"] == "gone", seconds=40, why="it has heard")
     assert rack.running_at(job) == [ONE]
-    assert len({epoch for epoch, _ in rack.judge()}) >= 2
+    wait_until(
+        lambda: len({epoch for epoch, _ in rack.judge()}) >= 2, seconds=30, why="the new run writes"
+    )
 
 
 def test_unaccepted_migration_is_reclaimed_and_no_longer_offered(

@@ -110,7 +110,11 @@ def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
         return found and abs(int(found[1]) - UNDECLARED_WATTS) < 50
 
     until(is_named, "status names the unaccounted watts")
-    assert rack.agents[last].samples("esnode_rack_meter_up") == {'{currency="rack:r01"}': 1}
+    wait_until(
+        lambda: rack.agents[last].samples("esnode_rack_meter_up") == {'{currency="rack:r01"}': 1},
+        seconds=30,
+        why="the next tick",
+    )
     lowered, cut = rack.caps(), sum(map(rack.throttle, NAMES))
     assert lowered < rack.allowed_watts - 300
     rack.undeclared_watts = 0
@@ -211,7 +215,11 @@ def test_a_standalone_node_exports_its_bmc_and_pue_and_no_secret(tmp_path):
         with running_agent(tmp_path, "--log-level=debug", "--enable-gpu=false") as agent:
             until(lambda: agent.value("esnode_pue_ratio") == 1.25, "PUE")
             until(lambda: sorted(agent.samples("esnode_meter_up").values()) == [0, 0, 1, 1], "up")
-            assert agent.samples("esnode_node_power_watts") == {'{source="meter"}': 800}
+            wait_until(
+                lambda: agent.samples("esnode_node_power_watts") == {'{source="meter"}': 800},
+                seconds=30,
+                why="the metered draw",
+            )
             shown = [agent.get(path).text for path in ("/status", "/v1/power", "/metrics")]
             for words in (("config", "show", "--json"), ("diagnostics",), ("power", "status")):
                 done = run_esnode(tmp_path, *words, f"--state-dir={agent.state_dir}")

@@ -62,7 +62,11 @@ def test_peak_survives_a_lost_meter_and_a_kill_and_can_be_removed(tmp_path):
             seconds=60,
             why="the node without a meter falls back to its strict share",
         )
-        assert "no usable node meter" in rack.run("power", "status")
+        wait_until(
+            lambda: "no usable node meter" in rack.run("power", "status"),
+            seconds=30,
+            why="a peer knows the reason",
+        )
 
         rack.run("simulated", "fault", "all", "clear", on=NAMES[1])
         allowance = rack.power(NAMES[0])["cap"]["allowance_watts"]

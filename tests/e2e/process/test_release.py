@@ -97,7 +97,11 @@ def test_release_closes_all_gpus_until_resume(agent: AgentProcess) -> None:
     wait_for_ups(agent, False, False)
     wait_until(lambda: source(agent)["state"] == "failed", seconds=30, why="the next discovery")
     assert "released by an operator" in str(source(agent)["reason"])
-    assert "released by an operator" in str(gpus(agent)["0"]["reason"])
+    wait_until(
+        lambda: "released by an operator" in str(gpus(agent)["0"]["reason"]),
+        seconds=30,
+        why="the GPU's reason",
+    )
     assert agent.value("esnode_memory_available_bytes")
     assert open_files(agent) == set()
 

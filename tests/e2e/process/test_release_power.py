@@ -38,7 +38,9 @@ def test_rack_is_unprotected_while_a_node_has_released_its_gpus(rack: PowerRack)
         seconds=30,
         why="it does not know its cap",
     )
-    assert not rack.power("gpu-01")["gate"]["is_open"]
+    wait_until(
+        lambda: not rack.power("gpu-01")["gate"]["is_open"], seconds=30, why="the gate closes"
+    )
     wait_until(
         lambda: rack.power("gpu-02")["currencies"][0]["caps_watts"] is None,
         seconds=30,

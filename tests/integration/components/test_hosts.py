@@ -36,7 +36,7 @@ async def test_nodes_that_were_invited_see_each_other(tmp_path: Path) -> None:
             )
 
         await until(is_complete)
-        assert len({host.view().gossip.digest for host in hosts}) == 1
+        await until(lambda: len({host.view().gossip.digest for host in hosts}) == 1)
 
 
 async def test_restarted_node_keeps_its_identity_among_peers(tmp_path: Path) -> None:

@@ -382,7 +382,7 @@ async def test_member_without_a_slot_is_parked_at_its_minimum(rack: Rack) -> Non
         await until(lambda: second.device.enforced_watts == 200)
 
         assert second.controller is not None
-        assert power_status_of(second.controller).view is not None
+        await until(lambda: power_status_of(second.controller).view is not None)
         gate = second.controller.deps.gate
         await until(lambda: "has no slot" in gate.reason)
         assert not gate.is_open

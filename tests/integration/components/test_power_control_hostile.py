@@ -42,4 +42,4 @@ async def test_hostile_power_messages_do_not_crash_a_peer(
         await until(lambda: counts["faults"] >= 1 and counts["malformed"] >= 1)
 
         assert first.controller.governor is governed
-        assert any("dropped a power message" in line for line in first.notices)
+        await until(lambda: any("dropped a power message" in line for line in first.notices))

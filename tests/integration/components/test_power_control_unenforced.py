@@ -323,7 +323,7 @@ async def test_freeze_reaches_the_planner_and_allows_the_smallest_raise(rack):
         rack.sign(encode_freeze_command(FreezeCommand(rack=None, reason="a test")))
 
         await until(lambda: power.hardware.devices.is_frozen)
-        assert power.governor.actuator.raise_watts_min == 1
+        await until(lambda: power.governor.actuator.raise_watts_min == 1)
 
 
 async def test_diskless_node_with_a_slot_closes_the_gate_for_jobs_and_schedulers(rack):

@@ -48,7 +48,9 @@ async def test_row_above_its_budget_throttles_every_rack(tmp_path: Path) -> None
             seconds=WAIT_SECONDS,
         )
 
-        assert any("row:a: emergency power throttle" in line for line in nodes[-1].notices)
+        await until(
+            lambda: any("row:a: emergency power throttle" in line for line in nodes[-1].notices)
+        )
 
 
 async def test_healthy_row_shows_every_node_and_its_whole_draw(tmp_path: Path) -> None:

@@ -18,6 +18,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.harness.forked_commands import can_fork, forked_commands, run_forked
+
 REPOSITORY = Path(__file__).resolve().parents[3]
 START_SECONDS = 60.0
 LoggedEvent = dict[str, object]
@@ -39,10 +41,12 @@ def slowness() -> float:
     return max(1.0, os.getloadavg()[0] / len(os.sched_getaffinity(0)))
 
 
+@forked_commands()
 def wait_until(what: Callable[[], object], *, seconds: float, why: str) -> None:
     """Wait until a condition holds; it may raise OSError while it does not."""
     began = time.perf_counter()
     while True:
+        polled = time.perf_counter()
         try:
             if what():
                 return
@@ -51,8 +55,25 @@ def wait_until(what: Callable[[], object], *, seconds: float, why: str) -> None:
         waited_seconds = time.perf_counter() - began
         if waited_seconds > seconds * slowness():
             raise NotInTime(f"not within {waited_seconds:.0f} s: {why}")
-        # To ask agents fifty times a second cost more than all that they did.
-        time.sleep(min(0.1, max(0.02, waited_seconds / 10)))
+        # Poll less often during a long wait, and after an expensive poll such as a command.
+        poll_seconds = time.perf_counter() - polled
+        time.sleep(max(0.02, min(0.1, waited_seconds / 10), min(0.5, 3 * poll_seconds)))
+
+
+def eventually(check: Callable[[], object], *, seconds: float = 60.0) -> None:
+    """Repeat `check` until its assertions hold together; after the timeout, let it fail."""
+
+    def passes() -> bool:
+        try:
+            check()
+        except AssertionError:
+            return False
+        return True
+
+    try:
+        wait_until(passes, seconds=seconds, why="the check passes")
+    except NotInTime:
+        check()
 
 
 def clean_environment(folder: Path, **more: str) -> dict[str, str]:
@@ -78,6 +99,9 @@ def run_esnode(
     **environment: str,
 ) -> subprocess.CompletedProcess[str]:
     """Run one command to its end."""
+    if not within and can_fork(environment):
+        variables = clean_environment(folder, **environment)
+        return run_forked(arguments, folder, variables, timeout_seconds * slowness())
     return subprocess.run(
         [*within, *esnode_command(*arguments)],
         cwd=folder,
@@ -155,7 +179,7 @@ class AgentProcess:
         """Send a signal and wait for the end; gives how long that took."""
         started = time.perf_counter()
         self.process.send_signal(number)
-        self.process.wait(seconds)
+        self.process.wait(seconds * slowness())
         return time.perf_counter() - started
 
     def wait_for_event(self, name: str, *, count: int = 1, seconds: float = 30.0) -> LoggedEvent:
@@ -168,7 +192,7 @@ class AgentProcess:
 def ask(
     port: int, path: str, *, timeout_seconds: float = 30.0, method: str = "GET", **headers: str
 ) -> Answer:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout_seconds)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout_seconds * slowness())
     try:
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         connection.request(method, path, headers=named)

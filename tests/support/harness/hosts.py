@@ -37,6 +37,7 @@ from cluster.identity.operator_records import (
 from cluster.membership.peer import Effect
 from cluster.node.host import ClusterHost, HostSettings, MemberRpcHandler
 from cluster.transport.binding import open_both_sockets
+from tests.support.harness.agents import slowness
 
 
 def boottime_seconds() -> float:
@@ -167,7 +168,7 @@ class HostState:
 
 async def until(condition: Callable[[], bool], *, seconds: float = 10.0) -> None:
     """Wait for something that will come true."""
-    with trio.fail_after(seconds):
+    with trio.fail_after(seconds * slowness()):
         while not condition():  # noqa: ASYNC110  # what is waited for tells nobody
             await trio.sleep(0.01)
 

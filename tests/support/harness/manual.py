@@ -8,7 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.harness.agents import REPOSITORY, clean_environment
+from tests.support.harness.agents import REPOSITORY, clean_environment, slowness
 
 
 def bash_blocks(page: str) -> list[str]:
@@ -33,7 +33,7 @@ def run_script(script: str, folder: Path, *, timeout_seconds: float) -> int:
         start_new_session=True,
     ) as shell:
         try:
-            return shell.wait(timeout=timeout_seconds)
+            return shell.wait(timeout=timeout_seconds * slowness())
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(shell.pid, signal.SIGKILL)

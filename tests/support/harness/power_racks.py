@@ -11,6 +11,7 @@ from typing import Any
 from esnode.cli.demo.budget_checker import BudgetChecker, BudgetCheckResult
 from esnode.drivers.simulated.files import exclusive_lock
 from tests.support.harness.agents import AgentProcess, run_esnode, running_agent, wait_until
+from tests.support.harness.forked_commands import forked_commands
 
 GPU = "h100"
 REST_WATTS = 600
@@ -102,6 +103,7 @@ class PowerRack:
         finally:
             process.send_signal(signal.SIGCONT)
 
+    @forked_commands()
     def form(self, racks: Mapping[str, str] | None = None) -> None:
         """Start the agents, form a cluster, and wait until every node sees all members' GPUs.
 
@@ -139,6 +141,7 @@ class PowerRack:
         # On a busy machine, a recently suspected node shows as degraded for a while.
         return sum(node["state"] in ("alive", "degraded") for node in nodes)
 
+    @forked_commands()
     def create_budget(self, shared_ratio: float = 0.5) -> None:
         """Set a budget of the floors plus this fraction of the maximum draw above them."""
         cap: Any = self.power(self.names[0])["cap"]
@@ -177,6 +180,7 @@ class PowerRack:
         """The budget less its margin: what the machines may draw at any instant."""
         return self.budget_watts * (1 - MARGIN_RATIO)
 
+    @forked_commands()
     def load(self, name: str, ratio: float) -> None:
         """Set the load of the node's GPUs directly, bypassing the job gate."""
         path = str(self.machine_path(name))
