@@ -1,9 +1,57 @@
 # shellcheck shell=bash
-# Sourced by `run` and `slow`: installs the programs that tests use, and the project into $venv.
+# Sourced by the other scripts: functions that install the project and the programs that tests use.
+# PINS=off installs the newest dependencies instead of those in .ci/pins.
 
-# Programs for the interoperability and network tests, which skip without them.
-if command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]; then
-    missing=()
+# Container images often set this. Each of thousands of processes would compile its imports.
+unset PYTHONDONTWRITEBYTECODE
+
+work=$(mktemp -d)
+venv=$work/venv
+# Not below $work, which the SSH tests hide in their mount namespace.
+RELEASE_CACHE=$(mktemp -d)
+export RELEASE_CACHE
+temporary=("$work" "$RELEASE_CACHE")
+trap 'rm -rf "${temporary[@]}"' EXIT
+
+# The distribution's Python is readable by every user, and faster than an unoptimized local build.
+python=python3
+if /usr/bin/python3 -c 'import ensurepip, tomllib' 2>/dev/null; then
+    python=/usr/bin/python3
+fi
+
+can_install_packages() {
+    command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]
+}
+
+# Installs Debian packages without starting their services, which would take our ports.
+install_packages() (
+    policy=/usr/sbin/policy-rc.d
+    if [ ! -e $policy ]; then
+        trap 'rm -f $policy' EXIT
+        printf '#!/bin/sh\nexit 101\n' >$policy
+        chmod 755 $policy
+    fi
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+)
+
+# create_environment FOLDER PIN_FILE PIP_ARGUMENT...
+create_environment() {
+    local pins=(--constraint ".ci/pins/$2")
+    [ "${PINS:-}" != off ] || pins=()
+    "$python" -m venv "$1" && "$1/bin/pip" install -q "${pins[@]}" "${@:3}"
+}
+
+# install_project FOLDER [REQUIREMENT]
+install_project() {
+    # The default editable mode would add 25 ms to each of thousands of test processes.
+    create_environment "$1" project.txt -e "${2:-.[dev,docs]}" --config-settings editable_mode=compat
+}
+
+# For the interoperability and network tests, which skip without these programs.
+install_debian_programs() {
+    can_install_packages || return 0
+    local missing=()
     command -v promtool >/dev/null || missing+=(prometheus)
     command -v prometheus-node-exporter >/dev/null || missing+=(prometheus-node-exporter)
     command -v ip >/dev/null || missing+=(iproute2)
@@ -25,53 +73,47 @@ if command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]; then
     # For the NVML library of tests/support/fakes/nvml_library.
     command -v cc >/dev/null || missing+=(gcc)
     [ -e /usr/include/stdio.h ] || missing+=(libc6-dev)
-    if [ ${#missing[@]} -gt 0 ]; then
-        apt-get update -qq
-        # RUNLEVEL=1: install the programs without starting their services on our ports.
-        RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-            "${missing[@]}" >/dev/null
+    [ ${#missing[@]} = 0 ] || install_packages "${missing[@]}"
+}
+
+install_conda_programs() {
+    export KUBE_LOCAL_PREFIX=${KUBE_LOCAL_PREFIX:-${TMPDIR:-/tmp}/kube-local-programs}
+    PATH=$PATH:$KUBE_LOCAL_PREFIX/bin
+    command -v micromamba >/dev/null || return 0
+    # For the Kubernetes, chart and workflow tests.
+    if [ ! -x "$KUBE_LOCAL_PREFIX/bin/helm" ]; then
+        micromamba create -q -y -p "$KUBE_LOCAL_PREFIX" -c conda-forge \
+            kubernetes-server kubernetes-client kubernetes-helm etcd actionlint ||
+            echo "Kubernetes is unavailable; its tests will skip" >&2
     fi
-fi
+    # For the container tests. Debian 12 packages the Docker client only together with its daemon.
+    if ! command -v docker >/dev/null; then
+        micromamba create -q -y -p "$work/docker" --override-channels -c conda-forge docker-cli ||
+            echo "The Docker client is unavailable; its tests will skip" >&2
+        PATH=$PATH:$work/docker/bin
+    fi
+}
 
-# For the Kubernetes, chart and workflow tests.
-export KUBE_LOCAL_PREFIX=${KUBE_LOCAL_PREFIX:-${TMPDIR:-/tmp}/kube-local-programs}
-PATH=$PATH:$KUBE_LOCAL_PREFIX/bin
-if command -v micromamba >/dev/null && [ ! -x "$KUBE_LOCAL_PREFIX/bin/helm" ]; then
-    micromamba create -q -y -p "$KUBE_LOCAL_PREFIX" -c conda-forge \
-        kubernetes-server kubernetes-client kubernetes-helm etcd actionlint ||
-        echo "Kubernetes is unavailable; its tests will skip" >&2
-fi
+install_programs() {
+    # Real training programs run in an environment without esnode.
+    local training='' variant=pinned
+    [ "${PINS:-}" != off ] || variant=newest
+    if [ -z "${TRAINING_ENV:-}" ]; then
+        export TRAINING_ENV=$work/training
+        .ci/training-env "$TRAINING_ENV" $variant &
+        training=$!
+    fi
+    export TORCH_PYTHON=$TRAINING_ENV/bin/python
 
-venv=$(mktemp -d)/venv
-trap 'rm -rf "$(dirname "$venv")"' EXIT
+    install_debian_programs
+    install_conda_programs
+    # nvitop needs an older NVIDIA binding than ours, so it gets its own environment.
+    create_environment "$work/nvitop" nvitop.txt nvitop nvitop-exporter ||
+        echo "nvitop is unavailable; its test will skip" >&2
+    PATH=$PATH:$work/nvitop/bin
 
-# For the container tests. Debian 12 packages the Docker client only together with its daemon.
-if command -v micromamba >/dev/null && ! command -v docker >/dev/null; then
-    micromamba create -q -y -p "$(dirname "$venv")/docker" --override-channels -c conda-forge docker-cli ||
-        echo "The Docker client is unavailable; its tests will skip" >&2
-    PATH=$PATH:$(dirname "$venv")/docker/bin
-fi
-
-# nvitop needs an older NVIDIA binding than ours, so it gets its own environment.
-peers="$(dirname "$venv")/peers"
-{ python3 -m venv "$peers" && "$peers/bin/pip" install -q nvitop nvitop-exporter; } &
-apart=$!
-
-# Real training programs run in an environment without esnode.
-training=
-if [ -z "${TRAINING_ENV:-}" ]; then
-    export TRAINING_ENV=${venv%/*}/training
-    .ci/training-env "$TRAINING_ENV" &
-    training=$!
-fi
-export TORCH_PYTHON=$TRAINING_ENV/bin/python
-
-python3 -m venv "$venv"
-# The default editable mode would add 25 ms to each of thousands of test processes.
-"$venv/bin/pip" install -q -e '.[dev,docs]' --config-settings editable_mode=compat
-if [ -n "$training" ] && ! wait "$training"; then
-    echo "PyTorch or a training framework is unavailable; their tests will skip" >&2
-    unset TRAINING_ENV TORCH_PYTHON
-fi
-wait "$apart" || true
-PATH=$PATH:$peers/bin
+    if [ -n "$training" ] && ! wait "$training"; then
+        echo "PyTorch or a training framework is unavailable; their tests will skip" >&2
+        unset TRAINING_ENV TORCH_PYTHON
+    fi
+}

@@ -2,6 +2,7 @@
 
 import gc
 import os
+import re
 import signal
 import tarfile
 import zlib
@@ -29,10 +30,19 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="run the quick tier with every property example, and with its costly tests",
     )
     parser.addoption(
+        "--promises", action="store_true", help="also run one slow case of each safety promise"
+    )
+    parser.addoption(
+        "--list-skipped",
+        type=Path,
+        metavar="FILE",
+        help="write the skipped tests to FILE, so that `pytest @FILE` can run them elsewhere",
+    )
+    parser.addoption(
         "--slow-part",
         type=int,
         metavar="N",
-        help=f"also run the slow case of each promise, and part N of {SLOW_PARTS} of the others",
+        help=f"also run part N of {SLOW_PARTS} of the slow cases",
     )
     parser.addoption(
         "--tier",
@@ -61,7 +71,10 @@ QUICK = (
     "tests/e2e/process/test_quickstart.py",
 )
 QUICK_WITH_SLOW_CASES = ("test_scenarios.py", "test_gossip_scenarios.py")
-"""Their slow cases belong to the end-to-end tier, which runs the weekly part."""
+"""Their slow cases belong to the end-to-end tier, which can run a part of them."""
+
+LONGEST = ("test_tutorial.py", "test_rolling_upgrade.py", "test_life.py", "test_scenarios.py")
+"""xdist starts the groups of several tests first; these files come before the other tests."""
 
 SLOW_PARTS = 32
 PROMISES = (
@@ -74,7 +87,7 @@ PROMISES = (
     # Unknown is never zero.
     "test_power_meters.py::test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack",
 )
-"""Slow cases that every part includes."""
+"""Slow cases that --promises adds."""
 
 
 def _tier(config: pytest.Config) -> str:
@@ -113,11 +126,14 @@ def pytest_collection_finish() -> None:
     gc.set_threshold(20_000, 20, 20)
 
 
-def _is_in_part(item: pytest.Item, part: int | None) -> bool:
+def _is_slow_case_selected(item: pytest.Item) -> bool:
     name = item.nodeid.partition("@")[0]
+    if item.config.getoption("--promises") and name.endswith(PROMISES):
+        return True
+    part = item.config.getoption("--slow-part")
     if part is None or name.startswith("tests/e2e/deploy/"):  # those build and boot systems
         return False
-    return name.endswith(PROMISES) or zlib.crc32(name.encode()) % SLOW_PARTS == part % SLOW_PARTS
+    return zlib.crc32(name.encode()) % SLOW_PARTS == part % SLOW_PARTS
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -128,6 +144,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         e2e = [item for item in items if not _is_quick(item)]
         items[:], deselected = (quick, e2e) if tier == "quick" else (e2e, quick)
         config.hook.pytest_deselected(items=deselected)
+    if tier == "e2e":
+        items.sort(key=lambda item: item.path.name not in LONGEST)
     if _is_abridged(config):
         costly = [item for item in items if item.get_closest_marker("costly")]
         items[:] = [item for item in items if not item.get_closest_marker("costly")]
@@ -139,11 +157,23 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.xdist_group("source"))
     if config.getoption("--slow"):
         return
-    skip = pytest.mark.skip(reason="a long soak: run with --slow")
-    part = config.getoption("--slow-part")
-    for item in items:
-        if item.get_closest_marker("slow") and not _is_in_part(item, part):
-            item.add_marker(skip)
+    slow = [item for item in items if item.get_closest_marker("slow")]
+    omitted = {item for item in slow if not _is_slow_case_selected(item)}
+    if tier == "e2e":  # hundreds of skips would hide those for a missing program
+        items[:] = [item for item in items if item not in omitted]
+        config.hook.pytest_deselected(items=list(omitted))
+        return
+    for item in omitted:
+        item.add_marker(pytest.mark.skip(reason="a long soak: run with --slow"))
+
+
+def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:
+    path = config.getoption("--list-skipped")
+    if path and not hasattr(config, "workerinput"):
+        reports = terminalreporter.stats.get("skipped", ())
+        # Without parameters and xdist's group, neither of which is always a valid argument.
+        names = {re.split(r"[\[@]", report.nodeid)[0] for report in reports}
+        path.write_text("".join(f"{name}\n" for name in sorted(names)))
 
 
 def _unpack(archive: str, into: Path) -> Path:

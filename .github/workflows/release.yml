@@ -16,7 +16,7 @@ jobs:
       - name: Run the quick tests
         run: |
           python3 -m venv .venv
-          .venv/bin/pip install -e '.[dev]'
+          .venv/bin/pip install --constraint .ci/pins/project.txt -e '.[dev]'
           .venv/bin/python -m pytest -n auto --dist loadgroup --thorough
       - uses: mamba-org/setup-micromamba@v3
       - name: Build the chart and the packages

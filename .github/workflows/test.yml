@@ -11,6 +11,10 @@ concurrency:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lint, quick, agents, simulations]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -18,6 +22,6 @@ jobs:
       - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: mamba-org/setup-micromamba@v3
-      - name: Run the linters, and the quick and end-to-end tiers
+      - name: Run one part of the checks
         # As root, it installs Prometheus, Slurm and the other programs that tests use.
-        run: sudo env "PATH=$PATH" .ci/run
+        run: sudo env "PATH=$PATH" .ci/run ${{ matrix.part }}

@@ -1,6 +1,5 @@
 """Verification of shared checkpoints by hash, and restores."""
 
-import os
 import stat
 from collections.abc import Callable
 from pathlib import Path
@@ -15,6 +14,7 @@ from esnode.migration.checkpoints.safe_open import TreeLocation
 from esnode.migration.checkpoints.shared_storage import sample, sync_checkpoint, verify_shared
 from esnode.migration.checkpoints.tree import hash_tree
 from tests.support.builders.checkpoint_trees import content_of, offered, some_tree
+from tests.support.harness.agents import needs_root
 
 DIGEST = Digest(bytes(32))
 
@@ -75,11 +75,13 @@ def test_large_checkpoint_is_sampled_by_digest() -> None:
     assert len(sample(huge(5000), DIGEST)) == 5000
 
 
-async def test_restore_preserves_modes_and_owner(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "owner", [None, pytest.param(FileOwner(user_id=12345, group_id=23456), marks=needs_root)]
+)
+async def test_restore_preserves_modes_and_owner(tmp_path: Path, owner: FileOwner | None) -> None:
     source = some_tree(tmp_path / "source")
     bench = await offered(source, tmp_path / "state")
     staged = await bench.pull().run()
-    owner = FileOwner(user_id=12345, group_id=23456) if os.geteuid() == 0 else None
 
     await restore_checkpoint(staged, tmp_path / "work", owner, bench.threads)
 

@@ -1,0 +1,33 @@
+# Checks whose result can change without a commit. They gate no pull request.
+name: Scheduled
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+permissions:
+  contents: read
+
+jobs:
+  test:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: This week's part of the slow tier
+            command: SLOW_PART="$(date -u +%-V)" .ci/run agents simulations
+          - name: Newest dependencies
+            command: PINS=off .ci/run
+          - name: Lowest dependencies
+            command: .ci/lowest -n 3 --dist loadgroup
+          - name: Newest and oldest training frameworks
+            command: PINS=off .ci/slow training
+          - name: Newest and oldest Python
+            command: .ci/slow pythons
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v7
+        with: {fetch-depth: 0, persist-credentials: false}
+      - uses: mamba-org/setup-micromamba@v3
+      - run: sudo env "PATH=$PATH" ${{ matrix.command }}
