@@ -5,6 +5,7 @@ from typing import Any
 
 GRADE_WORDS = {"A": "healthy", "B": "healthy", "C": "critical"}
 STATE_WORDS = {
+    "settling": "warning",
     "enforcing": "ok", "not enforcing": "critical", "static": "ok", "off": "ok", "empty": "ok",
     "missing": "critical", "silent": "warning", "unread": "warning", "refusing": "critical",
     "quarantined": "critical", "closing": "warning", "parked": "warning",

@@ -26,6 +26,7 @@ from esnode.display.limits import limit_facts
 from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
 from esnode.display.table import TableStyle, lay_out, with_left_out
 from esnode.inputs.errors import shortened_list
+from esnode.power._mode import NOT_SET
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
 
 UNSURE_STATES = ("starting", "unavailable")
@@ -71,7 +72,9 @@ def _own(document: NodePowerStatus, style: TableStyle) -> str:
     gate = document["gate"]
     is_governed = state not in ("ungoverned", "unavailable")
     if state == "enforcing" and not gate["is_open"]:
-        state = "not enforcing"  # the node has shares, but its cap is not confirmed
+        # The grade counts a cap once it is read back; the gate also waits for the draw to settle.
+        is_counted = all(domain["grade"] != "C" for domain in document["currencies"])
+        state = "settling" if is_counted and gate["reason"] == NOT_SET else "not enforcing"
     parts = [
         f"NODE {cell_text(document['node'])}  {style.paint(state, STATE_WORDS.get(state, state))}",
     ]

@@ -10,6 +10,7 @@ from esnode.cli.power.gate import evaluate_gate
 from esnode.cli.power.screen import render
 from esnode.cli.power.wizard import prompt_rack_spec
 from esnode.display.table import TableStyle
+from esnode.power._mode import NOT_SET
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.explanation import explain
 from esnode.power.admin.genesis_file import RackSpec, SlotSpec
@@ -108,6 +109,14 @@ def test_status_shows_faults_and_alarms_as_text() -> None:
     assert "silent, behind" in shown
     assert "a3a3a3a3" in shown  # no name is known, so the id
     assert "! rack:r01: operator record 3: a second genesis is ignored" in shown
+
+
+@pytest.mark.parametrize(("grade", "state"), [("A", "settling"), ("C", "not enforcing")])
+def test_restarted_node_agrees_with_the_grade_of_its_rack(grade: str, state: str) -> None:
+    document = power_document(founded(), gate={"is_open": False, "reason": NOT_SET})
+    document["currencies"][0]["grade"] = grade
+
+    assert render(document, WIDE).startswith(f"NODE gpu-01  {state} ")
 
 
 def test_node_with_closed_gate_is_not_shown_as_enforcing() -> None:
