@@ -51,7 +51,10 @@ def uncapped_draw_ratio(reading: GpuReading, known: float | None) -> float | Non
         return known
     ratio = draw / highest
     if SW_POWER_CAP in reading.throttle_reasons and limit < highest:
-        return known if known and known >= ratio else None  # the job outgrew the known draw
+        is_outgrown = known is None or known < min(draw, limit) / highest
+        return None if is_outgrown else known
     if known and limit < min(1.0, known) * highest:
         return known  # only the job's pauses are visible below its limit
-    return ratio if known is None else known + SMOOTHING_RATIO * (ratio - known)
+    if known is None:  # at a job's start, the mean draw still includes idle time
+        return max(ratio, min(reading.power_instant_watts or 0.0, limit) / highest)
+    return known + SMOOTHING_RATIO * (ratio - known)

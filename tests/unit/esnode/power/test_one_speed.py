@@ -66,3 +66,15 @@ def test_uncapped_draw_survives_a_restart_if_the_job_does(pid, ratio):
     after.restore(before.records())
     after.observe(snapshot(690, 403, pid=pid))
     assert after.ratio("gpu") == ratio
+
+
+def with_reading(taken, **fields):
+    (gpu,) = taken.gpus
+    return replace(taken, gpus=(replace(gpu, reading=replace(gpu.reading, **fields)),))
+
+
+def test_mean_over_the_start_of_a_job_or_of_a_cap_does_not_change_the_uncapped_draw():
+    draws = UncappedDraws()
+    draws.observe(with_reading(snapshot(560, 700), power_instant_watts=690))
+    draws.observe(with_reading(snapshot(690, 403), power_average_watts=692))
+    assert draws.ratio("gpu") == pytest.approx(690 / 700)
