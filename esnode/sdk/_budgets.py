@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cluster.base.structs import replace
 from cluster.rack.declarations import Declaration
@@ -45,6 +45,9 @@ from esnode.sdk._plan import Plan, Run
 from esnode.sdk._rollout import BudgetGoal
 from esnode.sdk._session import Session
 from esnode.sdk._text import budget_text, parked_warnings
+
+if TYPE_CHECKING:
+    from esnode.power.capacity._domain_part import Setting
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -166,28 +169,37 @@ def plan_budget(
     )
 
 
+def planned_setting(
+    plan: FirstBudgetPlan | BudgetChangePlan,
+) -> "tuple[GenesisCommand | DomainConfig, Setting]":
+    """Return the domain of a budget plan, and the budget that it would have."""
+    from esnode.power.capacity._domain_part import Setting
+
+    if isinstance(plan, FirstBudgetPlan):
+        genesis = plan.effect.genesis
+        return genesis, Setting(plan._domain()[1], genesis.budget_watts, plan.peak_watts)
+    return plan.config, Setting(occupied_layout(plan.config), plan.watts, plan.peak_watts)
+
+
 def predict_slowdown(session: Session, plan: Plan, is_full_load: bool) -> float | None:
     """Return the largest slowdown that the command's preview shows for a load."""
-    from esnode.sdk import _slowdown
+    from esnode.sdk import _demand, _slowdown
 
-    domain: GenesisCommand | DomainConfig
-    if isinstance(plan, FirstBudgetPlan):
-        domain = plan.effect.genesis
-        layout, watts = plan._domain()[1], domain.budget_watts
-    elif isinstance(plan, BudgetChangePlan):
-        domain, layout, watts = plan.config, occupied_layout(plan.config), plan.watts
-    else:
+    if not isinstance(plan, FirstBudgetPlan | BudgetChangePlan):
         raise InvalidRequest("predict_slowdown needs a plan from plan_budget")
-
-    def predict(setting: _slowdown.Setting) -> float | None:
-        readings = _slowdown.read_slots(session.endpoint, plan.context.machines, setting.layout)
-        return _slowdown.slowdown_ratio(setting, _slowdown.known_demands(readings), is_full_load)
-
-    if (own := predict(_slowdown.Setting(layout, watts, plan.peak_watts))) is None:
+    domain, setting = planned_setting(plan)
+    readings = _slowdown.read_slots(session.endpoint, plan.context.machines, setting.layout)
+    largest = _slowdown.slowdown_ratio(setting, _demand.known_demands(readings), is_full_load)
+    if largest is None:
         return None
-    configs = _slowdown.overlapping_domains(plan.context.domain_configs.values(), [domain])
-    others = (_slowdown.setting_of(one) for one in configs if one.domain_id != domain.domain_id)
-    return max([own, *filter(None, map(predict, others))])
+    rack = setting if is_rack_domain(domain.domain_id) else None
+    for config in _slowdown.overlapping_domains(plan.context.domain_configs.values(), [domain]):
+        if config.domain_id != domain.domain_id:
+            (present, full), _ = _slowdown.other_slowdowns(
+                session.endpoint, plan.context, config, rack
+            )
+            largest = max(largest, (full if is_full_load else present) or 0.0)
+    return largest
 
 
 def next_budget(

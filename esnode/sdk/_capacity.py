@@ -1,6 +1,7 @@
 """Predicts a rack's capacity from its agents' demand."""
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 from typing import Any
 from urllib.parse import quote
 
@@ -8,14 +9,15 @@ from cluster.base.ids import NodeId
 from cluster.rack.domain_ids import domain_id_of
 from cluster.rack.ledger.commands import MILLION, Slot
 from cluster.rack.ledger.layout import Layout
-from esnode.client import AgentEndpoint, request_document
+from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.inventory import InventoryNode, number_of, read_machines
 from esnode.power.admin.proposal import propose, read_local_bounds
-from esnode.power.capacity.rack import node_slots
+from esnode.power.capacity._domain_part import Setting, rack_part
+from esnode.power.capacity.rack import Demands, at_full_load, node_slots, thinned
 from esnode.power.site.names import resolve_name
 from esnode.sdk._capacity_document import describe_capacity
-from esnode.sdk._demand import read_demand, read_draw
+from esnode.sdk._demand import known_demands, read_demand, read_draw
 from esnode.sdk._errors import InvalidRequest, Rejected, parsing_response
 
 
@@ -41,6 +43,7 @@ def read_capacity(
     period_ms: tuple[int, int],
     on_progress: Callable[[str], None] = lambda line: None,
     fallback_watts: int | None = None,
+    parts: "DomainParts | None" = None,
 ) -> dict[str, Any]:
     """Return the capacity document. The control socket relays requests to other nodes."""
     watts, note = budget_watts, ""
@@ -63,7 +66,9 @@ def read_capacity(
             if domain is None:
                 raise InvalidRequest(f"rack {rack} has no power budget; pass --budget WATTS")
             watts, peak_watts = int(domain["budget_watts"]), peak_watts or domain.get("peak_watts")
-            watts, peak_watts, note = part_of_domains(rack, watts, peak_watts, layout, cluster)
+            parts = parts or DomainParts(endpoint, socket, period_ms)
+            part, note = parts.of_rack(rack, Setting(layout, watts, peak_watts), cluster)
+            _, watts, peak_watts = part
         check_bounds(watts, peak_watts, fallback_watts)
         fallback = (domain or {}).get("fallback") or {}
         fallback_watts, feeds = fallback_watts or fallback.get("watts"), fallback.get("feeds", ())
@@ -146,10 +151,87 @@ def layout_of(domain: Mapping[str, Any]) -> Layout:
     return Layout(margin_ppm=round(domain["margin_ratio"] * MILLION), slots=tuple(slots))
 
 
+class DomainParts:
+    """Predicts racks' parts of the rows and feeds above them, and reads each of those only once."""
+
+    def __init__(
+        self,
+        endpoint: AgentEndpoint,
+        socket: AgentEndpoint | None,
+        period_ms: tuple[int, int] | None = None,
+    ) -> None:
+        self._endpoint = endpoint
+        self._socket = socket
+        self._period_ms = period_ms
+        self._setting = cache(self._read_setting)
+        self._demands: dict[str, Demands] = {}
+
+    def of_rack(
+        self, rack: str, setting: Setting, cluster: Mapping[str, Any], *, is_full: bool = False
+    ) -> tuple[Setting, str]:
+        """Return a rack's lowest part, with a note if that is below its own budget or peak."""
+        part = setting
+        note = ""
+        for domain in cluster.get("domains", ()):
+            if rack not in domain["racks"] or domain.get("parts"):  # a division never binds
+                continue
+            if (lower := self._part(rack, part, domain, cluster, is_full=is_full)) != part:
+                part = lower
+                note = _part_note(rack, setting.budget_watts, domain["id"], part.budget_watts)
+        return part, note
+
+    def _part(
+        self,
+        rack: str,
+        setting: Setting,
+        domain: Mapping[str, Any],
+        cluster: Mapping[str, Any],
+        *,
+        is_full: bool,
+    ) -> Setting:
+        whole = self._setting(domain["id"])
+        others = [self._setting(name) for name in domain["racks"] if name != rack]
+        if whole is None or None in others:
+            layout, watts, peak_watts = setting
+            alone = {**cluster, "domains": [domain]}
+            watts, peak_watts, _ = part_of_domains(rack, watts, peak_watts, layout, alone)
+            return Setting(layout, watts, peak_watts)
+        node_ids = {slot.node_id for slot in node_slots(whole.layout)}
+        if node_ids.isdisjoint(slot.node_id for slot in node_slots(setting.layout)):
+            return setting  # the domain counts the rack's whole budget as a static load
+        if domain["id"] not in self._demands:
+            members = (node for node in read_machines(cluster) if node.node_id in node_ids)
+            readings = read_demand(self._endpoint, self._socket, members, self._period_ms)
+            self._demands[domain["id"]] = thinned(known_demands(readings))
+        demands = self._demands[domain["id"]]
+        demands = at_full_load(demands) if is_full else demands
+        return rack_part(setting, whole, list(filter(None, others)), demands)
+
+    def _read_setting(self, name: str) -> Setting | None:
+        try:
+            domain, _ = read_domain(self._endpoint, name, is_own=False)
+        except (AgentRefused, AgentUnreachable):
+            return None
+        return status_setting(domain) if domain else None
+
+
+def status_setting(domain: Mapping[str, Any]) -> Setting:
+    """Return the slots and the budget of an entry of the power status."""
+    return Setting(layout_of(domain), domain["budget_watts"], domain.get("peak_watts"))
+
+
+def _part_note(rack: str, budget_watts: int, domain: str, part_watts: int) -> str:
+    return (
+        f"{domain} binds before the {budget_watts:,} W of rack {rack}, so this assumes the "
+        f"{part_watts:,} W that its other racks leave. For all its racks, run "
+        f"`esnode power capacity {domain}`"
+    )
+
+
 def part_of_domains(
     rack: str, budget_watts: int, peak_watts: int | None, layout: Layout, cluster: Mapping[str, Any]
 ) -> tuple[int, int | None, str]:
-    """Lower a rack's budget and peak to its part of each domain above it, with a note if so.
+    """Return a rack's part of the domains above it when their demand is unknown, with a note.
 
     Its part is in proportion to the racks' budgets, which is about what it gets if all are busy.
     """
@@ -169,8 +251,5 @@ def part_of_domains(
             watts, caps_watts, binding = min(watts, part), min(caps_watts, caps_part), domain["id"]
     if not binding:
         return budget_watts, peak_watts, ""
-    note = (
-        f"{binding} binds before the {budget_watts:,} W of rack {rack}, so this assumes the "
-        f"rack's part of it, {watts:,} W. For all its racks, run `esnode power capacity {binding}`"
-    )
+    note = _part_note(rack, budget_watts, binding, watts)
     return watts, caps_watts if caps_watts > watts else None, note

@@ -8,7 +8,7 @@ from cluster.base.ids import NodeId
 from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
-from esnode.power.capacity._outlook import Outlook, calibrated, lifted
+from esnode.power.capacity._outlook import GROWTH_SPEED_RATIO, Outlook, calibrated, lifted
 from esnode.power.capacity._track import RackDraw
 from esnode.power.capacity.comparison import FULL_SPEED_RATIO, Comparison, Method
 from esnode.power.capacity.rack import (
@@ -24,7 +24,7 @@ from esnode.power.capacity.rack import (
 from esnode.power.capacity.sampling import spread
 from esnode.readings._speed_curves import MEASURED
 from esnode.runtime.times import utc_text
-from esnode.sdk._demand import NodeReading
+from esnode.sdk._demand import NodeReading, known_demands
 
 _ROWS_MAX = 17
 _DRAWS_MAX = 400
@@ -164,23 +164,32 @@ def _describe_outlook(
     fallback_watts: int | None,
     feeds: Sequence[str],
 ) -> tuple[Outlook, dict[str, Any]]:
-    """Predict the rack after calibration and with the site's limits lifted, and without each."""
+    """Predict the rack with the site's limits lifted, and then under other premises.
+
+    Calibration is a premise only if the floors need it: the meters merely suggest its result.
+    """
     prepare = at_full_load if is_idle else thinned
     plain = {key: one.demand for key, one in readings.items() if one.demand}
-    kept = prepare({key: readings[key].limited or node for key, node in plain.items()})
+    kept = prepare(known_demands(readings))
     uncalibrated = {key: one for key, one in kept.items() if readings[key].is_calibrated is False}
 
+    lowest_watts = calibrated(layout, kept, uncalibrated)[0].lowest_budget_watts
+    can_calibrate = lowest_watts < layout.lowest_budget_watts
+    must_calibrate = can_calibrate and budget_watts < layout.lowest_budget_watts
+
     def outlook(
-        demands: Demands, peak: int | None, to_calibrate: Demands = uncalibrated
+        demands: Demands, peak: int | None, *, is_calibrated: bool = must_calibrate
     ) -> Outlook:
-        slots, nodes = calibrated(layout, demands, to_calibrate)
+        slots, nodes = calibrated(layout, demands, uncalibrated if is_calibrated else {})
         return Outlook(
             slots, budget_watts, peak, nodes, lambda n: on_progress(f"predicting {n} nodes")
         )
 
     best, others = outlook(lifted(kept), peak_watts), {}
-    if best.layout != layout:
-        others["uncalibrated"] = outlook(lifted(kept), best.peak_watts, {})
+    if must_calibrate:
+        others["uncalibrated"] = outlook(lifted(kept), best.peak_watts, is_calibrated=False)
+    elif can_calibrate:
+        others["calibrated"] = outlook(lifted(kept), best.peak_watts, is_calibrated=True)
     if any(
         s.watts > gpu.ceiling_watts for one in kept.values() for gpu in one.gpus for s in gpu.steps
     ):
@@ -200,7 +209,7 @@ def _describe_outlook(
     steps = {
         "Check that the breaker and the feed can carry the peak, and that every node has a "
         "power meter.": chosen == "peak",
-        "Run `esnode power calibrate` on each kind of node.": "uncalibrated" in others,
+        "Run `esnode power calibrate` on each kind of node.": can_calibrate,
         "Configure a meter for each feed, and use their IDs for A,B below.": has_fallback
         and not feeds,
         f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
@@ -210,11 +219,13 @@ def _describe_outlook(
         '`power_control = "enforce"`.': "limits_kept" in others,
     }
     return best, {
-        "is_after_calibration": "uncalibrated" in others,
+        "is_after_calibration": must_calibrate,
         "are_limits_lifted": "limits_kept" in others,
         "peak_watts": best.peak_watts,
         "method": shown,
         **_describe_sizes(best.layout, budget_watts, best, busy, added, shown),
+        "growth_speed_ratio": GROWTH_SPEED_RATIO,
+        "added_nodes": _added_nodes(best, lost_watts),
         "gains": [gain for pair in _PAIRS if (gain := _describe_gain(best, *pair))],
         "recommendation": {
             "method": chosen,
@@ -229,10 +240,18 @@ def _describe_outlook(
                 "case": case,
                 "missing_watts": max(0, one.layout.lowest_budget_watts - budget_watts),
                 **_speeds(one, 0),
+                "added_nodes": _added_nodes(one, lost_watts),
             }
             for case, one in others.items()
         ],
     }
+
+
+def _added_nodes(outlook: Outlook, fallback_watts: int) -> dict[str, int | None]:
+    """Count the nodes that each method can add. Their floors must also fit a fallback."""
+    room = max(_fitting(outlook.layout, fallback_watts), default=0)
+    counts = {method: outlook.added_nodes(method) for method in get_args(Method)}
+    return {method: count and min(count, room) for method, count in counts.items()}
 
 
 def _describe_gain(outlook: Outlook, ours: Method, theirs: Method) -> dict[str, Any] | None:

@@ -118,6 +118,15 @@ def read_demand(
     return {node.machine.node_id: _reading(node, instants) for node in nodes}
 
 
+def known_demands(readings: Mapping[NodeId, NodeReading]) -> dict[NodeId, NodeDemand]:
+    """Return the demand of the readable nodes. A site's limit is a ceiling, not the demand."""
+    return {
+        node_id: reading.limited or reading.demand
+        for node_id, reading in readings.items()
+        if reading.demand
+    }
+
+
 def read_draw(
     endpoint: AgentEndpoint,
     socket: AgentEndpoint | None,

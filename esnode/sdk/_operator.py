@@ -154,8 +154,8 @@ class Operator:
         """Read the nodes' demand, and return the part of their speed that a budget would cost.
 
         The result is None if all GPUs are idle or unreadable. An unreadable node counts as average.
-        If another budget on these nodes, such as their row's, costs its nodes more, the result is
-        that budget's. Freezes and temporary limits are not included.
+        A rack is predicted at its part of each row or feed above it. For a row, a rack's own budget
+        counts if it costs more. Freezes and temporary limits are not included.
 
         Args:
             plan: a plan from `plan_budget`.

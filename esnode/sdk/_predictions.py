@@ -11,13 +11,14 @@ from esnode.accounting.report import RackPrediction
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.inventory import InventoryNode, read_machines
+from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._outlook import Outlook, lifted
 from esnode.power.capacity.model import Prediction, _work_watts
 from esnode.power.capacity.rack import node_slots, predict_rack, predict_rack_caps, thinned
 from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.runtime.times import optional_utc_text
-from esnode.sdk._capacity import layout_of, part_of_domains, read_domain
-from esnode.sdk._demand import NodeReading, read_demand
+from esnode.sdk._capacity import DomainParts, layout_of, read_domain, status_setting
+from esnode.sdk._demand import NodeReading, known_demands, read_demand
 
 WORK_SECONDS_MIN = 20
 """A shorter record may hold only the ramp at a job's start, which no budget slows."""
@@ -33,6 +34,7 @@ def predict_observed_racks(
 ) -> list[RackPrediction]:
     """Predict each rack that has a budget and a node in shadow mode."""
     predictions = []
+    parts = DomainParts(endpoint, socket, period_ms)
     for rack in sorted({one["rack"] for one in cluster["nodes"] if OBSERVING_FLAG in one["flags"]}):
         on_progress(f"predicting rack {rack}")
         try:
@@ -41,9 +43,9 @@ def predict_observed_racks(
             on_note(f"the budget of rack {rack} cannot be read: {error}")
             continue
         if domain:
-            domain["budget_watts"], domain["peak_watts"], note = part_of_domains(
-                rack, domain["budget_watts"], domain.get("peak_watts"), layout_of(domain), cluster
-            )
+            part, note = parts.of_rack(rack, status_setting(domain), cluster)
+            equal, _ = parts.of_rack(rack, status_setting(domain), cluster, is_full=True)
+            domain |= {"budget_watts": part.budget_watts, "peak_watts": part.peak_watts}
             if note:
                 on_note(note)
             if names := [one["node"] for one in domain["slots"] if one["state"] == "enforcing"]:
@@ -52,7 +54,9 @@ def predict_observed_racks(
                     "is for when every node does"
                 )
             machines = read_machines(cluster)
-            predictions.append(predict_period(endpoint, socket, machines, domain, period_ms))
+            predictions.append(
+                predict_period(endpoint, socket, machines, domain, period_ms, equal.budget_watts)
+            )
     return predictions
 
 
@@ -65,15 +69,19 @@ def predict_present(
     """Add the caps and the slowdown of the present load to an entry of the power status."""
     layout = layout_of(domain)
     readings = read_demand(endpoint, socket, _members(layout, read_machines(cluster)))
-    demands = {node_id: one.demand for node_id, one in readings.items() if one.demand}
-    budget_watts, peak_watts = domain["budget_watts"], domain.get("peak_watts")
+    demands = known_demands(readings)
+    setting = status_setting(domain)
     if limit := domain.get("limit"):
-        budget_watts, peak_watts = min(budget_watts, limit["watts"]), None
-    caps = predict_rack_caps(layout, budget_watts, demands, peak_watts)
+        setting = Setting(layout, min(setting.budget_watts, limit["watts"]))
+    rack = domain_argument(domain["currency"])
+    parts = DomainParts(endpoint, socket)
+    part, _ = parts.of_rack(rack, setting, cluster)
+    equal, _ = parts.of_rack(rack, setting, cluster, is_full=True)
+    caps = predict_rack_caps(layout, part.budget_watts, demands, part.peak_watts)
     for slot in domain["slots"]:
         slot["predicted_cap_watts"] = caps.get(slot["slot"])
     domain["prediction"] = {
-        **_effect(layout, budget_watts, peak_watts, readings),
+        **_effect(part, equal.budget_watts, readings),
         "assumed_nodes": _assumed_nodes(domain, layout, demands),
     }
 
@@ -84,6 +92,7 @@ def predict_period(
     machines: Iterable[InventoryNode],
     domain: Mapping[str, Any],
     period_ms: tuple[int, int],
+    static_watts: int | None = None,
 ) -> RackPrediction:
     """Replay a rack's recorded demand. A node without a record counts as an average node."""
     layout = layout_of(domain)
@@ -91,7 +100,7 @@ def predict_period(
     recorded = {node_id: one for node_id, one in readings.items() if one.period_ms}
     times = [at / 1000 for one in recorded.values() for at in one.period_ms or ()]
     budget_watts, peak_watts = domain["budget_watts"], domain.get("peak_watts")
-    effect = _effect(layout, budget_watts, peak_watts, recorded)
+    effect = _effect(status_setting(domain), static_watts or budget_watts, recorded)
     is_known = any(_work_seconds(one) >= WORK_SECONDS_MIN for one in recorded.values())
     prediction = {
         "rack": domain_argument(domain["currency"]),
@@ -129,41 +138,41 @@ def _members(layout: Layout, machines: Iterable[InventoryNode]) -> list[Inventor
 
 
 def _effect(
-    layout: Layout,
-    budget_watts: int,
-    peak_watts: int | None,
-    readings: Mapping[NodeId, NodeReading],
+    setting: Setting, static_watts: int, readings: Mapping[NodeId, NodeReading]
 ) -> dict[str, Any]:
-    """Return the slowdowns and the gain over static caps, which are None without work."""
-    demands = thinned({key: one.demand for key, one in readings.items() if one.demand})
+    """Return the slowdowns and the gain over static caps of `static_watts`; None without work.
+
+    Slowdowns are relative to the site's limits, but those in `site_limits` to no limits at all.
+    """
+    layout, budget_watts, peak_watts = setting
+    demands = thinned(known_demands(readings))
+    present = predict_rack(layout, WATTS_MAX, demands, is_static=True)
     ours = predict_rack(layout, budget_watts, demands, 0, peak_watts)
-    static = predict_rack(layout, budget_watts, demands, is_static=True)
+    static = predict_rack(layout, static_watts, demands, is_static=True)
     gained = tuned = limits = None
     if ours.speed_ratio is not None and static.speed_ratio:
         gained = round(ours.speed_ratio / static.speed_ratio - 1, 4)
-        outlook = Outlook(layout, budget_watts, budget_watts, demands)
-        tuned = _slowdown(outlook.predict("tuned_static", 0))
-    if names := [one.name for one in readings.values() if one.limited]:
-        nodes = thinned({key: readings[key].limited or one for key, one in demands.items()})
-        kept, raised = (
-            _slowdown(predict_rack(layout, budget_watts, one, 0, peak_watts))
-            for one in (nodes, lifted(nodes))
-        )
-        if kept is not None:
-            limits = {"nodes": names, "kept_slowdown_ratio": kept, "lifted_slowdown_ratio": raised}
-            limits["present_slowdown_ratio"] = _slowdown(
-                predict_rack(layout, WATTS_MAX, nodes, is_static=True)
-            )
+        outlook = Outlook(layout, static_watts, static_watts, demands)
+        tuned = _slowdown(outlook.predict("tuned_static", 0), present.speed_ratio)
+    names = [reading.name for reading in readings.values() if reading.limited]
+    if names and ours.speed_ratio is not None:
+        raised = predict_rack(layout, budget_watts, lifted(demands), 0, peak_watts)
+        limits = {
+            "nodes": names,
+            "kept_slowdown_ratio": _slowdown(ours),
+            "lifted_slowdown_ratio": _slowdown(raised),
+            "present_slowdown_ratio": _slowdown(present),
+        }
     return {
-        "slowdown_ratio": _slowdown(ours),
-        "static_slowdown_ratio": _slowdown(static),
+        "slowdown_ratio": _slowdown(ours, present.speed_ratio),
+        "static_slowdown_ratio": _slowdown(static, present.speed_ratio),
         "tuned_static_slowdown_ratio": tuned,
         "gained_ratio": gained,
         "site_limits": limits,
     }
 
 
-def _slowdown(prediction: Prediction) -> float | None:
-    return (
-        None if prediction.speed_ratio is None else round(max(0.0, 1 - prediction.speed_ratio), 4)
-    )
+def _slowdown(prediction: Prediction, base_ratio: float | None = 1.0) -> float | None:
+    if prediction.speed_ratio is None or not base_ratio:
+        return None
+    return round(max(0.0, 1 - prediction.speed_ratio / base_ratio), 4)

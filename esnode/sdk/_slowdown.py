@@ -2,15 +2,16 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import NamedTuple
 
 from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.commands import GenesisCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint
 from esnode.power.admin._floors import explain_floor, slot_of
 from esnode.power.admin.inventory import InventoryNode
+from esnode.power.capacity._domain_part import Setting, rack_part
 from esnode.power.capacity.model import Prediction
 from esnode.power.capacity.rack import (
     Demands,
@@ -20,17 +21,10 @@ from esnode.power.capacity.rack import (
     predict_rack,
 )
 from esnode.power.site.changes import occupied_layout
-from esnode.sdk._demand import NodeReading, read_demand
+from esnode.sdk._context import PowerContext
+from esnode.sdk._demand import NodeReading, known_demands, read_demand
 
 _FLOOR_LINES_MAX = 3
-
-
-class Setting(NamedTuple):
-    """A layout under a budget."""
-
-    layout: Layout
-    budget_watts: int
-    peak_watts: int | None = None
 
 
 def read_slots(
@@ -39,11 +33,6 @@ def read_slots(
     """Read the present demand of the nodes that have slots."""
     slot_node_ids = {slot.node_id for slot in node_slots(layout)}
     return read_demand(socket, socket, (node for node in machines if node.node_id in slot_node_ids))
-
-
-def known_demands(readings: dict[NodeId, NodeReading]) -> Demands:
-    """Return the demand of the readable nodes."""
-    return {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
 
 
 def predict_setting(setting: Setting, demands: Demands, is_full: bool) -> Prediction:
@@ -74,6 +63,29 @@ def slowdown_ratio(setting: Setting, demands: Demands, is_full: bool) -> float |
         return None
     speed = predict_setting(setting, demands, is_full).speed_ratio
     return None if speed is None else 1 - speed
+
+
+def other_slowdowns(
+    socket: AgentEndpoint, context: PowerContext, config: DomainConfig, rack: Setting | None
+) -> tuple[list[float | None], bool]:
+    """Return the slowdowns of the present and the full load, and whether every node was read.
+
+    They are those of a planned `rack` at its part of `config`, or else of all nodes of `config`.
+    """
+    whole = setting_of(config)
+    present = known_demands(read_slots(socket, context.machines, whole.layout))
+    own = {slot.node_id for slot in node_slots((rack or whole).layout)}
+    others = [
+        setting_of(other)
+        for other in overlapping_domains(context.domain_configs.values(), [config])
+        if is_rack_domain(other.domain_id) and own.isdisjoint(other.holders)
+    ]
+    ratios = []
+    for demands, is_full in ((present, False), (at_full_load(present), True)):
+        setting = rack_part(rack, whole, others, demands) if rack else whole
+        members = {node_id: node for node_id, node in demands.items() if node_id in own}
+        ratios.append(slowdown_ratio(setting, members, is_full))
+    return ratios, own <= present.keys()
 
 
 def floor_lines(

@@ -246,6 +246,10 @@ def raise_under_a_full_row_predicts_no_gain():
     site.wait(120)
     text = site.run("n1", "power capacity row-a --since 1m").output
     assert "Check that the budgets of r01, r02 leave room" in text
+    rack = site.run("n1", "power capacity r01 --since 1m --add 0 --json").document
+    assert abs(rack["rows"][0]["gpu_watts"] / site.limit("n1") - 1) < 0.03
+    preview = site.keyed("n1", "power budget set r01 999W --dry-run").output
+    assert re.search(rf"row-a +{1 - rack['rows'][0]['speed_ratio']:.0%}", preview), preview
     assert "the budget of row-a" in site.sign("n1", "power budget set r01 900W").output
 
 

@@ -8,6 +8,7 @@ from esnode.cli.power import _capacity_verdict as verdict
 from esnode.cli.power._capacity_verdict import Document
 from esnode.cli.power.capacity_screen import _fallback_lines
 from esnode.cli.shared.text import UNKNOWN, fitted, table
+from esnode.power.capacity._outlook import GROWTH_SPEED_RATIO
 from esnode.sdk import InvalidRequest, Rejected
 
 if TYPE_CHECKING:
@@ -22,11 +23,13 @@ _HEAD = (
     "Highest draw",
     "Above budget",
     "Gain",
+    "More nodes",
     "Set-up",
 )
 _LEGEND = (
     "The gain is in points of speed over static caps that are tuned to the budget; a point is 1 % "
-    "of the speed without caps. Its range covers the measured speed curves. For a rack's details "
+    "of the speed without caps. Its range covers the measured speed curves. More nodes are those "
+    f"that fit at {GROWTH_SPEED_RATIO:.0%} speed, beyond what such caps fit. For a rack's details "
     "and assumptions, add its name to the command."
 )
 
@@ -43,14 +46,14 @@ def rank_racks(
             skipped.append({"rack": rack, "reason": " ".join(error.lines)})
     if not found:
         raise InvalidRequest(*dict.fromkeys(one["reason"] for one in skipped))
-    found.sort(key=lambda one: -gain["points"] if (gain := _chosen(one)["gain"]) else inf)
+    found.sort(key=_benefit, reverse=True)
     return {"schema": "esnode.power_capacities/1", "by": label, "racks": found, "skipped": skipped}
 
 
 def render_ranking(document: Document) -> str:
     """Render the ranking."""
     cells = table(
-        [one.upper() for one in _HEAD], list(map(_row, document["racks"])), right=range(1, 8)
+        [one.upper() for one in _HEAD], list(map(_row, document["racks"])), right=range(1, 9)
     )
     first, *conclusion = _conclusion(document)
     notes = "\n".join((*conclusion, "", *_notes(document)))
@@ -62,13 +65,27 @@ def ranking_page(document: Document) -> "Page":
     from esnode.display import html_page as html
 
     page = html.Page("Predicted gain of each rack", _conclusion(document))
-    cells = html.table(_HEAD, map(_row, document["racks"]), right=range(1, 8))
+    cells = html.table(_HEAD, map(_row, document["racks"]), right=range(1, 9))
     page.add("Racks", cells, html.paragraphs(_notes(document)))
     return page
 
 
 def _chosen(rack: Document) -> Any:
     return rack["outlook"]["recommendation"]
+
+
+def _benefit(rack: Document) -> tuple[float, int, float]:
+    """Order racks by whole points of gain, and then by added nodes."""
+    if (gain := _chosen(rack)["gain"]) is None:
+        return -inf, 0, 0
+    return round(gain["points"]), _more_nodes(rack) or 0, gain["points"]
+
+
+def _more_nodes(rack: Document) -> int | None:
+    """Return how many more nodes the recommended set-up fits than tuned static caps."""
+    added = rack["outlook"].get("added_nodes")
+    method = _chosen(rack)["method"]
+    return added[method] - added["tuned_static"] if added and method else None
 
 
 def _name(rack: Document) -> str:
@@ -125,5 +142,6 @@ def _row(rack: Document) -> list[str]:
         verdict.kilowatts(read["highest_watts"]) if read else UNKNOWN,
         verdict.duration(above) if above else "never" if read else UNKNOWN,
         verdict.gain_range(chosen["gain"]) if chosen["gain"] else UNKNOWN,
+        UNKNOWN if (count := _more_nodes(rack)) is None else str(count),
         setup,
     ]

@@ -21,6 +21,7 @@ _PLAUSIBLE_WATTS_MIN = 500
 _AMPLE_SPEED_RATIO = 0.985
 _CASES = {
     "uncalibrated": "Without calibration",
+    "calibrated": "If calibration confirms the meters",
     "limits_kept": "With the present GPU limits kept",
     "never_capped": "If the flat draw was no cap",
 }
@@ -86,10 +87,33 @@ def recorded_draw(document: Document) -> Iterator[str]:
         )
 
 
+def _growth(outlook: Document) -> Iterator[str]:
+    """Yield how many nodes esnode can add, beside tuned static caps."""
+    if not (added := outlook.get("added_nodes")):
+        return
+    speed = percent(outlook["growth_speed_ratio"])
+    if not any(added.values()):
+        yield f"No more nodes fit at {speed} speed, with esnode or with tuned static caps."
+        return
+    strict = added["strict"]
+    most = max(strict, added["peak"] or 0)
+    setup = "a strict budget" if most else "esnode"
+    if most > strict:
+        setup = f"a peak of {kilowatts(outlook['peak_watts'])}"
+        setup += f" ({strict or 'none'} with a strict budget)"
+    nodes = "1 more node fits" if most == 1 else f"{most or 'No'} more nodes fit"
+    yield (
+        f"{nodes} at {speed} speed with {setup}; tuned static caps fit "
+        f"{added['tuned_static'] or 'no'} more at that speed."
+    )
+
+
 def recommendation(document: Document) -> Iterator[str]:
-    """Yield the set-up to choose and its steps, or why there is none."""
+    """Yield the nodes that can be added, and the set-up to choose or why there is none."""
     outlook = document["outlook"]
     row, chosen = outlook["rows"][0], outlook.get("recommendation")
+    if not (row["missing_watts"] or document.get("is_part_assumed")):
+        yield from _growth(outlook)
     if row["missing_watts"]:
         yield (
             f"With {_counted(row['nodes'], 'node')}, the budget is {row['missing_watts']:,} W too "
@@ -110,21 +134,35 @@ def recommendation(document: Document) -> Iterator[str]:
         setup = "a strict budget"
         if chosen["method"] == "peak":
             setup = f"a peak of {kilowatts(outlook['peak_watts'])}"
-        yield (
-            f"Recommended: esnode with {setup}. The gain over tuned static caps is "
-            f"{gain_range(chosen['gain'])} points of speed."
-        )
+        benefit = "It pays off once you add nodes."
+        if round(chosen["gain"]["points"]) >= GAIN_POINTS_MIN:
+            benefit = (
+                f"The gain over tuned static caps is {gain_range(chosen['gain'])} points of speed."
+            )
+        yield f"Recommended: esnode with {setup}. {benefit}"
         for number, step in enumerate(chosen["steps"], 1):
             yield f"{number}. " * (len(chosen["steps"]) > 1) + step
     elif chosen:
-        yield "esnode would not help: it would not make this rack faster than tuned static caps."
+        yield from _no_gain(document)
         if _was_overloaded(document):
             yield "The rack does need caps of either kind to keep this budget."
-        fits = outlook["nodes_that_fit"]
-        if fits["strict"] > max(fits["tuned_static"], row["nodes"]):
-            yield f"But it would fit {fits['strict']} nodes, not {fits['tuned_static']}."
         if outlook["are_limits_lifted"]:
             yield "The present GPU limits hold work back; compare them with tuned static caps."
+
+
+def _no_gain(document: Document) -> Iterator[str]:
+    outlook = document["outlook"]
+    fits = outlook["nodes_that_fit"]
+    method = "peak" if (fits["peak"] or 0) > fits["strict"] else "strict"
+    if fits[method] > max(fits["tuned_static"], outlook["rows"][0]["nodes"]):
+        yield (
+            f"If {percent(document['fit_speed_ratio'])} speed is enough, {NAMES[method]} fits "
+            f"{fits[method]} nodes in all, and tuned static caps fit {fits['tuned_static']}."
+        )
+        return
+    can_calibrate = any(other["case"] == "calibrated" for other in outlook["alternatives"])
+    premise = "With the default reserve, " if can_calibrate else ""
+    yield f"{premise}esnode would not help: tuned static caps are about as fast or faster."
 
 
 def comparisons(document: Document) -> Iterator[str]:
@@ -166,6 +204,10 @@ def comparisons(document: Document) -> Iterator[str]:
         speeds = ((other[f"{key}_speed_ratio"], name) for key, name in NAMES.items())
         text = ", ".join(f"{percent(one)} with {name}" for one, name in speeds if one is not None)
         missing = f"the budget is {other['missing_watts']:,} W below what esnode reserves"
+        if (added := other.get("added_nodes")) != outlook.get("added_nodes") and text:
+            speed = percent(outlook["growth_speed_ratio"])
+            text += f". More nodes at {speed}: {added['strict']} with esnode"
+            text += f", {added['peak']} with the peak" * (added["peak"] is not None)
         yield f"{_CASES[other['case']]}: {text or missing}."
 
 

@@ -2,22 +2,20 @@
 
 from collections.abc import Collection, Iterable, Iterator
 
+from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.commands import GenesisCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.cli.shared.text import table
 from esnode.client import AgentEndpoint
 from esnode.inputs.errors import shortened_list
-from esnode.power.capacity.rack import node_slots
+from esnode.power.capacity._domain_part import Setting
 from esnode.power.site.names import name_in_file
 from esnode.sdk._bounds import pending_limits
 from esnode.sdk._context import PowerContext
 from esnode.sdk._slowdown import (
-    known_demands,
+    other_slowdowns,
     overlapping_domains,
-    read_slots,
-    setting_of,
-    slowdown_ratio,
 )
 
 
@@ -26,6 +24,7 @@ def with_other_bounds(
     context: PowerContext,
     domains: Collection[DomainConfig | GenesisCommand],
     endpoint: AgentEndpoint | None = None,
+    planned: Setting | None = None,
 ) -> str:
     """Name each freeze, temporary limit and other budget that covers the same nodes.
 
@@ -47,12 +46,17 @@ def with_other_bounds(
     }
     lines = [prediction]
     if endpoint and others:
-        rows = [[name, *_slowdowns(endpoint, context, others[name])] for name in sorted(others)]
+        rack = planned if all(map(is_rack_domain, own)) else None
+        rows = [
+            [name, *_slowdowns(endpoint, context, others[name], rack)] for name in sorted(others)
+        ]
         lines += [
             "",
             table(["SLOWDOWN UNDER", "PRESENT LOAD", "ALL GPUS BUSY"], rows),
             "These budgets also apply, so expect the largest slowdown.",
-            "Each figure is the mean over that budget's nodes.",
+            "Each figure is for this rack, with what the other racks' demand leaves."
+            if rack
+            else "Each figure is the mean over that budget's nodes.",
         ]
     if found := [
         f"{kind} {shortened_list(names)}" for kind in bounds if (names := sorted(bounds[kind]))
@@ -62,13 +66,11 @@ def with_other_bounds(
 
 
 def _slowdowns(
-    endpoint: AgentEndpoint, context: PowerContext, config: DomainConfig
+    endpoint: AgentEndpoint, context: PowerContext, config: DomainConfig, rack: Setting | None
 ) -> Iterator[str]:
-    setting = setting_of(config)
-    demands = known_demands(read_slots(endpoint, context.machines, setting.layout))
-    is_complete = all(slot.node_id in demands for slot in node_slots(setting.layout))
-    for is_full in (False, True):
-        if (ratio := slowdown_ratio(setting, demands, is_full)) is not None:
+    ratios, is_complete = other_slowdowns(endpoint, context, config, rack)
+    for ratio, is_full in zip(ratios, (False, True), strict=True):
+        if ratio is not None:
             yield f"{max(0.0, ratio):.0%}"
         else:
             yield "idle" if is_complete and not is_full else "unknown"

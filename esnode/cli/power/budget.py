@@ -129,7 +129,7 @@ def set_(
     from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_budget, preview_genesis, preview_restored_budget
     from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
-    from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan
+    from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan, planned_setting
     from esnode.sdk._domain_growth import DomainGrowthPlan
 
     circuit = _read_circuit(watts, breaker, volts, phases, power_factor, breaker_factor)
@@ -156,10 +156,14 @@ def set_(
         )  # fmt: skip
     endpoint, context = operator.agent.endpoint, plan.context
     reader = endpoint if dry_run or not is_sure else None  # a cut must not wait for other racks
+    rating_watts = circuit.rating_watts if circuit else None
     if isinstance(plan, FirstBudgetPlan):
         name = domain_argument(rack)
-        slowdown = genesis_slowdown(endpoint, context.machines, plan.effect, peak_watts)
-        slowdown = with_other_bounds(slowdown, context, [plan.effect.genesis], reader)
+        slowdown = genesis_slowdown(
+            endpoint, context.machines, plan.effect, peak_watts, rating_watts
+        )
+        genesis, planned = planned_setting(plan)
+        slowdown = with_other_bounds(slowdown, context, [genesis], reader, planned)
         echo(preview_genesis(plan.effect, slowdown, peak_watts), err=is_stderr)
         command = f"esnode power slot add {name if racks is None else 'RACK'} NAME --static W"
         note(f"note: add switches and other loads with `{command}`")
@@ -182,8 +186,9 @@ def set_(
             if not dry_run:
                 apply_plan(operator, plan, as_json=as_json, wait_seconds=wait_seconds)
             return
-        slowdown = budget_slowdown(endpoint, context.machines, config, plan.effect)
-        slowdown = with_other_bounds(slowdown, context, [config], reader)
+        slowdown = budget_slowdown(endpoint, context.machines, config, plan.effect, rating_watts)
+        _, planned = planned_setting(plan)
+        slowdown = with_other_bounds(slowdown, context, [config], reader, planned)
         preview = preview_restored_budget if config.is_removed else preview_budget
         echo(preview(plan.effect, context.names, slowdown), err=is_stderr)
         parks = f", which parks {len(plan.effect.parked)} nodes" if plan.effect.parked else ""

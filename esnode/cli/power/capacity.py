@@ -103,7 +103,7 @@ def capacity(
     from esnode.cli.power.capacity_screen import capacity_page, render_capacity
     from esnode.cli.power.rack_reader import relay_endpoint
     from esnode.sdk import Agent
-    from esnode.sdk._capacity import check_bounds, read_capacity
+    from esnode.sdk._capacity import DomainParts, check_bounds, read_capacity
 
     watts = None if budget is None else watts_option("--budget", budget)
     peak_watts = None if peak is None else watts_option("--peak", peak)
@@ -134,9 +134,10 @@ def capacity(
             fail("agents can only be grouped with --by rack", code=EXIT_USAGE)
         else:
             endpoint = query_endpoint(ctx)
+            parts = DomainParts(endpoint, relay_endpoint(ctx), period_ms)
 
             def read(name: str | None) -> dict[str, Any]:
-                return read_capacity(endpoint, relay_endpoint(ctx), name, **terms)
+                return read_capacity(endpoint, relay_endpoint(ctx), name, parts=parts, **terms)
 
             if is_ranking:
                 racks = [one["id"] for one in Agent(endpoint).cluster()["racks"]]

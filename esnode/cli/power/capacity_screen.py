@@ -40,13 +40,13 @@ def render_capacity(document: Mapping[str, Any]) -> str:
     head, cells = _table(document)
     sections = [
         _lines(f"CAPACITY of {_subject(document)}", *verdict.what_was_read(document)),
+        _lines(*verdict.recommendation(document)),
         table(head, cells, right=range(len(head) - 1)),
         _lines(
             *verdict.recorded_draw(document),
             *verdict.comparisons(document),
             *_fallback_lines(document),
         ),
-        _lines(*verdict.recommendation(document)),
         _lines(*_demand_lines(document)),
         labelled(_legend(document)),
         _lines(*_BASIS, _POINT, *_range_lines(document)),
@@ -65,8 +65,8 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
     notes = _demand_lines(document)
     opening = (
         *verdict.what_was_read(document),
-        *verdict.recorded_draw(document),
         *verdict.recommendation(document),
+        *verdict.recorded_draw(document),
         *_fallback_lines(document),
         *(f"Caution: {line[2:]}" for line in notes if line.startswith("! ")),
     )
@@ -175,7 +175,7 @@ def _range_lines(document: Mapping[str, Any]) -> Iterator[str]:
         curves = gain["points_by_curve"]
         yield f"A range covers {len(curves)} measured curves of GPU speed against power."
         yield "Bursts between readings, as in LLM serving, are missed; such work would slow more."
-        if chosen["method"]:
+        if chosen["method"] and round(gain["points"]):
             points = curves["H100 training"]
             yield f"On the H100 training curve, the recommended set-up gains {points:.1f} points."
 

@@ -5,6 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
+from cluster.rack.units import WATTS_MAX
+from esnode.cli.power._preview_advice import breaker_note, compute_bound_note, site_limit_warnings
 from esnode.cli.power.text import sentence_list
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.client import AgentEndpoint
@@ -12,7 +14,7 @@ from esnode.power.admin.budgets import BudgetPlan
 from esnode.power.admin.genesis import GenesisPlan
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
-from esnode.power.capacity._outlook import lifted
+from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity.model import Prediction
 from esnode.power.capacity.rack import (
     Demands,
@@ -23,11 +25,9 @@ from esnode.power.capacity.rack import (
     predict_rack_caps,
 )
 from esnode.power.site.changes import occupied_layout
-from esnode.sdk._demand import NodeReading
+from esnode.sdk._demand import NodeReading, known_demands
 from esnode.sdk._slowdown import (
-    Setting,
     floor_lines,
-    known_demands,
     predict_setting,
     read_slots,
     setting_of,
@@ -41,10 +41,12 @@ def genesis_slowdown(
     machines: Sequence[InventoryNode],
     plan: GenesisPlan,
     peak_watts: int | None = None,
+    rating_watts: int | None = None,
 ) -> str:
     """Describe the effect of a rack's first budget."""
     layout = Layout(margin_ppm=plan.genesis.margin_ppm, slots=plan.genesis.slots)
-    return _describe(socket, machines, None, Setting(layout, plan.genesis.budget_watts, peak_watts))
+    after = Setting(layout, plan.genesis.budget_watts, peak_watts)
+    return _describe(socket, machines, None, after, rating_watts=rating_watts)
 
 
 def budget_slowdown(
@@ -52,12 +54,15 @@ def budget_slowdown(
     machines: Sequence[InventoryNode],
     config: DomainConfig,
     plan: BudgetPlan,
+    rating_watts: int | None = None,
 ) -> str:
     """Describe the effect of a new budget."""
     layout = occupied_layout(config)
     before = setting_of(config)
     after = Setting(layout, plan.new_watts, plan.command.peak_watts)
-    return _describe(socket, machines, None if config.is_removed else before, after, config)
+    return _describe(
+        socket, machines, None if config.is_removed else before, after, config, rating_watts
+    )
 
 
 def change_slowdown(
@@ -138,18 +143,23 @@ def _describe(
     before: Setting | None,
     after: Setting,
     config: DomainConfig | None = None,
+    rating_watts: int | None = None,
 ) -> str:
     readings = read_slots(socket, machines, after.layout)
     present = known_demands(readings)
     if not any(node.gpus for node in present.values()):
         unknown = "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
         return "\n".join((unknown, *_diskless_warning(readings)))
+    if before is None and any(reading.limited for reading in readings.values()):
+        before = Setting(after.layout, WATTS_MAX)
     full = "all GPUs busy" + (", empty slots filled" if empty_slot_count(after.layout) else "")
     rows = [
         [label, *_compared(before or after, after, present, is_full=is_full)]
         for label, is_full in (("present load", False), (full, True))
     ]
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
+    lines += compute_bound_note(after, present)
+    lines += breaker_note(after, present, rating_watts)
     if capped := [reading.name for reading in readings.values() if reading.capped_ratio]:
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
     if after.peak_watts and not is_metered(present):
@@ -173,7 +183,8 @@ def _describe(
             "node; without one, add up the parts' ratings. Set the result on every node, and "
             "restart the agents."
         )
-    return "\n".join((*lines, *_site_limit_warning(after, readings), *_diskless_warning(readings)))
+    lines += site_limit_warnings(after, readings, rating_watts)
+    return "\n".join((*lines, *_diskless_warning(readings)))
 
 
 def _diskless_warning(readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
@@ -183,21 +194,6 @@ def _diskless_warning(readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
             "cannot enforce a budget, and starts no jobs outside shadow mode. Move state_dir to "
             "persistent storage, or count the node as a static load."
         )
-
-
-def _site_limit_warning(setting: Setting, readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
-    if not (names := [one.name for one in readings.values() if one.limited]):
-        return
-    nodes = {key: one.limited or one.demand for key, one in readings.items() if one.demand}
-    kept, raised = (
-        predict_setting(setting, one, False).speed_ratio for one in (nodes, lifted(nodes))
-    )
-    points = round(100 * ((raised or 0) - (kept or 0)))
-    gain = f"; without them, the present load would run {points} points faster" * (points > 1)
-    yield (
-        f"! The site's own GPU limits stay in force on {sentence_list(names)}{gain}. Set "
-        "`power_raise_limits = true` to lift them once every node enforces."
-    )
 
 
 def _cells(prediction: Prediction) -> tuple[str, str]:

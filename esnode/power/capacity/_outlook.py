@@ -1,20 +1,24 @@
 """Compares esnode with the static caps that a site would really set, and chooses a set-up."""
 
+from bisect import bisect_left
 from collections.abc import Callable
 from functools import partial
 from math import inf
 from typing import NamedTuple
 
 from cluster.base.structs import replace
+from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX
 from esnode.power.capacity.comparison import Comparison, Method
 from esnode.power.capacity.demand import typical_meter
 from esnode.power.capacity.model import NodeDemand, Prediction
-from esnode.power.capacity.rack import Demands, is_metered
+from esnode.power.capacity.rack import Demands, empty_slot_count, is_metered
 
 GAIN_POINTS_MIN = 1
 """A smaller difference is within the model's error."""
+GROWTH_SPEED_RATIO = 0.98
+"""The mean speed at which added nodes are counted, in whole percent as the table shows it."""
 _PEAK_RATIOS = (1.05, 1.1, 1.15, 1.2, 1.25)
 """A North American breaker is rated for 1.25 times its continuous load."""
 _ENOUGH_RATIO = 0.003
@@ -73,10 +77,24 @@ class Outlook(Comparison):
         points = 100 * (first.speed_ratio - second.speed_ratio)
         return Gain(points, tuple(100 * (a - b) for a, b in pairs))
 
-    def best_method(self, *, is_peak_allowed: bool) -> Method | None:
-        """Return the set-up that beats tuned static caps on every curve, if any.
+    def added_nodes(self, method: Method) -> int | None:
+        """Return how many more nodes fit at `GROWTH_SPEED_RATIO`; None without a needed peak."""
+        if self._lacks_peak(method):
+            return None
 
-        A peak that the site has not allowed must double the gain.
+        def is_too_slow(added: int) -> bool:
+            return round(self.predict(method, added).speed_ratio or 0, 2) < GROWTH_SPEED_RATIO
+
+        if is_too_slow(0):
+            return 0
+        room = SLOTS_MAX - len(self.layout.slots) + empty_slot_count(self.layout)
+        return bisect_left(range(1, room + 1), True, key=is_too_slow)
+
+    def best_method(self, *, is_peak_allowed: bool) -> Method | None:
+        """Return the set-up that beats tuned static caps, if any.
+
+        It runs the present nodes faster on every curve, or else fits more nodes. A peak that the
+        site has not allowed must double the gain.
         """
 
         def points(method: Method) -> float:
@@ -88,7 +106,14 @@ class Outlook(Comparison):
         strict = points("strict")
         if points("peak") > strict + (GAIN_POINTS_MIN if is_peak_allowed else strict):
             return "peak"
-        return "strict" if strict else None
+        if strict:
+            return "strict"
+        tuned_nodes = self.added_nodes("tuned_static") or 0
+        strict_nodes = max(0, (self.added_nodes("strict") or 0) - tuned_nodes)
+        peak_nodes = (self.added_nodes("peak") or 0) - tuned_nodes
+        if peak_nodes > (strict_nodes if is_peak_allowed else 2 * strict_nodes):
+            return "peak"
+        return "strict" if strict_nodes else None
 
 
 def lifted(demands: Demands) -> Demands:

@@ -57,7 +57,7 @@ def test_page_gives_the_documented_results(tmp_path, capfd):
     output = "".join(capfd.readouterr())
     print(output)
     assert code == 0
-    row, floor = re.search(r"(all GPUs busy.*)\n +(desk needs.*)", PAGE).groups()
+    row, floor = re.search(r"(all GPUs busy.*\n.*)\n +(desk needs.*)", PAGE).groups()
     shown = " ".join(output.split())
     assert " ".join(row.split()) in shown
     assert shown.count(floor) == 2
@@ -159,3 +159,15 @@ def test_two_4090_keep_their_speed_and_each_obstacle_names_its_remedy(tmp_path):
         machine = Machine(tmp_path, agent)
         machine.wait_for_mean_limit(225)
         assert "before 0.6.0" in " ".join(machine.run("power", "explain", "desk").split())
+
+    (tmp_path / "esnode.toml").write_text("power_rest_watts = 425\n")
+    with agent_on(tmp_path, "rtx4090x2") as agent:
+        machine = Machine(tmp_path, agent)
+        machine.run("simulated", "load", "all", "1", "--kind=compute", "--past-gate")
+        wait_until(
+            lambda: min(gpu.performance_ratio for gpu in machine.truth().gpus) >= 0.9,
+            seconds=90,
+            why="compute-bound work keeps its speed",
+        )
+        machine.wait_for_mean_limit(412)
+        assert machine.truth(later_seconds=600).chassis_power_watts <= 1400

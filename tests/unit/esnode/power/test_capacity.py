@@ -194,7 +194,7 @@ def test_prediction_warns_while_the_budget_is_not_enforced(problem):
     document = describe_capacity("r01", layout(node_id(1)), 3000, None, readings, 0, problem)
     lines = render_capacity(document).splitlines()
     assert (f"! Rack r01: {problem}." in lines) == bool(problem)
-    assert lines[3].endswith("not enforced now") == bool(problem)
+    assert any(line.endswith("not enforced now") for line in lines) == bool(problem)
 
 
 def test_static_caps_give_an_idle_nodes_power_to_nobody():

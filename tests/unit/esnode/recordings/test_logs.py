@@ -120,10 +120,43 @@ def test_noisy_steady_draw_is_not_taken_for_a_cap(tmp_path):
 
 @pytest.mark.parametrize(
     ("budget", "advice"),
-    [("3.7kW", "set RACK 3700W`"), ("2.8kW", "set RACK 2800W --peak"), ("9kW", "would not help")],
+    [
+        ("3.7kW", "set RACK 3700W`"),
+        ("2.8kW", "set RACK 2800W --peak"),
+        ("9kW", "once you add nodes"),
+    ],
 )
 def test_recommendation_beats_tuned_static_caps(tmp_path, budget, advice):
     assert advice in run_on(tmp_path, log(lambda _: 680), f"--budget={budget}")
+
+
+def eight_servers(busy_count):
+    rng = random.Random(1)
+    rows = (
+        f"{1_790_000_010 + 15 * step},n{node},{gpu},"
+        f"{rng.randint(660, 680) if node < busy_count else 70}\n"
+        for step in range(8)
+        for node in range(8)
+        for gpu in range(8)
+    )
+    return {"log.csv": ("time,host,gpu,power\n" + "".join(rows)).encode()}
+
+
+def test_verdict_leads_with_the_nodes_that_can_be_added(tmp_path):
+    document = estimate_of(tmp_path, eight_servers(6), "--budget=70kW", "--add=4")
+
+    outlook = document["outlook"]
+    for method, count in outlook["added_nodes"].items():
+        speeds = [round(row[f"{method}_speed_ratio"], 2) for row in outlook["rows"]]
+        assert speeds[count] >= 0.98 > speeds[count + 1]
+    verdict = " ".join(render_capacity(document).split("\n\n")[1].split())
+    assert verdict.startswith("3 more nodes fit at 98% speed with a peak of 87.5 kW")
+    assert "tuned static caps fit 1 more at that speed" in verdict
+    assert "`esnode power budget set RACK 70000W --peak 87500W`" in verdict
+
+
+def test_fully_busy_rack_gets_no_recommendation(tmp_path):
+    assert "would not help" in run_on(tmp_path, eight_servers(8), "--budget=70kW")
 
 
 def test_folders_are_ranked_as_racks(tmp_path):

@@ -1,0 +1,116 @@
+"""What a preview adds to its table: the site's own limits, a peak, and compute-bound work."""
+
+from collections.abc import Iterator, Mapping
+from math import ceil
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack.ledger.commands import MILLION
+from cluster.rack.units import WATTS_MAX
+from esnode.cli.power.text import sentence_list
+from esnode.power.capacity._domain_part import Setting
+from esnode.power.capacity._outlook import lifted
+from esnode.power.capacity.rack import Demands, at_full_load, is_metered, node_slots
+from esnode.sdk._demand import NodeReading, known_demands
+from esnode.sdk._slowdown import predict_setting, slowdown_ratio
+from esnode.workloads.scheduler.curves import CURVES
+
+_NOTABLE_RATIO = 0.03
+_KEPT_RATIO = 0.99
+_PEAK_STEP_WATTS = 100
+
+
+def compute_bound_note(setting: Setting, demands: Demands) -> Iterator[str]:
+    """Give the slowdown of a job with `load: compute`, unless the site has measured its curve."""
+    if all(node.speed_curve for node in demands.values()):
+        return
+    curve = tuple((step / 20, CURVES["compute"].work_ratio(step / 20)) for step in range(21))
+    steep = {node_id: replace(node, speed_curve=curve) for node_id, node in demands.items()}
+    typical = slowdown_ratio(setting, demands, is_full=True) or 0.0
+    compute = slowdown_ratio(setting, steep, is_full=True) or 0.0
+    if compute > typical + _NOTABLE_RATIO:
+        yield (
+            "These figures are for typical training. Compute-bound work on every GPU slows by "
+            f"about {compute:.0%}."
+        )
+
+
+def breaker_note(setting: Setting, demands: Demands, rating_watts: int | None) -> Iterator[str]:
+    """Give the speed with the breaker's rating as the peak, if that is faster."""
+    if not rating_watts or rating_watts <= (setting.peak_watts or setting.budget_watts):
+        return
+    peaked = setting._replace(peak_watts=rating_watts)
+    effects = []
+    for load, is_full in (("at the present load", False), ("at full load", True)):
+        planned = slowdown_ratio(setting, demands, is_full)
+        possible = slowdown_ratio(peaked, demands, is_full)
+        if planned is not None and possible is not None and round(possible, 2) < round(planned, 2):
+            effects.append(f"{max(0.0, possible):.0%} {load}")
+    if effects:
+        yield f"With `--peak breaker`, the slowdown would be {' and '.join(effects)}."
+
+
+def site_limit_warnings(
+    setting: Setting, readings: Mapping[NodeId, NodeReading], rating_watts: int | None
+) -> Iterator[str]:
+    """Say whether the budget lowers the site's GPU limits, and what lifting them would gain."""
+    if not (names := [reading.name for reading in readings.values() if reading.limited]):
+        return
+    demands = known_demands(readings)
+    site_watts = _busy_watts(Setting(setting.layout, WATTS_MAX), demands)
+    planned_watts = _busy_watts(setting, demands)
+    if planned_watts < _KEPT_RATIO * site_watts:
+        yield (
+            f"! At full load, this lowers GPU limits from the site's {site_watts:,.0f} W to "
+            f"{planned_watts:,.0f} W. {_peak_advice(setting, readings, site_watts, rating_watts)}"
+        )
+    kept = predict_setting(setting, demands, is_full=False).speed_ratio or 0.0
+    raised = predict_setting(setting, lifted(demands), is_full=False).speed_ratio or 0.0
+    points = round(100 * (raised - kept))
+    gain = f"; without them, the present load would run {points} points faster" * (points > 1)
+    yield (
+        f"! The site's own GPU limits stay in force on {sentence_list(names)}{gain}. No GPU rises "
+        "above them unless you set `power_raise_limits = true` and every node enforces."
+    )
+
+
+def _busy_watts(setting: Setting, demands: Demands) -> float:
+    """Return the mean limit of the installed GPUs while all are busy."""
+    return predict_setting(setting, at_full_load(demands), is_full=False).gpu_watts or 0.0
+
+
+def _peak_advice(
+    setting: Setting,
+    readings: Mapping[NodeId, NodeReading],
+    site_watts: float,
+    rating_watts: int | None,
+) -> str:
+    """Name the peak that covers the site's limits, and say whether it would keep them."""
+    layout = setting.layout
+    slots = node_slots(layout)
+    highest = {
+        key: reading.demand.highest_watts for key, reading in readings.items() if reading.demand
+    }
+    above_floors = [
+        max(0.0, highest[slot.node_id] - slot.floor_watts)
+        for slot in slots
+        if slot.node_id and slot.node_id in highest
+    ]
+    allowed_watts = layout.charged_watts + sum(above_floors) * len(slots) / len(above_floors)
+    needed_watts = allowed_watts * MILLION / (MILLION - layout.charged_margin_ppm)
+    peak_watts = _PEAK_STEP_WATTS * ceil(needed_watts / _PEAK_STEP_WATTS)
+    opening = f"With the reserve, the site's limits already allow {allowed_watts / 1000:,.1f} kW"
+    option = f"`--peak {peak_watts / 1000:g}kW`"
+    demands = known_demands(readings)
+    if rating_watts and peak_watts > rating_watts:
+        return f"{opening}; a peak that keeps them would exceed the breaker's rating."
+    if not is_metered(demands):
+        return f"{opening}; {option} would permit them, but needs a meter on every node."
+    peaked_watts = _busy_watts(setting._replace(peak_watts=peak_watts), demands)
+    if peaked_watts >= _KEPT_RATIO * site_watts:
+        return f"{opening}; {option} keeps them, if the breaker can carry that."
+    return (
+        f"{opening}; {option} permits them, if the breaker can carry that. But by the present "
+        f"draw, the budget would still hold them to {peaked_watts:,.0f} W. Agents overestimate "
+        "that draw for some minutes after they start."
+    )

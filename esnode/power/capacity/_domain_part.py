@@ -1,0 +1,110 @@
+"""Predicts a rack's part of a row or feed: what the demand of the other racks leaves."""
+
+from collections.abc import Sequence
+from math import ceil
+from statistics import fmean
+from typing import NamedTuple
+
+from cluster.rack.ledger.commands import MILLION
+from cluster.rack.ledger.layout import Layout
+from esnode.power.capacity._outlook import lifted
+from esnode.power.capacity.model import NodeDemand, _gpu_watts_ratio, _limit_at_floor, _water_level
+from esnode.power.capacity.rack import (
+    Demands,
+    _known_nodes,
+    at_full_load,
+    is_metered,
+    node_slots,
+    thinned,
+)
+
+
+class Setting(NamedTuple):
+    """A layout under a budget."""
+
+    layout: Layout
+    budget_watts: int
+    peak_watts: int | None = None
+
+
+def rack_part(
+    rack: Setting, domain: Setting, others: Sequence[Setting], demands: Demands
+) -> Setting:
+    """Lower a rack's budget and peak to its part of a domain that it shares with `others`.
+
+    `demands` covers the domain. An unreadable node counts as fully busy.
+    """
+    busy = [node for node in at_full_load(lifted(demands)).values() if node.gpus]
+    if not busy:
+        return rack
+    known = thinned(lifted(demands))
+    nodes = {
+        slot.node_id: known.get(slot.node_id, busy[0])
+        for slot in node_slots(domain.layout)
+        if slot.node_id is not None
+    }
+    racks = [rack, *others]
+    if not is_metered(nodes):
+        domain = Setting(domain.layout, domain.budget_watts)
+    peak_watts = min(_caps_watts(rack), _part_watts(domain, racks, nodes, is_mean=False))
+    budget_watts = min(rack.budget_watts, peak_watts)
+    if domain.peak_watts:
+        budget_watts = min(budget_watts, _part_watts(domain, racks, nodes, is_mean=True))
+    return Setting(rack.layout, budget_watts, peak_watts if peak_watts > budget_watts else None)
+
+
+def _caps_watts(setting: Setting) -> int:
+    return setting.peak_watts or setting.budget_watts
+
+
+def _part_watts(
+    domain: Setting, racks: Sequence[Setting], demands: Demands, *, is_mean: bool
+) -> int:
+    """Return the first rack's part of the domain's caps or, with `is_mean`, of its metered draw."""
+    domain_pool = _Pool(domain, demands, is_mean=is_mean)
+    own, *others = (_Pool(rack, demands, is_mean=is_mean) for rack in racks)
+    taken = []
+    weights = []
+    for step in range(max(len(gpu.steps) for node in demands.values() for gpu in node.gpus)):
+        own_needs = own.needs(step)
+        other_needs = [need for pool in others for need in pool.needs(step)]
+        level = _water_level([*own_needs, *other_needs], domain_pool.watts)
+        taken.append(sum(min(need, level) for need in other_needs))
+        weights.append(1 + sum(own_needs))  # the part matters while the rack has work
+    spare_watts = max(0.0, domain_pool.watts - fmean(taken, weights) - own.unused_floor_watts)
+    layout = racks[0].layout
+    return ceil(
+        (layout.charged_watts + spare_watts) * MILLION / (MILLION - layout.charged_margin_ppm)
+    )
+
+
+class _Pool:
+    """The inlet watts that the GPUs under one budget share."""
+
+    def __init__(self, setting: Setting, demands: Demands, *, is_mean: bool) -> None:
+        self._nodes = list(_known_nodes(setting.layout, demands).values())
+        self._is_mean = is_mean
+        self.unused_floor_watts = sum(
+            node.floor_watts - node.meter.base_watts
+            for node in self._nodes
+            if is_mean and node.meter
+        )
+        bound_watts = setting.budget_watts if is_mean else _caps_watts(setting)
+        self.watts = max(0.0, setting.layout.spare_watts(bound_watts) + self.unused_floor_watts)
+
+    def needs(self, step: int) -> list[float]:
+        """Return what each GPU asks for, within this budget."""
+        needs = [need for node in self._nodes for need in self._node_needs(node, step)]
+        level = _water_level(needs, self.watts)
+        return [min(need, level) for need in needs]
+
+    def _node_needs(self, node: NodeDemand, step: int) -> list[float]:
+        demands = [gpu.steps[step % len(gpu.steps)] for gpu in node.gpus]
+        if self._is_mean and node.meter:
+            return [node.meter.slope * demand.watts for demand in demands]
+        ratio = _gpu_watts_ratio([node]) or 1.0
+        return [
+            max(0.0, max(demand.expected_watts, gpu.reserve_watts) - _limit_at_floor(node, gpu))
+            / ratio
+            for gpu, demand in zip(node.gpus, demands, strict=True)
+        ]

@@ -1,0 +1,118 @@
+"""A rack's part of a row, the advice in previews, and the premises of the capacity table."""
+
+import pytest
+
+from cluster.base.structs import replace
+from esnode.cli.power._preview_advice import breaker_note, compute_bound_note, site_limit_warnings
+from esnode.power.capacity._domain_part import Setting, rack_part
+from esnode.power.capacity.model import MeterLine
+from esnode.sdk._capacity_document import describe_capacity
+from esnode.sdk._demand import NodeReading, known_demands
+from esnode.sdk._predictions import _effect
+from esnode.sdk._slowdown import slowdown_ratio
+from tests.support.builders.cluster_known import node_id
+from tests.unit.esnode.power.test_capacity import layout, node
+
+OWN = node_id(1)
+OTHER = node_id(2)
+METER = MeterLine(600, 1.25)
+
+
+@pytest.mark.parametrize(
+    ("other_demand", "other_budget", "part_watts"),
+    [
+        pytest.param(700, 1600, 1250, id="busy"),
+        pytest.param(70, 1600, 1500, id="idle"),
+        pytest.param(280, 1600, 1400, id="light"),
+        pytest.param(700, 1050, 1450, id="held by its own budget"),
+        pytest.param(None, 1600, 1250, id="unreadable"),
+    ],
+)
+def test_rack_gets_what_its_neighbour_leaves_of_the_row(other_demand, other_budget, part_watts):
+    demands = {OWN: node(700)} | ({OTHER: node(other_demand)} if other_demand else {})
+    row = Setting(layout(OWN, OTHER), 2500)
+
+    part = rack_part(
+        Setting(layout(OWN), 1600), row, [Setting(layout(OTHER), other_budget)], demands
+    )
+
+    assert (part.budget_watts, part.peak_watts) == (part_watts, None)
+
+
+def test_rack_gets_the_unused_floor_of_its_neighbour_under_a_peak():
+    demands = {OWN: replace(node(700), meter=METER), OTHER: replace(node(80), meter=METER)}
+    rack, other = (Setting(layout(member), 1600, 2000) for member in demands)
+
+    part = rack_part(rack, Setting(layout(*demands), 2100, 2600), [other], demands)
+
+    assert (part.budget_watts, part.peak_watts) == (2100 - 700, 2600 - 1000)
+
+
+def site_limited(meter):
+    """A GPU that wants 630 W under a site's limit of 440 W, which allows 1,300 W at the inlet."""
+    free = replace(node(630), meter=meter)
+    limited = replace(free, gpus=(replace(free.gpus[0], ceiling_watts=440),))
+    narrowed = replace(
+        free, highest_watts=1300, gpus=(replace(node(440).gpus[0], highest_watts=440),)
+    )
+    return {OWN: NodeReading(name="n1", demand=narrowed, limited=limited)}
+
+
+@pytest.mark.parametrize(
+    ("meter", "rating_watts", "advice"),
+    [
+        (METER, None, "already allow 1.3 kW; `--peak 1.3kW` keeps them"),
+        (METER, 1290, "would exceed the breaker's rating"),
+        (None, None, "needs a meter on every node"),
+        (MeterLine(725, 1.25), None, "would still hold them to 420 W"),
+    ],
+)
+def test_preview_says_that_it_lowers_the_sites_limits(meter, rating_watts, advice):
+    warning, _ = site_limit_warnings(Setting(layout(OWN), 1250), site_limited(meter), rating_watts)
+
+    assert "from the site's 440 W to 400 W" in warning
+    assert advice in warning
+
+
+def test_advised_peak_ends_the_warning():
+    warnings = site_limit_warnings(Setting(layout(OWN), 1250, 1300), site_limited(METER), None)
+    assert "lowers" not in " ".join(warnings)
+
+
+def test_preview_report_and_capacity_agree_under_a_sites_limits():
+    readings = site_limited(METER)
+    setting = Setting(layout(OWN), 1250)
+
+    previewed = slowdown_ratio(setting, known_demands(readings), is_full=False)
+    reported = _effect(setting, 1250, readings)
+    (row,) = describe_capacity("r01", *setting, readings, 0)["outlook"]["rows"]
+
+    assert previewed == pytest.approx(1 - row["strict_speed_ratio"], abs=1e-3)
+    assert previewed == pytest.approx(reported["site_limits"]["kept_slowdown_ratio"], abs=1e-3)
+    assert reported["slowdown_ratio"] == pytest.approx(0.1, abs=0.01)
+
+
+def test_breaker_is_advised_as_a_peak_only_with_meters():
+    setting = Setting(layout(OWN), 1250)
+
+    (note,) = breaker_note(setting, {OWN: replace(node(500), meter=METER)}, 1560)
+
+    assert "`--peak breaker`, the slowdown would be 0% at the present load" in note
+    assert not list(breaker_note(setting, {OWN: node(500)}, 1560))
+
+
+def test_compute_bound_work_is_mentioned_only_if_it_slows_more():
+    assert "about 17%" in next(compute_bound_note(Setting(layout(OWN), 1480), {OWN: node(70)}))
+    assert not list(compute_bound_note(Setting(layout(OWN), 1625), {OWN: node(70)}))
+
+
+def test_capacity_table_has_the_limits_of_an_uncalibrated_agent():
+    reading = NodeReading(name="n1", demand=replace(node(700), meter=METER), is_calibrated=False)
+
+    outlook = describe_capacity("r01", layout(OWN), 1250, None, {OWN: reading}, 0)["outlook"]
+
+    (row,) = outlook["rows"]
+    (calibrated,) = outlook["alternatives"]
+    assert row["gpu_watts"] == 400
+    assert calibrated["case"] == "calibrated"
+    assert calibrated["strict_speed_ratio"] > row["strict_speed_ratio"]
