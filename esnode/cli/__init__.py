@@ -281,7 +281,7 @@ def cli(ctx: click.Context, /, **options: Any) -> None:
     """Telemetry, power budgets and job scheduling for GPU nodes.
 
     Every configuration key is also an option, before or after the command, and an environment
-    variable ESNODE_KEY; `esnode agent --help` lists them.
+    variable ESNODE_KEY; `esnode help --all agent` lists them.
 
     \b
     esnode agent --scrape-interval 1s

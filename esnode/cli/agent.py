@@ -18,11 +18,37 @@ from esnode.cli.shared.context import (
     socket_option,
     wants_color,
 )
+from esnode.cli.shared.groups import SHOWS_ALL
 from esnode.cli.shared.remote import require_local
 from esnode.config.load import ConfigError, LoadedConfig
 
+_COMMON_OPTIONS = (
+    "--live",
+    "--listen-address",
+    "--state-dir",
+    "--hardware",
+    "--log-level",
+    "--help",
+)
 
-@click.command()
+
+class _AgentCommand(click.Command):
+    """Lists the common options; `help --all` lists the option of every configuration key."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if ctx.meta.get(SHOWS_ALL):
+            super().format_options(ctx, formatter)
+            return
+        options = [
+            option for option in self.get_params(ctx) if set(option.opts) & set(_COMMON_OPTIONS)
+        ]
+        with formatter.section("Options"):
+            formatter.write_dl([row for option in options if (row := option.get_help_record(ctx))])
+        formatter.write_paragraph()
+        formatter.write_text("Every configuration key is an option: see `esnode help --all agent`.")
+
+
+@click.command(cls=_AgentCommand)
 @click.option("--live", is_flag=True, help="Show telemetry in a live table (see `status`).")
 @add_config_options(is_hidden=False)
 @click.pass_context

@@ -70,6 +70,11 @@ def check_user() -> Check:
     )
 
 
+def _denied_state() -> State:
+    """Kernels deny some optional sources to ordinary users by default, which is no fault."""
+    return "broken" if os.geteuid() == 0 else "missing"
+
+
 def check_energy_counters(sysfs: Path) -> Check:
     """Check that RAPL counters exist and are readable."""
     counters = sorted(sysfs.glob("class/powercap/*/energy_uj"))
@@ -83,7 +88,7 @@ def check_energy_counters(sysfs: Path) -> Check:
     if not any(os.access(counter, os.R_OK) for counter in counters):
         return Check(
             subject="energy counters",
-            state="broken",
+            state=_denied_state(),
             detail=f"{len(counters)} RAPL zones, none readable by uid {os.geteuid()}",
             advice="run as root or grant CAP_DAC_READ_SEARCH",
         )
@@ -150,7 +155,7 @@ def check_kernel_log(path: Path) -> Check:
     except PermissionError:
         return Check(
             subject=subject,
-            state="broken",
+            state=_denied_state(),
             detail=f"{path}: permission denied; Xids are read from the GPU driver only",
             advice="run as root or grant CAP_SYSLOG",
         )

@@ -100,10 +100,17 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
         echo(json.dumps(_document(checks), indent=2))
     else:
         echo_colored(fitted(render(checks, is_colored=wants_color(ctx)), indent=ADVICE_COLUMN))
+        echo(f"\n{_verdict(checks)}")
     if bundle_path is not None:
         _write_bundle(bundle_path, loaded.config, checks, reading, agent_url)
     if any(check.state == "broken" for check in checks):
         sys.exit(EXIT_DEGRADED)
+
+
+def _verdict(checks: list[Check]) -> str:
+    if broken := [check.subject.strip() for check in checks if check.state == "broken"]:
+        return fitted(f"Failed checks: {one_line(', '.join(broken))}.")
+    return "No check failed. The agent runs without the missing sources."
 
 
 def _check_config(ctx: click.Context) -> Iterator[Check]:

@@ -97,7 +97,7 @@ class Console(App[None]):
 
     def on_resize(self) -> None:
         """Lay the page out again."""
-        self.call_after_refresh(self._draw)
+        self.call_after_refresh(self._update)
 
     def plain_text(self) -> str:
         """Return the header and the page as text."""
@@ -116,6 +116,7 @@ class Console(App[None]):
         self._update()
 
     def _update(self) -> None:
+        self.navigation.is_narrow = self.size.width < chrome.WIDE_CELLS
         self.navigation.build()
         route = self.navigation.route
         opened = (one.id for one in (route.node, route.subject) if one)
@@ -139,7 +140,7 @@ class Console(App[None]):
         if self.store.entries[STATUS].error and MACHINE not in navigation.used:
             page = [list(Segment.apply_style(line, post_style=theme.MUTED)) for line in page]
         rows = zip_longest(chrome.sidebar(navigation, width), page, fillvalue=[theme.span("")])
-        body = [[*theme.fit(menu, indent), *line] for menu, line in rows]
+        body = [[*theme.fit(menu, indent), *line] if indent else line for menu, line in rows]
         self._header.show([chrome.header(self.store, navigation, width)])
         self._body.show([*banner, *body])
         prompt = [theme.span(f" {self._prompt[2 - width :]}█", theme.STRONG)]

@@ -17,7 +17,6 @@ from esnode.display.text import duration
 WIDE_CELLS = 110
 LATE_SECONDS = 5.0
 _SLOGAN_CELLS = 160
-_RAIL_CELLS = 3
 SIDEBAR_ROWS = ("NODE", *MENU[:8], "", "CLUSTER", *MENU[8:-1], "", "LOCAL", MENU[-1])
 KEYS = (
     ("↑ ↓  K J", "Previous or next screen or row"),
@@ -149,16 +148,18 @@ def warning(store: Store, navigation: Navigation, now: float) -> str:
 
 
 def sidebar_width(width: int, *, is_focused: bool = True) -> int:
-    """Return the sidebar's width. On a narrow terminal, it shows names only while it is focused."""
-    return 24 if width >= WIDE_CELLS else 14 if is_focused else _RAIL_CELLS
+    """Return the sidebar's width. On a narrow terminal, it is shown only while it is focused."""
+    return 24 if width >= WIDE_CELLS else 14 if is_focused else 0
 
 
 def sidebar(navigation: Navigation, width: int) -> list[Line]:
     """List the screens with their keys."""
     lines, cells = [], sidebar_width(width, is_focused=navigation.is_in_menu)
+    if not cells:
+        return []
     for name in SIDEBAR_ROWS:
         if name not in SCREENS:
-            lines.append([span(f" {name}" if cells > _RAIL_CELLS else "", theme.MUTED)])
+            lines.append([span(f" {name}", theme.MUTED)])
             continue
         screen, is_open = SCREENS[name], name == navigation.menu_entry
         label = f" {screen.title}" if width >= WIDE_CELLS else screen.short_title
@@ -166,7 +167,7 @@ def sidebar(navigation: Navigation, width: int) -> list[Line]:
             span(f"{'▶' if is_open else ' '}{screen.key} ", theme.ACCENT),
             span(label, theme.STRONG if is_open else theme.TEXT),
         ]
-        line = fit(line, cells - 1) if cells > _RAIL_CELLS else line[:1]
+        line = fit(line, cells - 1)
         lines.append(theme.highlighted(line) if is_open and navigation.is_in_menu else line)
     return lines
 
@@ -179,10 +180,10 @@ def row_hints(navigation: Navigation) -> list[tuple[str, str]]:
 def footer(navigation: Navigation, width: int) -> Line:
     """Show as many of the applicable keys as fit."""
     hints = [("↑↓", "Navigate"), ("→", "Select")] if navigation.is_in_menu else []
+    hints += [("←", "Screens")] if width < WIDE_CELLS and not navigation.is_in_menu else []
     hints += row_hints(navigation)
     hints += [("PgDn", "More")] if navigation.has_more else []
     hints += [("Esc", "Back")] if len(navigation.trail) > 1 else []
-    hints += [("←", "Screens")] if width < WIDE_CELLS and not navigation.is_in_menu else []
     hints += [("F5", "Refresh")]
     hints += [("/", "Filter"), ("s", "Sort")] if navigation.table else []
     right = _hints([("?", "Keys"), ("Q/F3", "Quit")])

@@ -24,6 +24,7 @@ class Navigation:
         self.toggled: set[str] = set()
         self.history_seconds = 3600
         self.used: set[Query] = set()
+        self.is_narrow = False
         self.has_more = False
         """Whether the page continues below the screen."""
         self._store = store
@@ -109,7 +110,9 @@ class Navigation:
 
     def build(self) -> None:
         """Rebuild the page from the latest documents."""
-        view = View(self._store, self.route, self.toggled, self.history_seconds)
+        view = View(
+            self._store, self.route, self.toggled, self.history_seconds, is_narrow=self.is_narrow
+        )
         screen = SCREENS[self.route.screen]
         try:
             self._page = screen.build(view)

@@ -45,6 +45,7 @@ POLICY = Query("/v1/policy", "esnode.policy_status/")
 EFFICIENCY = Query("/v1/efficiency", "esnode.efficiency/")
 EVENTS = Query("/v1/events", "esnode.events/")
 CLUSTER = Query("/v1/cluster", "esnode.cluster_status/")
+_CLUSTER_GPUS = Query("/v1/cluster/gpus", "esnode.cluster_gpus/")
 CLUSTER_JOBS = Query("/v1/cluster/jobs?all=1", "esnode.cluster_jobs/")
 DISCONNECTED = "disconnected"
 """The error code of a query whose `ssh` or `kubectl` connection failed."""
@@ -168,6 +169,8 @@ class View:
     used: set[Query] = field(default_factory=lambda: {STATUS})
     watched: set[Query] = field(default_factory=lambda: {CLUSTER})
     """The header and the banner need the cluster status on every screen."""
+    is_narrow: bool = False
+    """Whether the terminal is so small that a screen should put its essentials first."""
 
     def of_node(self, query: Query) -> Query:
         """Direct a query to the node that the user has opened."""

@@ -226,7 +226,8 @@ class ConditionMonitor:
             # The thermal state of a removed or replaced GPU never changes again.
             if (state.must_drain or state.must_leave) and (snapshot is None or state.gpu in names):
                 name = names.get(state.gpu, state.gpu)
-                message = f"GPU {name} is {state.word}: {'; '.join(state.lines[:1])}"
+                level = f"cooling down, was {state.word}" if state.is_cooling else state.word
+                message = f"GPU {name} is {level}: {'; '.join(state.lines[:1])}"
                 yield Condition.of(ConditionKind.GPU_TOO_HOT, message, state.gpu)
         shortfall = self.power_shortfall()
         self._short_since = _since(self._short_since, now, holds=shortfall is not None)

@@ -80,11 +80,11 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
                 has_passed = True
                 if caption:
                     caption(
-                        "Demo passed: the job resumed from its checkpoint and the budget held. "
+                        "Demo passed: the job resumed and the budget held. "
                         + (
                             f"Use --state-dir {state_dir} in commands."
                             if keep_running
-                            else "Try j, t and 2; q exits."
+                            else "j: jobs, t: events, q: quit"
                         )
                     )
                     signal.pause()
@@ -222,7 +222,10 @@ class _Tour:
             return next((entry for entry in found if entry["code"] == "gpu-overheating"), None)
 
         reported = self._wait(warning, "the GPU did not overheat")
-        self._narrate("`esnode cluster status` reports:", f"{machine.name}: {reported['text']}")
+        self._narrate(
+            "`esnode cluster status` reports:",
+            f"A GPU of {machine.name} overheated, so its agent is moving job train",
+        )
         text = warnings([cast("ClusterWarning", reported)], TableStyle(width=terminal_width()))
         echo(f"\n{text}\n")
 

@@ -1,6 +1,7 @@
 """The Agent Status screen."""
 
 from esnode.console.panels import Fact, Facts, Page
+from esnode.console.screens._draw import with_current_draw
 from esnode.console.screens.common import degradation, node_draw, state, with_gpu_indices
 from esnode.console.store import CLUSTER, STATUS, View
 from esnode.console.table import Table
@@ -48,7 +49,7 @@ def page(view: View) -> Page:
             f"{utc_text(scraped)}, {short_duration(fields.seconds_since(scraped))} ago",
         ),
         ("Degradation", degradation(status)),
-        ("Node draw", node_draw(status)),
+        ("Node draw", node_draw(with_current_draw(view))),
     ]
     sources = [
         row | {"target": with_gpu_indices(status, row["target"])} for row in status["sources"]

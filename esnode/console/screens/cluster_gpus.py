@@ -11,7 +11,7 @@ from esnode.console.screens import charts
 from esnode.console.screens.cluster import open_node
 from esnode.console.screens.common import cap_ignorers, few
 from esnode.console.screens.gpu import HOT_CELSIUS
-from esnode.console.store import CLUSTER, Query, Unavailable, View
+from esnode.console.store import _CLUSTER_GPUS, CLUSTER, Unavailable, View
 from esnode.console.table import Table
 from esnode.console.theme import GREEN, RED, level_of
 from esnode.display.columns import Row
@@ -20,7 +20,6 @@ from esnode.display.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
 if TYPE_CHECKING:
     from esnode.readings.schemas.gpus import ClusterGpus
 
-_GPUS = Query("/v1/cluster/gpus", "esnode.cluster_gpus/")
 _COLUMNS = [
     replace(column, keeps=6) if column.name == "STATE" else column for column in CLUSTER_GPU_COLUMNS
 ]
@@ -28,9 +27,9 @@ _COLUMNS = [
 
 def page(view: View) -> Page:
     """The GPUs of all nodes, with their jobs."""
-    document = cast("ClusterGpus", view.watch(_GPUS))
+    document = cast("ClusterGpus", view.watch(_CLUSTER_GPUS))
     if not document:
-        raise Unavailable(view.why_missing(_GPUS))
+        raise Unavailable(view.why_missing(_CLUSTER_GPUS))
     gpus = document["gpus"]
     scale = max((gpu["cap_watts"] or gpu["power_watts"] or 0 for gpu in gpus), default=0)
     alerts = [alert for alert in view.store.alerts[::-1] if alert["severity"] != "info"]

@@ -3,6 +3,7 @@
 from esnode.console.graphics import gauge
 from esnode.console.panels import Fact, Facts, Page
 from esnode.console.screens import charts
+from esnode.console.screens._draw import with_current_draw
 from esnode.console.screens.common import few, node_draw
 from esnode.console.store import EFFICIENCY, POLICY, View
 from esnode.console.table import Table
@@ -47,7 +48,7 @@ def page(view: View) -> Page:
         ("Energy saved", energy_text(find(savings, "node", "saved_joules"))),
     ]
     load: list[Fact] = [
-        ("Node draw", node_draw(status)),
+        ("Node draw", node_draw(with_current_draw(view))),
         ("Avg GPU draw", charts.GPU_DRAW.text(status)),
         *(
             (label, gauge(signal.read(status), 100, signal.text(status), warns=False))

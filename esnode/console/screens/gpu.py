@@ -1,8 +1,10 @@
 """The GPU & Power screen."""
 
+from cluster.base.structs import replace
 from esnode.console.graphics import Graphic, bar, gauge, sparkline
 from esnode.console.panels import Fact, Facts, Page
 from esnode.console.screens import charts
+from esnode.console.screens._draw import with_current_draw
 from esnode.console.screens.common import few, node_draw
 from esnode.console.store import JOBS, POWER, SCHEDULER, STATUS, View
 from esnode.console.table import Table
@@ -49,12 +51,12 @@ LOAD = (
 )
 _GPUS = (
     INDEX,
-    fields.text("MODEL", fields.gpu_model, keeps=3),
+    fields.text("MODEL", fields.gpu_model, keeps=4),
     *LOAD,
     fields.watts("CAP", "power_limit.enforced_watts"),
     fields.celsius("TEMP", "temperature_celsius"),
     fields.numeric("MHZ", "clock_sm_mhz", keeps=2),
-    fields.percent("FAN", "fan_percent", keeps=1),
+    fields.percent("FAN", "fan_percent", keeps=3),
     fields.text(
         "ECC", lambda row: "/".join(count(_ecc(row, e)) for e in ("corrected", "uncorrected"))
     ),
@@ -93,11 +95,20 @@ def gpu_table(view: View) -> Table:
     down += [f"{gpu['what']}: {gpu['reason']}" for gpu in find(status, "gpu_driver", "lost") or ()]
     reasons = [row["reason"] for row in status["sources"] if row["collector"] == "gpu"]
     version = find(status, "gpu_driver", "driver_version")
+    columns = list(_GPUS)
+    caption = f"driver {version}, ECC corrected/uncorrected" if version else ""
+    models = {fields.gpu_model(gpu) for gpu in status["gpus"]} - {""}
+    if view.is_narrow and len(models) == 1:
+        columns = [
+            replace(column, is_wide=True) if column.name == "MODEL" else column
+            for column in columns
+        ]
+        caption = models.pop() + (f", driver {version}" if version else "")
     return Table(
         "GPUs",
-        _GPUS,
+        columns,
         status["gpus"],
-        caption=f"driver {version}, ECC corrected/uncorrected" if version else "",
+        caption=caption,
         empty=" ".join(["No GPUs detected.", *reasons[:1]]),
         notes=few(down, "critical"),
         identity="uuid",
@@ -108,7 +119,8 @@ def gpu_table(view: View) -> Table:
 
 def node_power(view: View) -> list[Fact]:
     """The node's draw against its cap."""
-    status, power = view.status, view.get(view.of_node(POWER))
+    status = with_current_draw(view)
+    power = view.get(view.of_node(POWER))
     kinds = {condition["kind"] for condition in status.get("conditions") or ()}
     is_over = "power_cap_ignored" in kinds
     cap, highest = (find(power, "cap", f"{name}_watts") for name in ("in_force", "highest"))

@@ -27,12 +27,13 @@ def overview(view: View) -> Page:
     caption = (
         f"{status['hostname']}, region {region}, agent up {duration(status['uptime_seconds'])}"
     )
-    return [
+    gpus: Page = [[gpu.gpu_table(view)]] if status["gpus"] else []
+    host: Page = [
         [Facts("Host", _host(status), caption=caption), Facts("Power and GPUs", _power(view))],
         charts.charts(view, charts.CPU, charts.NODE_DRAW),
         charts.charts(view, charts.MEMORY, charts.GPU_UTIL),
-        [gpu.gpu_table(view)] if status["gpus"] else [],
     ]
+    return gpus + host if view.is_narrow else host + gpus
 
 
 def _host(status: NodeStatus) -> list[Fact]:

@@ -16,8 +16,9 @@ from esnode.console.panels import Chart, Fact, Facts, Page
 from esnode.console.screens import charts
 from esnode.console.screens.cluster import open_node
 from esnode.console.screens.common import cap_ignorers, few, overloaded_racks, watts_of
+from esnode.console.screens.gpu import HOT_CELSIUS
 from esnode.console.screens.site import site_tables
-from esnode.console.store import CLUSTER, POWER, STATUS, Document, Query, View
+from esnode.console.store import _CLUSTER_GPUS, CLUSTER, POWER, STATUS, Document, Query, View
 from esnode.console.table import Table
 from esnode.console.theme import Line, marked, span
 from esnode.display import fields
@@ -34,6 +35,8 @@ _ROW_LEVELS = STATE_WORDS | {"observing": "info"}
 EXPANDED_NODES_MAX = 4
 """In a rack of up to this size, the nodes' GPUs are shown from the start."""
 CHANGE_SECONDS = 10
+_GPU_DETAIL_NODES_MAX = 8
+"""Temperatures and jobs take a request to every node, so larger clusters omit them."""
 
 
 def _watts_column(name: str, key: str) -> Column:
@@ -58,6 +61,11 @@ _COLUMNS = (
     fields.text("SET BY", "set_by", keeps=7),
     fields.text("STATE", "state", keeps=6),
     fields.text("REASON", "why", is_wide=True),
+)
+_DETAILED_COLUMNS = (
+    *(replace(column, keeps=4) if column.name == "SET BY" else column for column in _COLUMNS),
+    fields.celsius("TEMP", "celsius", keeps=7),
+    fields.prose("JOB", "jobs", keeps=7, characters_min=8),
 )
 
 
@@ -85,7 +93,7 @@ def page(view: View) -> Page:
     cluster, notes = view.cluster, list[str]()
     if not cluster:
         rows = list(_devices(view, "", "", theme.ACCENT, notes))
-        return [[_table(rows, [view.why_missing(CLUSTER), *notes])]]
+        return [[_table(view, rows, [view.why_missing(CLUSTER), *notes])]]
     own = cluster["asked"]["rack"]
     rows, overloaded = [], overloaded_racks(view.store)
     for rack in sorted(cluster["racks"], key=lambda rack: rack["id"] != own):
@@ -97,14 +105,30 @@ def page(view: View) -> Page:
     charted = nodes if len(nodes) <= EXPANDED_NODES_MAX else []
     return [
         [_summary(view, own)],
-        [_table(rows, notes)],
+        [_table(view, rows, notes)],
         site_tables(view),
         [_chart(view, node) for node in charted],
         _rack_chart(view, own),
     ]
 
 
-def _table(rows: list[Document], notes: list[str]) -> Table:
+def _cluster_gpus(view: View) -> dict[str, Row]:
+    """Return the GPUs of a small cluster by UUID."""
+    if not (cluster := view.cluster):
+        return {}
+    counts = cluster["cluster"]["nodes"]
+    if counts["alive"] + counts["degraded"] + counts["suspect"] > _GPU_DETAIL_NODES_MAX:
+        return {}
+    return {gpu["uuid"]: gpu for gpu in view.get(_CLUSTER_GPUS).get("gpus", ())}
+
+
+def _level(row: Row) -> str:
+    if (row.get("celsius") or 0) > HOT_CELSIUS:
+        return "critical"
+    return _ROW_LEVELS.get(row["state"]) or theme.level_of(row["state"])
+
+
+def _table(view: View, rows: list[Document], notes: list[str]) -> Table:
     def enter(row: Row) -> Intent | None:
         return Expand(row["id"]) if row.get("has_children") else row.get("route")
 
@@ -113,11 +137,11 @@ def _table(rows: list[Document], notes: list[str]) -> Table:
 
     return Table(
         "Caps",
-        _COLUMNS,
+        _DETAILED_COLUMNS if _cluster_gpus(view) else _COLUMNS,
         rows,
-        caption=f"▲▼ cap change in the last {CHANGE_SECONDS} s",
+        caption="" if view.is_narrow else f"▲▼ cap change in the last {CHANGE_SECONDS} s",
         notes=few(list(dict.fromkeys(notes)), "info"),
-        level=lambda row: _ROW_LEVELS.get(row["state"]) or theme.level_of(row["state"]),
+        level=_level,
         graphics={"■ DRAW □ CAP": draw},
         needs_graphics=True,
         keys=[RowKey("enter", "Expand", enter), RowKey("o", "Open node", lambda r: r.get("route"))],
@@ -193,7 +217,8 @@ def _nodes(view: View, rack: str, notes: list[str]) -> Iterator[Document]:
         }
         if is_open:
             remote = "" if node["is_asked"] else node["id"]
-            devices = _devices(view, remote, f"    {node['name']} ", style, notes)
+            prefix = "   " if view.is_narrow else f"    {node['name']} "
+            devices = _devices(view, remote, prefix, style, notes)
             yield from (device | {"route": open_node(node)} for device in devices)
 
 
@@ -207,7 +232,9 @@ def _devices(
     if not power or (error and node):
         return
     devices: Iterable[Row] = power["devices"] or _uncapped(view.get(STATUS._replace(node=node)))
+    gpus = _cluster_gpus(view)
     for device in devices:
+        gpu = gpus.get(device["device"], {})
         is_refusing = device.get("is_refusing") or device.get("is_given_up")
         yield {
             "id": (node, device["device"]),
@@ -219,6 +246,8 @@ def _devices(
             "set_by": _set_by(device, has_budget=bool(power["currencies"])),
             "state": "refusing" if is_refusing else None,
             "why": device.get("refusal"),
+            "celsius": gpu.get("temperature_celsius"),
+            "jobs": ", ".join(gpu.get("jobs", ())) or None,
             "style": style,
         }
 
@@ -262,7 +291,9 @@ def _summary(view: View, rack: str) -> Facts:
     is_observed = is_only_observed(budget)
     word = "warning" if budget.get("is_shadow") else GRADE_WORDS.get(budget["grade"])
     text = f"{budget['budget_watts']:,} W, {budget['grade_reason']}"
-    budget = _with_predictions(view, budget) if is_observed else budget
+    budget = (
+        _with_predictions(view, budget) if is_observed else _with_table_figures(view, rack, budget)
+    )
     is_predicted = any(slot.get("predicted_cap_watts") for slot in budget["slots"])
     bar = "Caps" if not is_observed else "Predicted" if is_predicted else "Floors"
     facts: list[Fact] = [
@@ -275,12 +306,34 @@ def _summary(view: View, rack: str) -> Facts:
         ),
         (bar, partial(_shares, budget, is_legend=False)),
         ("", partial(_shares, budget, is_legend=True)),
-        *_headroom_facts(budget),
+        *(() if view.is_narrow else _headroom_facts(budget)),
         *_meter_facts(view),
         *(("Alarm", marked(alarm, "critical")) for alarm in budget["alarms"][:2]),
     ]
     caption = f"caps {number(budget['caps_watts'], ' W')}, margin {budget['margin_ratio']:.0%}"
+    if view.is_narrow:
+        caption += "".join(f", {name} {watts:,} W" for name, watts, _ in headroom_parts(budget)[:1])
     return Facts(title, facts, caption=caption)
+
+
+def _with_table_figures(view: View, rack: str, budget: DomainStatus) -> DomainStatus:
+    """Take the caps from the table's document: while power moves, two documents differ."""
+    nodes = view.require_cluster()["nodes"]
+    caps = {
+        node["id"]: watts_of(node, "cap")
+        for node in nodes
+        if node["rack"] == rack and node["state"] in ("alive", "degraded")
+    }
+    slots = [slot.copy() for slot in budget["slots"]]
+    total = budget["caps_watts"]
+    for slot in slots:
+        cap = caps.get(slot["node_id"] or "")
+        if cap is None or slot["cap_watts"] is None:
+            continue
+        if total is not None:
+            total += round(cap) - slot["cap_watts"]
+        slot["cap_watts"] = round(cap)
+    return {**budget, "slots": slots, "caps_watts": total}
 
 
 def _with_predictions(view: View, budget: DomainStatus) -> DomainStatus:

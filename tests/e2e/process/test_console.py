@@ -11,6 +11,7 @@ import pytest
 from esnode.cli.demo.cluster import running_demo
 from esnode.cli.demo.power import DemoRacks
 from esnode.client import AgentForbids, request_document
+from esnode.console.screens import SCREENS
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 from esnode.workloads._process.processes import start_ticks
@@ -112,6 +113,7 @@ def test_every_screen_renders_without_gpu_or_color_at_80x24(tmp_path_factory, re
         "p": "Caps", "v": "GPUs", "a": "Alerts",
         "j": "No jobs", "t": "newest first", "n": "running, pid", "6": "[Y]",
     }  # fmt: skip
+    titles = {screen.key: screen.title for screen in SCREENS.values()}
     with (
         running_agent(folder, "--enable-gpu=false", **environment) as agent,
         console(folder, agent.state_dir, size=(80, 24), NO_COLOR="1") as terminal,
@@ -119,7 +121,7 @@ def test_every_screen_renders_without_gpu_or_color_at_80x24(tmp_path_factory, re
         terminal.sees("● ONLINE")
         for key, text in screens.items():
             terminal.press(key)
-            terminal.sees(f"▶{key}", text)
+            terminal.sees(f"/ {titles[key]}"[:12], text)
             assert not re.search(r"[\[;][34]8;", terminal.tmux("capture-pane", "-p", "-e"))
         terminal.press("Right")
         confirm(terminal, "Space", "enable_cpu = false")

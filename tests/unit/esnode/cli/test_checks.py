@@ -11,6 +11,7 @@ from esnode.cli.checks import (
     check_clock,
     check_energy_counters,
     check_graphics_cards,
+    check_kernel_log,
     check_nvidia_module,
     check_port,
     check_state_dir,
@@ -166,3 +167,13 @@ def test_clock_check_reports_the_clock_source(tmp_path: Path) -> None:
 
     assert clock_is_synchronised() in (True, False, None)
     assert check_clock(sysfs).detail.startswith("source tsc; ")
+
+
+@pytest.mark.skipif(os.geteuid() == 0, reason="root can read every file")
+def test_sources_that_only_root_may_read_are_not_broken(tmp_path: Path) -> None:
+    counter = tmp_path / "class/powercap/intel-rapl:0/energy_uj"
+    counter.parent.mkdir(parents=True)
+    counter.touch(mode=0)
+
+    assert check_energy_counters(tmp_path).state == "missing"
+    assert check_kernel_log(counter).state == "missing"

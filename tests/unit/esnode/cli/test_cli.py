@@ -405,3 +405,10 @@ def test_closed_streams_are_no_failure(words: tuple[str, ...], code: int) -> Non
 
     assert "Traceback" not in done.stderr
     assert done.returncode == code
+
+
+def test_agent_help_is_short_and_points_to_every_option() -> None:
+    short = run("agent", "--help").output
+    assert len(short.splitlines()) < 40
+    assert "esnode help --all agent" in short
+    assert "--tls-key-path" in run("help", "--all", "agent").output

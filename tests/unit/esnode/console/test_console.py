@@ -461,3 +461,29 @@ def test_spikes_are_refreshed_every_minute(backend):
     navigation = Navigation(store, "overview", is_readonly=False)
     navigation.build()
     assert [each.seconds for each in navigation.used if each.window_seconds == charts.DAY] == [60]
+
+
+def test_node_draw_is_one_figure_while_the_meter_is_late(backend):
+    backend.documents["/status"]["node_power_watts"] = 1512
+    backend.documents["/v1/power"]["cap"] |= {"draw_watts": 726, "in_force_watts": 1447}
+    for screen in ("overview", "gpu", "efficiency", "agent"):
+        assert "726 W" in line_of(drawn(backend, screen), "Node draw")
+
+
+@on_asyncio
+async def test_small_terminal_shows_model_fan_temperature_and_job(backend):
+    gpu = backend.documents["/status"]["gpus"][0]
+    gpu["fan_percent"] = 47
+    listed = {"uuid": gpu["uuid"], "temperature_celsius": 87, "jobs": ["train"]}
+    backend.documents |= {"/v1/cluster": cluster_of(3), "/v1/cluster/gpus": {"gpus": [listed]}}
+    async with piloted(backend, (80, 24)) as console:
+        await console.sees("/ Overview", "H100", "THROTTLE")
+        await console.press("2")
+        await console.sees("H100", "FAN", "47%", "Processes")
+        await console.press("p")
+        await console.sees("87°C  train", "← Screens")
+        assert console.line("87°C").startswith("┃  ✗")
+
+
+def test_power_screen_of_a_large_cluster_requests_no_gpu_list(backend):
+    assert "/v1/cluster/gpus" not in {query.path for query in opened(backend, "power").used}
