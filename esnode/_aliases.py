@@ -333,7 +333,8 @@ MODULES = {
     "esnode.power.limits.arbiter": "esnode.power.plan.arbiter",
     "esnode.power.limits.compliance": "esnode.power.measure.compliance",
     "esnode.power.limits.external_writers": "esnode.power.plan.external_writers",
-    "esnode.power.limits.forecast": "esnode.power.measure.demand.forecast",
+    "esnode.power.limits.forecast": "esnode.power.measure.demand._legacy.forecast",
+    "esnode.power.measure.demand.forecast": "esnode.power.measure.demand._legacy.forecast",
     "esnode.power.limits.gang_demand": "esnode.power._legacy",
     "esnode.power.limits.originals": "esnode.power.plan.originals",
     "esnode.power.limits.rejected_raises": "esnode.power.plan.rejected_raises",
@@ -1350,6 +1351,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Gate": "PowerGate",
     },
     "esnode.power.plan.split": {
+        "limit_at_value": "esnode.power._legacy:limit_at_value",
         "Chassis": "esnode.power.measure.supply:Chassis",
     },
     "esnode.power.governor": {
@@ -1389,6 +1391,9 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.power.measure.uncapped_estimate": {
         "Rest": "UncappedLoadEstimator",
+    },
+    "esnode.power.measure.demand.serving_reserve": {
+        "ServingReserve": "esnode.power.measure.demand._legacy.serving_reserve:ServingReserve",
     },
     "esnode.power.measure.snapshot_loads": {
         "Learning": "esnode.power._legacy:UncappedLoadSampler",

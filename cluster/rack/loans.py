@@ -17,6 +17,8 @@ from cluster.rack.ledger.messages import AllowanceLoan
 
 _LENT_RATIO = 0.9
 """The rest covers the error of the lender's meter."""
+_LOAN_RATIO_MIN = 0.02
+"""A smaller part of the allowance is the regulator's tolerance, and is not worth a message."""
 _BORROWED_RATIO_MAX = 0.25
 """Relative to the borrower's own allowance."""
 _OWED_SECONDS_MAX = 0.9
@@ -44,6 +46,10 @@ class Loans:
             self._stamps[lender] = loan.stamp
             self._received_joules += loan.joules
 
+    def is_borrowing(self, allowance_watts: int) -> bool:
+        """Whether loans change the node's draw notably."""
+        return abs(self.borrowed_watts) > _LOAN_RATIO_MIN * allowance_watts
+
     def suspend(self) -> None:
         """Stop borrowing. What the node owes remains."""
         self.borrowed_watts = self._expected_watts = self._received_joules = 0.0
@@ -68,4 +74,6 @@ class Loans:
         self._expected_watts = min(most_watts, rate + (self._expected_watts - rate) * decay)
         trust = max(0.0, 1.0 - self._owed_joules / (_OWED_SECONDS_MAX * allowance_watts))
         self.borrowed_watts = trust * self._expected_watts - self._owed_joules / _REPAY_SECONDS
-        return max(0, int(_LENT_RATIO * spare_joules))
+        if spare_joules < _LOAN_RATIO_MIN * allowance_watts * elapsed:
+            return 0
+        return int(_LENT_RATIO * spare_joules)

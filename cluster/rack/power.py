@@ -108,7 +108,7 @@ class RackPower:
         self._loan_seconds = float("-inf")
         self._loans = Loans()
         self.may_lend = False
-        """Whether to lend unused allowance, as a node does that holds shares for a burst."""
+        """Whether to lend unused allowance."""
         self._floor_watts = 0
         self._floor_covered_seconds = inf
         self._reported: dict[PowerDomainId, PowerDemand] = {}
@@ -153,6 +153,7 @@ class RackPower:
             regulated = (one for one in self._domains.values() if one.is_regulated)
             if domain.is_regulated and all(one.accepts_loan(sender, now) for one in regulated):
                 self._loans.receive(sender, message)
+                domain.record_lender(sender, now)
         elif isinstance(message, RackReport):
             was_asking = domain.ledger.is_asking
             domain.handle_rack_report(sender, message, now)
@@ -290,6 +291,16 @@ class RackPower:
     def equal_watts(self) -> int:
         """The cap above the floor that equal shares would give this node."""
         return min((domain.equal_watts for domain in self._domains.values()), default=0)
+
+    @property
+    def equal_allowance_watts(self) -> int | None:
+        """The mean draw that equal shares would allow this node; None without a peak."""
+        allowances = (
+            int(domain.allowance_ratio * (self._floor_watts + domain.equal_watts))
+            for domain in self._domains.values()
+            if domain.is_regulated
+        )
+        return min(allowances, default=None)
 
     @property
     def is_above_equal_share(self) -> bool:
@@ -536,7 +547,7 @@ class RackPower:
             self._loans.suspend()
         else:
             own_watts = draw_watts - self._loans.borrowed_watts
-            if self.may_lend or self._loans.borrowed_watts:
+            if self._loans.is_borrowing(allowance):
                 self._loan_seconds = now
             is_busy = self._demand.is_busy and now - self._loan_seconds > _LOAN_SECONDS
             self._regulator.observe(

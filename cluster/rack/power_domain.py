@@ -4,6 +4,7 @@ import math
 import random
 from collections import Counter, deque
 from collections.abc import Container, Iterable, Mapping
+from math import inf
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
@@ -54,6 +55,8 @@ PROBE_RATIO = 0.05
 """Probability of attempting a transfer although the hardware last refused a lower cap."""
 GROWING_RATIO = 0.2
 """Fraction of the settle time during which a reservation may grow."""
+_LENDER_SECONDS = 2.5
+"""A peer gets no energy for this long after its own loan, so one lost message changes nothing."""
 _RESTART_RATIO = 2
 """Another transfer restarts the settle time of those reserved, so it must be this much larger."""
 COVER_WATTS_MIN = 5
@@ -131,6 +134,7 @@ class PowerDomain:
         """For each recent planned cut: until when meters may lag, and the shared watts before."""
         self._metered_cut: list[BroadcastEmergency] = []
         self._trade_due_seconds = now
+        self._lent_seconds: dict[NodeId, float] = {}
         self._transfer_started_seconds: dict[NodeId, float] = {}
         """Start time of each transfer, by recipient."""
 
@@ -401,17 +405,37 @@ class PowerDomain:
         return max(1, int(self.allowance_ratio * (floor_watts + above)) - self.cover_watts)
 
     def lend(self, joules: int, now: float) -> None:
-        """Divide unused energy among the nodes of this rack whose demand is not met."""
+        """Divide unused energy among the nodes of this rack whose demand is not met.
+
+        A node that pauses holds such a demand too, and shows that by lending. Such a lender gets an
+        empty loan, which only tells it that this node needs no energy either.
+        """
         state, row = self.ledger.state, self.ledger.row(now)
-        if row is None or not self._may_lend_or_borrow:
+        if not joules or row is None or not self._may_lend_or_borrow:
             return
         short = self.rebalancer.short_watts(
             row, state.members, self._shared_watts, now, last_in=state.last_in
         )
-        to = tuple(one for one in short if one != row.node_id and not self.exchange.is_remote(one))
-        if to and joules >= len(to):
-            loan = AllowanceLoan(stamp=row.stamp, joules=joules // len(to))
-            self._effects.append(SendMessage(to=to, currency=self.domain_id, message=loan))
+        peers = [
+            peer for peer in short if peer != row.node_id and not self.exchange.is_remote(peer)
+        ]
+        lenders = tuple(
+            peer for peer in peers if now - self._lent_seconds.get(peer, -inf) < _LENDER_SECONDS
+        )
+        borrowers = tuple(peer for peer in peers if peer not in lenders)
+        for recipients, total_joules in (
+            (borrowers, joules),
+            (lenders, 0),
+        ):
+            if recipients:
+                loan = AllowanceLoan(stamp=row.stamp, joules=total_joules // len(recipients))
+                self._effects.append(
+                    SendMessage(to=recipients, currency=self.domain_id, message=loan)
+                )
+
+    def record_lender(self, lender: NodeId, now: float) -> None:
+        """Note that a member has energy to spare."""
+        self._lent_seconds[lender] = now
 
     def accepts_loan(self, lender: NodeId, now: float) -> bool:
         """Whether a node's allowance is a part of the same budget as this node's."""

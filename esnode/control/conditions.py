@@ -278,9 +278,10 @@ class ConditionMonitor:
         return "; ".join(causes) or f"{', '.join(exceeding) or status.node} cannot draw less"
 
     def power_shortfall(self) -> tuple[int, int] | None:
-        """Return the node's demand and cap in watts, if the cap is well below the demand."""
+        """Return the node's demand and cap in watts, if a cap well below that throttles it."""
         governor = self.power.governor
-        if governor is None:
+        writer = self.power.limits.writer
+        if governor is None or writer is None or not writer.devices.draws.is_throttled:
             return None
         view = governor.power.view(self.power.deps.clock())
         if view.actuator.in_force_watts is None:

@@ -55,6 +55,24 @@ def plan_reserves(
     if setting != AUTO:
         request = _request("`power_serving_reserve`", setting)
         requests = dict.fromkeys((gpu.uuid for gpu in snapshot.gpus), request)
+    for workload in workloads:
+        choice = _choice_of(workload)
+        for gpu in workload.gpus:
+            if choice == "on":  # keeps the size that the node has set
+                requests.setdefault(gpu, _request(f"job {workload.name}", choice))
+            elif isinstance(choice, int):
+                requests[gpu] = _request(f"job {workload.name}", choice)
+    for gpu in _short_hold_gpus(snapshot, workloads, setting):
+        requests.pop(gpu, None)
+    return requests
+
+
+def _short_hold_gpus(
+    snapshot: Snapshot, workloads: Sequence[Workload], setting: Reserve
+) -> set[str]:
+    """Return the GPUs for which the node, or every job on them, has chosen ``off``."""
+    if setting == OFF:
+        return {gpu.uuid for gpu in snapshot.gpus}
     choices = [(workload, _choice_of(workload)) for workload in workloads]
     wanted = {  # a service beside a job, such as an exporter, has no say
         gpu
@@ -62,15 +80,8 @@ def plan_reserves(
         if choice != OFF and (workload.job or workload.tracked or workload.app)
         for gpu in workload.gpus
     }
-    for workload, choice in choices:
-        for gpu in workload.gpus:
-            if choice == "on":  # keeps the size that the node has set
-                requests.setdefault(gpu, _request(f"job {workload.name}", choice))
-            elif isinstance(choice, int):
-                requests[gpu] = _request(f"job {workload.name}", choice)
-            elif choice == OFF and gpu not in wanted:  # other users of the GPU may want it
-                requests.pop(gpu, None)
-    return requests
+    declined = {gpu for workload, choice in choices if choice == OFF for gpu in workload.gpus}
+    return declined - wanted
 
 
 def _is_decode_only(app: AppReading) -> bool:

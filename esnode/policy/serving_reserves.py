@@ -12,7 +12,7 @@ from cluster.base.structs import replace
 from cluster.rack.migration.messages import printable
 from esnode.control.executor import ActionExecutor
 from esnode.inputs.reserve import AUTO, Reserve
-from esnode.policy.serving_plan import plan_reserves, server_gpus
+from esnode.policy.serving_plan import _short_hold_gpus, plan_reserves, server_gpus
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.readings.snapshot import AppState, Snapshot
@@ -69,15 +69,18 @@ class ServingReserves:
         } | {app.endpoint: (app, now) for app in snapshot.app.endpoints}
         has_jobs = self._jobs.is_any_held or (scheduler and scheduler.jobs.running)
         requests = {}
+        short_holds = set[str]()
         if self._servers or has_jobs or self._setting() != AUTO:
             app = AppState(endpoints=tuple(app for app, _ in self._servers.values()))
             workloads = self._workloads(snapshot, app.endpoints)
             snapshot = replace(snapshot, app=app)
             requests = plan_reserves(snapshot, workloads, self._setting())
+            short_holds = _short_hold_gpus(snapshot, workloads, self._setting())
             if now - self._checked_seconds >= _PLACEMENT_SECONDS and self._setting() == AUTO:
                 self._checked_seconds = now
                 self._warn_unplaced(server_gpus(snapshot, workloads) if workloads else {})
         hardware.devices.draws.set_reserves(requests)
+        hardware.devices.draws.set_short_holds(short_holds)
 
     def _workloads(self, snapshot: Snapshot, servers: "Sequence[AppReading]") -> list[Workload]:
         """Match the node's workloads with the servers, which include briefly silent ones."""

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 
 from cluster.base.structs import replace
-from esnode.power.measure.demand.forecast import DemandCurve, RecentLoad
+from esnode.power.measure.demand._legacy.forecast import DemandCurve, RecentLoad
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.snapshot_loads import FRESH_SECONDS
 from esnode.power.measure.supply import Efficiency
@@ -14,6 +14,15 @@ from esnode.readings.snapshot import Snapshot
 
 STILL_RATIO = 0.03
 """Maximum relative change between samples for a draw to count as steady."""
+
+
+def limit_at_value(part: NodePart, value: float) -> float:
+    """Return the highest limit at which a watt is worth more than `value` to this device."""
+    if not part.is_settable:
+        return part.range.maximum_watts
+    lowest, highest = part.range.minimum_watts, part.range.maximum_watts
+    curve = part.curve or DemandCurve.saturated(lowest, highest)
+    return min(max(curve.watts_at(value), lowest), highest)
 
 
 def held_back_watts(

@@ -79,7 +79,11 @@ def count_power(
             for name, domain in domains.items()
             for guarantee in Guarantee
         ),
-        serving_reserve_watts=sum(one.reserve.watts for one in status.devices if one.reserve)
+        serving_reserve_watts=sum(
+            min(device.reserve.watts, device.enforced_watts or device.reserve.watts)
+            for device in status.devices
+            if device.reserve
+        )
         if status.devices
         else None,
         allowance_watts=None if view is None else view.allowance_watts,

@@ -1,8 +1,8 @@
 """A simulated agent on H100s that play a demand trace.
 
 The agent's own estimator, ledger, split and setter run with default settings. They see what the
-sensors show: each GPU's draw and throttle flag, and the node's meter. They never see the demand,
-and are not told how the sensors err.
+sensors show: each GPU's draw, throttle flag and processes, and the node's meter. They never see the
+demand, and are not told how the sensors err.
 """
 
 import math
@@ -14,12 +14,12 @@ from esnode.drivers.limits.base import FoundDevices
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, GpuSensors, Sensors, SimulatedMeter
 from esnode.inputs.reserve import AUTO, Reserve
-from esnode.policy.serving_plan import plan_reserves
+from esnode.policy.serving_plan import _short_hold_gpus, plan_reserves
 from esnode.power.enforce.cap_link import CapLink
 from esnode.power.measure.uncapped_bound import EFFICIENCY
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
-from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuReading
+from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuProcess, GpuReading
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 from esnode.workloads._inventory.workloads import list_workloads
@@ -32,6 +32,7 @@ _SNAPSHOT_SECONDS = 1.0
 _SNAPSHOT_AGE_SECONDS = 0.5
 """Collection and the tick are not aligned."""
 _METER_SAMPLE_SECONDS = 0.1
+_PROCESS = GpuProcess(pid=100, kind="compute", name="python", memory_used_bytes=None)
 
 
 def inlet_watts(gpu_watts: float, gpus: int) -> float:
@@ -64,6 +65,7 @@ class TraceGpus:
         self.limits_watts = list(self._requested)
         """The limits in force."""
         self.writes_total = 0
+        self.has_process: Callable[[int], bool] = lambda index: False
         self.has_meter = True
         self.extra_watts = 0.0
         """Inlet draw beyond the model, such as a load that the reserve does not cover."""
@@ -134,6 +136,7 @@ class TraceGpus:
             power_limit_min_watts=H100.limit_min_watts,
             power_limit_max_watts=H100.limit_max_watts,
             throttle_reasons=(SW_POWER_CAP,) if limit.is_held_back else (),
+            processes=(_PROCESS,) if self.has_process(index) else (),
         )
 
     def snapshot(self, now: float) -> Snapshot:
@@ -192,10 +195,10 @@ class TraceNode(CappingNode):
             snapshot = self.gpus.snapshot(self.now)
             await virtual_sleep(_SNAPSHOT_AGE_SECONDS)
             self._apply_limits()
-            if snapshot.app.endpoints:
-                requests = plan_reserves(
-                    snapshot, list_workloads(snapshot, ()), self.serving_reserve
-                )
-                link.writer.devices.draws.set_reserves(requests)
+            if snapshot.app.endpoints or self.serving_reserve != AUTO:
+                workloads = list_workloads(snapshot, ())
+                draws = link.writer.devices.draws
+                draws.set_reserves(plan_reserves(snapshot, workloads, self.serving_reserve))
+                draws.set_short_holds(_short_hold_gpus(snapshot, workloads, self.serving_reserve))
             self.alarms += link.observe(snapshot)
             await virtual_sleep(_SNAPSHOT_SECONDS - _SNAPSHOT_AGE_SECONDS)

@@ -20,6 +20,7 @@ from esnode.power.measure._reserve import default_reserve_watts
 from esnode.power.measure.supply import round_up
 from esnode.power.measure.uncapped_bound import EFFICIENCY
 from esnode.readings.limits import LimitRange
+from simulations.power._trace_processes import TraceProcesses
 from simulations.power.machine import Machine
 from simulations.power.node import Datagram, RowGossip
 from simulations.power.operator import FLOOR_WATTS, SimulatedOperator, rack_limit
@@ -57,6 +58,7 @@ class TraceRack:
     ) -> None:
         self.world = World(seed)
         self._trace, self._columns = trace, trace.nodes
+        self._processes = TraceProcesses(trace)
         self._chance = self.world.chance("network")
         self._last_sent: tuple[object, Datagram] = None, RowGossip((), 0)
         keys = KeyedHashKeyring()
@@ -105,7 +107,12 @@ class TraceRack:
 
     def _make_gpus(self, name: str, sensors: Sensors, rng: random.Random) -> TraceGpus:
         columns = self._columns[name]
-        return TraceGpus(self.world, len(columns), partial(self._demand, columns), sensors, rng)
+        gpus = TraceGpus(self.world, len(columns), partial(self._demand, columns), sensors, rng)
+        gpus.has_process = partial(self._has_process, columns)
+        return gpus
+
+    def _has_process(self, columns: Sequence[int], index: int) -> bool:
+        return self._processes.is_running(columns[index], self.world.now - _START_SECONDS)
 
     def _make_operator(
         self, budget_watts: int, slots: Mapping[str, NodeId], floor_watts: int

@@ -11,7 +11,6 @@ from esnode.drivers.simulated.demand_traces import DemandTrace, TraceColumn
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Sensors
 from esnode.readings.app import AppReading, TokenCount
-from esnode.readings.gpu import GpuProcess
 from esnode.readings.snapshot import AppState, GpuState, Snapshot
 from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack
@@ -29,7 +28,6 @@ LAYOUT = DemandTrace(
 )
 """The plant's GPUs and steps. Its demand depends on the limits."""
 _CLOCK_STEP_MEGAHERTZ = 15
-_WORKER = GpuProcess(pid=100, kind="compute", name="python", memory_used_bytes=None)
 
 
 class _PlantGpus(TraceGpus):
@@ -42,6 +40,7 @@ class _PlantGpus(TraceGpus):
         self.stepped_watts = [H100.limit_max_watts] * model.GPUS
         """The limits of the plant's last step."""
         super().__init__(world, model.GPUS, list, sensors, rng)
+        self.has_process = lambda index: True
 
     def _load(self, index: int) -> tuple[float, bool]:
         return model.load_of(self._plant.phases[self._node], self.stepped_watts[index])
@@ -50,7 +49,7 @@ class _PlantGpus(TraceGpus):
         return (self._load(index)[0] for index in range(model.GPUS))
 
     def snapshot(self, now: float) -> Snapshot:
-        """Add a server's processes and metrics."""
+        """Add a server's metrics."""
         snapshot, replica = super().snapshot(now), self._plant.nodes[self._node]
         if not isinstance(replica, model.Replica):
             return snapshot
@@ -66,7 +65,7 @@ class _PlantGpus(TraceGpus):
             requests_running=replica.requests - len(replica.waiting),
             requests_waiting=len(replica.waiting),
         )
-        gpus = tuple(map(_with_worker, snapshot.gpus))
+        gpus = tuple(map(_with_highest_clock, snapshot.gpus))
         return replace(snapshot, gpus=gpus, app=AppState(endpoints=(app,)))
 
     def _megahertz(self, index: int) -> int:
@@ -77,9 +76,9 @@ class _PlantGpus(TraceGpus):
         return round(megahertz / _CLOCK_STEP_MEGAHERTZ) * _CLOCK_STEP_MEGAHERTZ
 
 
-def _with_worker(gpu: GpuState) -> GpuState:
+def _with_highest_clock(gpu: GpuState) -> GpuState:
     assert gpu.reading is not None
-    reading = replace(gpu.reading, clock_sm_max_hertz=H100.clock_max_hertz, processes=(_WORKER,))
+    reading = replace(gpu.reading, clock_sm_max_hertz=H100.clock_max_hertz)
     return replace(gpu, reading=reading)
 
 

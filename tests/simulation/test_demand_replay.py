@@ -18,7 +18,8 @@ from esnode.drivers.simulated.demand_traces import (
 )
 from esnode.drivers.simulated.sensors import REALISTIC
 from esnode.power._legacy import GangDemand
-from esnode.power.measure.demand.forecast import DemandCurve, RecentLoad
+from esnode.power.measure.demand._hold import START_SECONDS
+from esnode.power.measure.demand._legacy.forecast import DemandCurve, RecentLoad
 from esnode.power.plan.split import NodePart
 from esnode.readings.limits import LimitRange
 from simulations import replay
@@ -70,11 +71,11 @@ def activity(rack):
     ],
 )
 def test_steady_load_causes_no_transfers_and_no_writes(loads, static_watts, ripple, peak_ratio):
-    trace = trace_of(130, *loads, ripple=ripple)
+    trace = trace_of(175, *loads, ripple=ripple)
     budget = budget_for(trace, static_watts)
     rack = TraceRack(trace, budget, peak_watts=peak_ratio and int(peak_ratio * budget))
     settled = []
-    rack.at(80, lambda: settled.append(activity(rack)))
+    rack.at(START_SECONDS + 80, lambda: settled.append(activity(rack)))
 
     rack.play()
 

@@ -137,7 +137,7 @@ def test_peers_keep_a_mean_limit_for_a_silent_node():
 
 
 def test_command_takes_a_meter(tmp_path, capsys):
-    trace, file = trace_of(25, 680, 70), tmp_path / "demand.csv"
+    trace, file = trace_of(25, 680, 680), tmp_path / "demand.csv"
     write_demand_trace(file, trace, trace.rows)
     words = ["demand", str(file), "--budget", "6kW", "--peak", "7.5kW", "--json"]
     works = []

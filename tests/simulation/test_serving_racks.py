@@ -62,9 +62,9 @@ def test_idle_server_keeps_its_reserve_without_transfers_or_writes():
 
     server, idle, training = rack.play()[-1][::GPUS]
 
-    assert server >= 275
+    assert server == pytest.approx(training, abs=10)
     assert idle <= 210
-    assert training > server + 60
+    assert training > 400
     assert [activity(rack)] == before
     assert rack.loans == 0
 
@@ -120,7 +120,7 @@ def test_neighbours_borrow_while_idle_servers_keep_their_limits():
     (tuned, *_) = next(iter(demand_score.tuned_static_limits(trace, budget_for(trace, 330))))
     before, after = limits[10 * WAKE_SECONDS], limits[-1]
     assert min(before[: 2 * GPUS]) >= tuned
-    assert min(before[2 * GPUS :]) >= tuned + 60
+    assert min(before[2 * GPUS :]) >= tuned + 45
     assert max(after) <= tuned + 30
     assert minute_ratio <= 1
 

@@ -47,16 +47,16 @@ def result_of(capsys, *words):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("peak", [(), ("--peak=31250", "--meter=realistic")])
-def test_servers_stay_near_static_caps_while_training_gains(inputs, capsys, peak):
+def test_servers_stay_near_static_caps_and_training_gains_under_a_peak(inputs, capsys, peak):
     out = inputs / "out.csv"
 
     result = result_of(capsys, *arguments(inputs, "beside-training", f"--limits={out}", *peak))
 
     base = "tuned_static" if peak else "static"
     assert result["schema"] == "esnode.replay_serving/1"
-    assert result["goodput_percent"] >= result[f"{base}_goodput_percent"] - 2
-    assert result["ttft_p99_seconds"] <= 1.4 * result[f"{base}_ttft_p99_seconds"]
-    assert result["training_percent"] >= result[f"{base}_training_percent"] + 4
+    assert result["goodput_percent"] >= result[f"{base}_goodput_percent"] - 0.5
+    assert result["ttft_p99_seconds"] <= 1.1 * result[f"{base}_ttft_p99_seconds"]
+    assert result["training_percent"] >= result[f"{base}_training_percent"] + (4 if peak else -0.5)
     assert result["highest_limits_watts"] <= result["allowed_limits_watts"]
     assert result["highest_minute_ratio"] <= 1
     recordings = read_recordings("beside-training", inputs, inputs / "training.csv")

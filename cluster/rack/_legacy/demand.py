@@ -1,6 +1,6 @@
 """A node-level demand estimator, kept for programs that import it.
 
-The agent uses `esnode.power.measure.demand.forecast` instead.
+The agent uses `esnode.power.measure.demand` instead.
 
 Demand follows a rising draw immediately. Throttled devices request their full headroom at once,
 because each transfer costs a settle time; a draw merely near the cap raises demand in steps. Demand

@@ -9,7 +9,7 @@ from typing import Literal, TypedDict
 from esnode.control.calibration._readings import DISK, EXIT, Phase, Reading, Readings
 from esnode.control.calibration.analysis import Result
 from esnode.power.measure.compliance import _STANDARD_ERRORS, _is_near_minimum
-from esnode.power.measure.demand.serving_reserve import _CLOCK_EXPONENT
+from esnode.power.measure.demand._gang_balance import CLOCK_EXPONENT
 from esnode.power.measure.node_meter_check import _STUCK_RATIO
 from esnode.power.measure.settling import ERROR_RATIO
 from esnode.readings._speed_curves import DEFAULT, Points
@@ -258,7 +258,7 @@ def _clocks(readings: Readings, result: Result | None) -> Finding:
         if high > 1.2 * low and fast <= slow:
             return False, f"a GPU ran at {slow:,.0f} MHz at {low} W, and {fast:,.0f} at {high} W"
         for watts, clock in points:
-            ratios.append(watts / min(1, clock / fastest) ** _CLOCK_EXPONENT / demand)
+            ratios.append(watts / min(1, clock / fastest) ** CLOCK_EXPONENT / demand)
             if watts >= BUDGET_RATIO_MIN * demand:
                 used.append(ratios[-1])
     if not ratios:

@@ -1,6 +1,6 @@
 """Explains a node's power cap in sentences, using only the power status document."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cluster.rack.domain_ids import is_rack_domain
@@ -10,7 +10,7 @@ from esnode.power.admin.inventory import Document, find, integer_of, number_of
 from esnode.power.admin.quantities import percent_text, watts_text
 
 PREFIX_DIGITS_MIN = 6
-_RESERVE_GROWN_RATIO = 1.2
+_PAUSED_RATIO = 0.8
 _RESERVE_MET_RATIO = 0.95
 """Smaller differences are not worth a transfer."""
 CLASS_WORDS = ("first", "second", "third", "last")
@@ -70,7 +70,9 @@ def explain(document: Document, text: str) -> list[str]:
         slot = _find_slot(entry, text)
         if slot is not None:
             is_own = is_own or slot.get("node") == own
-            sentences += _explain_domain(entry, slot, slot.get("node") or text, is_frozen)
+            name = slot.get("node") or text
+            is_paused = is_own and _is_paused(document.get("devices") or ())
+            sentences += _explain_domain(entry, slot, name, is_frozen, is_paused=is_paused)
     if not sentences and not is_own:
         known = sorted(
             {str(slot["node"]) for entry in document["currencies"] for slot in entry["slots"]
@@ -95,8 +97,23 @@ def _find_slot(domain: Mapping[str, Any], text: str) -> Mapping[str, Any] | None
     return None
 
 
+def _is_paused(devices: Sequence[Mapping[str, Any]]) -> bool:
+    """Whether every device is known to draw far less than its limit."""
+    loads = [
+        (number_of(device, "draw_watts"), integer_of(device, "limit_watts")) for device in devices
+    ]
+    return bool(loads) and all(
+        draw is not None and limit and draw < _PAUSED_RATIO * limit for draw, limit in loads
+    )
+
+
 def _explain_domain(
-    domain: Mapping[str, Any], slot: Mapping[str, Any], name: str, is_frozen: bool
+    domain: Mapping[str, Any],
+    slot: Mapping[str, Any],
+    name: str,
+    is_frozen: bool,
+    *,
+    is_paused: bool,
 ) -> list[str]:
     """Explain the node's allocation in one power domain."""
     domain_id, state = domain["currency"], str(slot["state"])
@@ -109,7 +126,13 @@ def _explain_domain(
     demand, priority = integer_of(slot, "demand_watts"), integer_of(slot, "priority")
     if share is not None and demand is not None and state != "missing":
         is_trading = state != "silent" and not is_frozen  # otherwise it keeps its unused power
-        sentences += [_explain_demand(share, demand, priority)] * (is_trading or demand > share)
+        if is_paused and demand > share:
+            sentences.append(
+                f"Not throttled at the moment. The demand of {watts_text(demand)} keeps power "
+                "ready for a model server, or for a job that is starting or has paused."
+            )
+        elif is_trading or demand > share:
+            sentences.append(_explain_demand(share, demand, priority))
     if slot.get("is_behind") is True:
         sentences.append(
             f"The node has not applied budget version {domain.get('version')} yet; until it does, "
@@ -263,19 +286,16 @@ def _is_capped_gpu(device: Mapping[str, Any]) -> bool:
 
 
 def _explain_reserve(reserve: Mapping[str, Any], limit_watts: int | None) -> str:
-    text = f"serving reserve of {watts_text(reserve['watts'])} each, for {reserve['reason']}"
     if reserve["burst_watts"]:
-        text += f"; a burst would draw up to {watts_text(reserve['burst_watts'])}"
+        return f"serving reserve of as much as a busy GPU gets, for {reserve['reason']}"
+    text = f"serving reserve of {watts_text(reserve['watts'])} each, for {reserve['reason']}"
     if limit_watts is not None and limit_watts < _RESERVE_MET_RATIO * reserve["watts"]:
         text += ". The limit is lower: a reserve gets no more than a busy GPU would"
-    elif (
-        limit_watts
-        and reserve["burst_watts"]
-        and limit_watts > _RESERVE_GROWN_RATIO * reserve["watts"]
-    ):
-        text += f". The limit in force is {watts_text(limit_watts)}: a reserve grows with the cap"
     return text
 
 
 def _remote_hint(asked: str) -> list[str]:
-    return [f"Reported by {asked}. For hardware details, query the node itself with --agent URL."]
+    return [
+        f"Reported by {asked}. For hardware details, query the node itself with --agent URL. "
+        "Its demand includes jobs that have paused, and are not throttled at the moment."
+    ]

@@ -15,13 +15,14 @@ from cluster.rack.rows import PowerDemand
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.power.plan._policy import CapPolicy
+from esnode.power.plan.draw_feedback import NodeDrawTracker
 from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.readings.snapshot import Snapshot
 
 REBALANCE_SECONDS = 1.0
 _PROBE_SECONDS = 3.0
 _STEADY_SECONDS = 10.0
-"""Polls slow down once no demand forecast has changed for this long."""
+"""Polls slow down once no demand has changed for this long."""
 _STEADY_DELAY_SECONDS = 0.8
 _BURST_WATTS = 100
 _STATIC_POLL_SECONDS, _RECOVERED_POLL_SECONDS = 0.7, 0.35
@@ -56,7 +57,7 @@ class CapLink:
     """The request that the next step writes."""
     _rebalanced_seconds: float = 0.0
     _reported_revision: int = 0
-    """The forecast behind the last demand report."""
+    """The demand revision of the last report."""
     _arranged_revision: int = 0
     _probe_due_seconds: float = 0.0
     _unmet_watts: int = 0
@@ -71,7 +72,7 @@ class CapLink:
     """A poll was slow. Until the next shows whether that lasts, no limit is moved."""
     _suspected_seconds: float = 0.0
     _changed: tuple[int, float] = (-1, 0.0)
-    """The latest forecast revision, and when it appeared."""
+    """The latest demand revision, and when it appeared."""
 
     def apply(self, policy: CapPolicy) -> None:
         """Give the planner, the actuator and the protocol core their parts of a policy."""
@@ -134,16 +135,12 @@ class CapLink:
         self._report_demand(self.estimator)
         tracker = self.estimator.tracker
         self.meter = tracker.meter
-        draws = self.writer.devices.draws
         if self.poll_delay_seconds and (
             self.writer.devices.chassis.rest_watts > chassis.rest_watts or self._has_burst()
         ):
             self.poll_delay_seconds = 0.0
             self.wake()
-        self.power.set_lending(
-            may_lend=bool(draws.reserves) and not self.writer.devices.policy.is_frozen
-        )
-        draws.set_lending(is_lending=self.power.budget_control(now) is not BudgetControl.CAP)
+        self._update_lending(tracker, now)
         self.power.set_draw_bound(tracker.bound_watts)
         self.execute(
             self.power.node_metered(
@@ -151,6 +148,18 @@ class CapLink:
             )
         )
         return (*alarms, _STATIC) if self._is_static else alarms
+
+    def _update_lending(self, tracker: NodeDrawTracker, now: float) -> None:
+        """Under a peak, work keeps the limits of tuned static caps, and unused energy is lent."""
+        devices = self.writer.devices
+        self.power.set_lending(may_lend=not devices.policy.is_frozen)
+        is_lending = self.power.budget_control(now) is not BudgetControl.CAP
+        devices.draws.set_lending(is_lending=is_lending)
+        allowance_watts = self.power.equal_allowance_watts
+        if allowance_watts and (
+            cap_watts := tracker.tuned_cap_watts(devices, allowance_watts, now)
+        ):
+            devices.draws.set_equal_limits(devices.equal_gpu_limits(cap_watts))
 
     def _has_burst(self) -> bool:
         """Whether telemetry has seen a burst before a poll did."""
@@ -237,7 +246,7 @@ class CapLink:
             self.report_demand()
 
     def _is_steady(self, now: float) -> bool:
-        """Whether nothing changes or settles, and no GPU serves requests, which come in bursts."""
+        """Whether nothing changes or settles."""
         devices, view = self.writer.devices, self.actuator.view(now)
         if devices.draws.forecast_revision != self._changed[0]:
             self._changed = devices.draws.forecast_revision, now
@@ -245,7 +254,7 @@ class CapLink:
             now - self._changed[1] >= _STEADY_SECONDS
             and not self._is_static  # a slow poll would expire during the longer pause
             and view.bound_watts == view.in_force_watts
-            and not (devices.is_raise_waiting or devices.draws.reserves)
+            and not devices.is_raise_waiting
         )
 
     async def _write(self, request: SetCap) -> None:

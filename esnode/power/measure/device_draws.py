@@ -4,17 +4,22 @@ Decisions use polls if a device reports its draw in them. Comparisons with the n
 snapshots, which sample meter and devices together.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from math import inf
+from typing import TYPE_CHECKING
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.compliance import ComplianceMonitor
-from esnode.power.measure.demand._lockstep import GpuUse, LockstepLoads
-from esnode.power.measure.demand.forecast import DemandCurve, DemandForecast, RecentLoad
-from esnode.power.measure.demand.serving_reserve import ReserveRequest, ServingReserve
+from esnode.power.measure.demand._gang_balance import GangBalance
+from esnode.power.measure.demand._gpu_uses import GpuUse
+from esnode.power.measure.demand._hold import HEADROOM_RATIO, HOLD_SECONDS, STEP_WATTS, DemandHold
+from esnode.power.measure.demand.serving_reserve import ReserveRequest, ReserveView
 from esnode.power.measure.settling import SettleTimeTracker
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.totals import sum_if_complete
+
+if TYPE_CHECKING:
+    from esnode.power.measure.demand._legacy.forecast import DemandCurve, RecentLoad
 
 POLL_AGE_SECONDS_MAX = 2.0
 """Fall back to the snapshot when the last poll is older than this."""
@@ -24,10 +29,16 @@ seconds to regain.
 """
 SIGNIFICANT_CHANGE_WATTS = 25.0
 """The smallest change in draw that `has_changed` reports."""
-_AT_LIMIT_RATIO = 0.95
-"""Without a throttle flag, a draw this close to the limit counts as throttled."""
-_FLICKER_SECONDS, _FLICKER_RATIO = 2.0, 0.99
-"""The flag can flicker: it holds this long while the draw stays this close to the limit."""
+_DECODE_RATIO = 0.35
+"""The demand of a worker that computes no prompts, as a part of its highest limit."""
+_DECODE_CLOCK_RATIO_MIN = 0.6
+"""Decode waits for memory, and loses little above this part of the highest SM clock."""
+_THROTTLED_SECONDS = 15.0
+"""A node still counts as throttled during a pause of this length."""
+_AT_LIMIT_RATIO = 0.97
+"""Without a throttle flag, a draw this close to the limit counts as throttled. A steady draw with
+its headroom must stay below that.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,8 +56,14 @@ class DeviceLoad:
     """Only snapshots have it."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Reserve:
+    request: ReserveRequest
+    view: ReserveView
+
+
 class DrawTracker:
-    """Tracks each device's draw and its compliance with limits."""
+    """Tracks each device's draw, its demand and its compliance with limits."""
 
     def __init__(self, settle_seconds: float) -> None:
         self.settling = SettleTimeTracker()
@@ -58,84 +75,134 @@ class DrawTracker:
         """Loads as last reported by `has_changed`."""
         self._lines: list[str] = []
         self._now_seconds = 0.0
-        self._forecasts: dict[str, DemandForecast] = {}
+        self._holds: dict[str, DemandHold] = {}
         self._limits: dict[str, int | None] = {}
-        self._flagged_seconds: dict[str, float] = {}
+        self._throttled_seconds = -inf
+        self._low_clock_seconds: dict[str, float] = {}
+        """When a limit last slowed each decode worker notably."""
+        self._equal_watts: Mapping[str, int] = {}
+        self._demands: Mapping[str, int | None] = {}
+        """The demands of the latest revision."""
         self.forecast_revision = 0
-        """Increases whenever a device's demand curve changes."""
-        self.lockstep = LockstepLoads()
-        self.reserves: Mapping[str, ServingReserve] = {}
+        """Increases whenever a device's demand changes."""
+        self.lockstep = GangBalance()
+        self.reserves: Mapping[str, _Reserve] = {}
         self.is_lending = False
-        """Whether other nodes can borrow the power that the reserves leave unused."""
+        """Whether other nodes can borrow the power that this node leaves unused."""
 
     def track(self, ranges: Iterable[LimitRange]) -> None:
-        """Forecast the demand of these devices."""
+        """Follow the demand of these devices."""
         for limits in ranges:
-            known = self._forecasts.get(limits.device)
+            known = self._holds.get(limits.device)
             if known is None or known.range != limits:
-                self._forecasts[limits.device] = DemandForecast(limits)
+                self._holds[limits.device] = DemandHold(limits)
 
-    def curve(self, device: str) -> DemandCurve | None:
-        """Return a device's demand forecast; None while its draw is unknown."""
-        load, forecast = self.snapshot_loads.get(device), self._forecasts.get(device)
+    def demand_watts(self, device: str) -> int | None:
+        """Return the limit that a device asks for; None while its draw is unknown."""
+        hold = self._holds.get(device)
+        load = self.snapshot_loads.get(device)
         is_known = self._is_polled(device) or (load is not None and load.draw_watts is not None)
-        curve = forecast.curve if forecast is not None and is_known else None
-        if curve is None or device not in self.reserves:
-            return curve and (self.lockstep.curve(device) or curve)
-        return self.reserves[device].adjust(curve, is_lending=self.is_lending)
+        if hold is None or not is_known or (watts := hold.watts) is None:
+            return None
+        if reserve := self.reserves.get(device):
+            is_slowed = self._now_seconds - self._low_clock_seconds.get(device, -inf) < HOLD_SECONDS
+            is_ceiling = reserve.request.is_decode_only and not is_slowed
+            watts = reserve.view.watts if is_ceiling else max(watts, reserve.view.watts)
+        if self.is_lending and hold.is_holding:
+            watts = max(watts, self._equal_watts.get(device, 0))
+        return watts
+
+    @property
+    def is_throttled(self) -> bool:
+        """Whether a limit has lately slowed a device. Held demand alone slows nothing."""
+        return self._now_seconds - self._throttled_seconds <= _THROTTLED_SECONDS
 
     def set_reserves(self, requests: Mapping[str, ReserveRequest]) -> None:
-        """Replace the serving reserves. One that is requested again keeps what it has learned."""
-        kept = {gpu: one for gpu, one in self.reserves.items() if one.request == requests.get(gpu)}
+        """Replace the serving reserves."""
         self.reserves = {
-            gpu: kept.get(gpu) or ServingReserve(request, self._forecasts[gpu].range)
+            gpu: _reserve(request, self._holds[gpu].range)
             for gpu, request in requests.items()
-            if gpu in self._forecasts
+            if gpu in self._holds
         }
+
+    def set_short_holds(self, gpus: Container[str]) -> None:
+        """Replace the GPUs that give up their watts after a few idle seconds."""
+        for device, hold in self._holds.items():
+            hold.is_short = device in gpus
 
     def set_lending(self, *, is_lending: bool) -> None:
-        """Record whether other nodes can borrow unused reserves."""
+        """Record whether other nodes can borrow unused power."""
         self.is_lending = is_lending
 
-    def set_uses(self, uses: Mapping[str, GpuUse]) -> None:
-        """Record each GPU's job. A server keeps its reserve, and an ended job leaves no demand."""
-        others = {gpu: use for gpu, use in uses.items() if gpu not in self.reserves}
-        for gpu in self.lockstep.set_uses(others):
-            self._forecasts[gpu] = DemandForecast(self._forecasts[gpu].range)
+    def set_equal_limits(self, limits_watts: Mapping[str, int]) -> None:
+        """Record what an equal share gives each GPU. While lending, work asks for at least that."""
+        if any(
+            abs(watts - self._equal_watts.get(gpu, 0)) >= STEP_WATTS
+            for gpu, watts in limits_watts.items()
+        ):
+            self._equal_watts = limits_watts
 
-    def recent_gpu_loads(self) -> dict[str, RecentLoad]:
-        """Return what the last seconds reveal about each GPU whose draw is known."""
+    def set_uses(self, uses: Mapping[str, GpuUse]) -> None:
+        """Record each GPU's work. CPUs hold their demand while any GPU does."""
+        self.lockstep.set_uses({gpu: use for gpu, use in uses.items() if gpu not in self.reserves})
+        gpus = [hold for hold in self._holds.values() if hold.range.kind == "gpu"]
+        for hold in gpus:
+            if hold.range.device in uses:
+                hold.set_use(uses[hold.range.device])
+        cpu_use = GpuUse(is_open=any(hold.is_holding for hold in gpus))
+        for hold in self._holds.values():
+            if hold.range.kind != "gpu":
+                hold.set_use(cpu_use)
+
+    def curve(self, device: str) -> "DemandCurve | None":
+        """Return `demand_watts` in its released form. The agent does not use it."""
+        from esnode.power.measure.demand._legacy.forecast import DemandCurve
+
+        if (watts := self.demand_watts(device)) is None:
+            return None
+        limits = self._holds[device].range
+        steps = limits.minimum_watts, watts, watts, limits.maximum_watts
+        return DemandCurve.of(steps, (1.0, 1.0, 0.0, 0.0))
+
+    def recent_gpu_loads(self) -> "dict[str, RecentLoad]":
+        """Return the GPUs' `loads` in their released form. The agent does not use it."""
+        from esnode.power.measure.demand._legacy.forecast import RecentLoad
+
         return {
-            device: forecast.recent
-            for device, forecast in self._forecasts.items()
-            if forecast.range.kind == "gpu" and self.curve(device) is not None
+            device: RecentLoad(
+                demand_watts=None if load.is_capped else HEADROOM_RATIO * load.draw_watts,
+                throttled_at_watts=load.draw_watts if load.is_capped else None,
+                range=self._holds[device].range,
+            )
+            for device, load in self.loads(self._holds).items()
+            if self._holds[device].range.kind == "gpu" and load.draw_watts is not None
         }
 
-    def _forecast(self, device: str, load: DeviceLoad, now: float) -> None:
-        forecast, limit = self._forecasts.get(device), self._limits.get(device)
-        if forecast is None or load.draw_watts is None:
+    def _record_demand(self, device: str, load: DeviceLoad, now: float) -> None:
+        hold = self._holds.get(device)
+        if hold is None or load.draw_watts is None:
             return
+        limit = self._limits.get(device)
         is_throttled = load.is_capped
-        if is_throttled:
-            self._flagged_seconds[device] = now
-        elif is_throttled is None:
+        if is_throttled is None:
             is_throttled = limit is not None and load.draw_watts >= _AT_LIMIT_RATIO * limit
-        elif limit is not None and now - self._flagged_seconds.get(device, -inf) < _FLICKER_SECONDS:
-            is_throttled = load.draw_watts >= _FLICKER_RATIO * limit
-        has_changed = forecast.observe(load.draw_watts, is_throttled=is_throttled, now=now)
-        if has_changed and self.lockstep.curve(device) is None:
-            self.forecast_revision += 1
+        hold.observe(load.draw_watts, is_throttled=is_throttled, now=now)
+        if not is_throttled:
+            return
+        self._throttled_seconds = now
         fastest = (self.snapshot_loads.get(device) or load).clock_max_hertz
-        ratio = load.clock_hertz / fastest if load.clock_hertz and fastest else None
-        throttled_watts = (limit or load.draw_watts) if is_throttled else None
-        self.lockstep.observe(forecast.range, load.draw_watts, throttled_watts, ratio, now)
-        if (reserve := self.reserves.get(device)) is not None:
-            if is_throttled and load.is_capped is False and fastest:
-                return  # the flag has flickered, so the poll has no clock
-            # A throttled GPU is at its limit, although its sensor may show a lower mean.
-            watts = max(load.draw_watts, limit or 0) if is_throttled else load.draw_watts
-            if reserve.observe(watts, is_throttled=is_throttled, clock_ratio=ratio, now=now):
-                self.forecast_revision += 1
+        clock_ratio = load.clock_hertz / fastest if load.clock_hertz and fastest else None
+        if clock_ratio:
+            self.lockstep.observe(hold.range, limit or load.draw_watts, clock_ratio, now)
+        is_decoding = device in self.reserves and self.reserves[device].request.is_decode_only
+        if is_decoding and (clock_ratio is None or clock_ratio < _DECODE_CLOCK_RATIO_MIN):
+            self._low_clock_seconds[device] = now
+
+    def _update_revision(self, now: float) -> None:
+        demands = {device: self.demand_watts(device) for device in self._holds}
+        if self.lockstep.update(now) or demands != self._demands:
+            self.forecast_revision += 1
+        self._demands = demands
 
     def seen(self, limits: Iterable[EnforcedLimit], now: float) -> None:
         """Record draws from a limit poll."""
@@ -157,10 +224,10 @@ class DrawTracker:
                 ]
                 self._polls[limit.device] = [*recent, (load, now)]
                 draws[limit.device] = (float(limit.draw_watts), 0.0)
-                self._forecast(limit.device, load, now)
+                self._record_demand(limit.device, load, now)
         self._check_draws(draws, now)
         if draws:
-            self.forecast_revision += self.lockstep.update(now)
+            self._update_revision(now)
 
     def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
         """Record draws from a snapshot and return new alarms for exceeded limits."""
@@ -175,8 +242,8 @@ class DrawTracker:
         self._check_draws(draws, now)
         for device, load in loads.items():
             if not self._is_polled(device):
-                self._forecast(device, load, now)
-        self.forecast_revision += self.lockstep.update(now)
+                self._record_demand(device, load, now)
+        self._update_revision(now)
         lines, self._lines = tuple(self._lines), []
         return lines
 
@@ -222,6 +289,19 @@ class DrawTracker:
     def _check_draws(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
         self.settling.drew(draws, now)
         self._lines += self.compliance.drew(draws, now)
+
+
+def _reserve(request: ReserveRequest, limits: LimitRange) -> _Reserve:
+    highest = limits.maximum_watts
+    watts = request.watts
+    if watts is None and request.is_decode_only:
+        watts = round(_DECODE_RATIO * highest)
+    view = ReserveView(
+        watts=min(highest, max(watts or highest, limits.minimum_watts)),
+        burst_watts=None if watts else highest,
+        reason=request.reason,
+    )
+    return _Reserve(request=request, view=view)
 
 
 def _sum(loads: Sequence[DeviceLoad | None]) -> float | None:

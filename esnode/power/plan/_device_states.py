@@ -384,9 +384,8 @@ class DeviceStates:
         self, limits: LimitRange, *, is_free: bool = False, is_obeyed: bool = False
     ) -> NodePart:
         device = limits.device
-        curve = self.draws.curve(device)
         is_locked = self._is_locked(limits)
-        demand = None if curve is None else curve.likely_watts
+        demand = self.draws.demand_watts(device)
         if (self.external_writers.is_given_up(device) and not is_obeyed) or is_locked:
             found = max(limits.minimum_watts, self._enforced(device) or limits.maximum_watts)
             raised = self.external_writers.raised_watts(device)  # may be set again at any moment
@@ -406,7 +405,7 @@ class DeviceStates:
             is_settable=True,
             enforced_watts=self.upper_bound_watts(device),
             weight=self.policy.weights.get(device, 1),
-            curve=curve,
+            scale_watts=limits.maximum_watts * self.draws.lockstep.shifts.get(device, 1.0),
             requested_watts=self.pending_lower_watts(device),
         )
 

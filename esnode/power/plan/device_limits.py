@@ -50,7 +50,7 @@ class PowerDevices(DeviceViews):
             may_exceed_originals=may_exceed_originals,
             may_be_workstation=may_be_workstation,
         )
-        self._cached_split = lru_cache(maxsize=1)(split)
+        self._cached_split = lru_cache(maxsize=2)(split)
         """`split` depends only on its immutable arguments, which repeat under a steady load."""
         self.is_raise_waiting = False
         """A raise is waiting for another device to settle."""
@@ -101,6 +101,20 @@ class PowerDevices(DeviceViews):
             return self._cached_split(cap_watts, parts, self.chassis)
         highest = {device: entry.maximum_watts for device, entry in self._ranges.items()}
         return split_equally(cap_watts, parts, self.chassis, highest)
+
+    def equal_gpu_limits(self, cap_watts: int) -> dict[str, int]:
+        """Return the GPUs' limits under this cap if all of them were busy."""
+        parts = [
+            replace(part, demand_watts=None, weight=1, enforced_watts=None, requested_watts=None)
+            if part.range.kind == "gpu"
+            else part
+            for part in self.parts()
+        ]
+        return {
+            limit.device: limit.watts
+            for limit in self._cached_split(cap_watts, tuple(parts), self.chassis)
+            if self._ranges[limit.device].kind == "gpu"
+        }
 
     def test_reductions(self) -> tuple[Limit, ...]:
         """Return limits one watt below the lowest of the current, pending and claimed ones."""

@@ -21,6 +21,8 @@ class NodeDrawTracker:
         self.bound_watts: float | None = None
         """The devices' draw plus the whole reserve, at the inlet."""
         self.unused_reserve_watts = 0
+        self._unread_watts = 0
+        """The limits of the CPUs that report no draw."""
         self._settled: tuple[int, float] | None = None
         """The settled cap and when it was first observed."""
 
@@ -50,6 +52,7 @@ class NodeDrawTracker:
             now=now,
         )
         unread_watts = sum(part.enforced_watts or part.range.maximum_watts for part in unread)
+        self._unread_watts = unread_watts
         if estimate is None or total is None:
             self.feedback_watts = None
             draw = node_draw(snapshot, devices.devices_watts, devices.rest, devices.efficiency)
@@ -76,6 +79,15 @@ class NodeDrawTracker:
             is_estimated=False,
             age_seconds=total.age_seconds,
         )
+
+    def tuned_cap_watts(self, devices: PowerDevices, draw_watts: int, now: float) -> int | None:
+        """Return the cap under which busy devices would meter this draw; None without a meter."""
+        if self.feedback_watts is None:
+            return None
+        fit = self.meter.estimator.fit
+        base_watts, _ = fit.predict(0.0, now)
+        devices_watts = round((draw_watts - base_watts) / fit.slope) + self._unread_watts
+        return devices.chassis.inlet_watts(max(0, devices_watts) + devices.chassis.rest_watts)
 
     def describe_meter(self, devices: PowerDevices, now: float) -> NodeMeterStatus:
         """Return what the readings have shown about the meter."""

@@ -1,20 +1,19 @@
-"""Turns the devices' demand forecasts into the node's report to its rack.
+"""Turns the devices' demands into the node's report to its rack.
 
-The rack divides power in proportion to each node's gain, up to its demand. Every node values watts
-alike, so the result approximates a split of the whole rack's power over all its devices.
+The rack divides power in proportion to each node's gain, up to its demand. A partly busy node
+reports a lower gain, so the result approximates max-min fairness over all devices of the rack.
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from math import ceil, exp, inf
+from math import ceil, exp
 from typing import Protocol
 
 from cluster.rack.rows import GAIN_RATIO_MIN, PowerDemand
 from esnode.power.measure.demand._gpu_uses import gpu_uses, model_digest
-from esnode.power.measure.demand.forecast import marginal_value
 from esnode.power.measure.snapshot_loads import NodeDraw, device_loads, gpus_without_limit
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.draw_feedback import NodeDrawTracker
-from esnode.power.plan.split import NodePart, limit_at_value, maximum_watts
+from esnode.power.plan.split import NodePart, maximum_watts
 from esnode.readings.snapshot import Snapshot
 
 _LEVEL_SECONDS = 4.0
@@ -82,7 +81,7 @@ class NodeDemandEstimator:
         """Return the demand to report to the rack, in watts above the slot's floor.
 
         `fair_watts` is what a fully busy node would get; None if power is not scarce. The gain is
-        the part of that which pays on this node. `is_short` is no longer used.
+        the part of that which this node asks for. `is_short` is no longer used.
         """
         parts, chassis = devices.parts(), devices.chassis
         maximum = max(0, maximum_watts(parts, chassis) - floor_watts)  # under current claims
@@ -92,23 +91,13 @@ class NodeDemandEstimator:
             return min(maximum, max(0.0, cap_watts - floor_watts))
 
         level = self._smooth_level(1.0 if fair_watts is None else fair_watts / (maximum or 1), now)
-        lowest = sum(limit_at_value(part, marginal_value(0.0)) for part in parts)
-        highest = sum(part.range.maximum_watts for part in parts)
-        busy = lowest + level * (highest - lowest)
-        # Curves span a device's whole range, also where a claim or the site holds it lower.
-        whole = sum(
-            part.curve.limits_watts[-1] if part.curve else part.range.maximum_watts
-            for part in parts
-        )
-        value = marginal_value(busy / (max(whole, highest) or 1))
-        paying = above_floor(limit_at_value(part, value) for part in parts)
-        likely = above_floor(map(_likely_watts, parts))
-        gain = min(1.0, paying / (above_floor((busy,)) or 1.0))
-        wanted = max(likely, paying)
-        if any(part.curve and part.curve.reserve_watts for part in parts):
-            certain = above_floor(_certain_watts(part, value) for part in parts)
-            if paying <= certain + 1:  # a gain would follow the fair level, and lag behind it
-                wanted, gain = certain, 1.0
+        demands = list(map(_demand_watts, parts))
+        busy_limits = [_limit_at_level(part, level) for part in parts]
+        wanted = above_floor(demands)
+        usable = above_floor(map(min, demands, busy_limits))
+        gain = 1.0  # a demand below the fair level is met in full
+        if usable < wanted:
+            gain = min(1.0, usable / (above_floor(busy_limits) or 1.0))
         demand, gain = self._steady(wanted, gain, maximum)
         promised = self.promised_watts()
         minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
@@ -136,7 +125,7 @@ class NodeDemandEstimator:
         """Keep the last reported values until they change notably or reach an end of the range."""
         demand, gain = ceil(demand_watts), 1.0 if gain > 1 - _CHANGE_RATIO else round(gain, 2)
         old_demand, old_gain = self._reported
-        if 0 < demand < maximum and abs(demand - old_demand) < _CHANGE_RATIO * maximum:
+        if 0 < demand < maximum and 0 <= old_demand - demand < _CHANGE_RATIO * maximum:
             demand = min(old_demand, maximum)
         if gain < 1.0 and abs(gain - old_gain) < 2 * _CHANGE_RATIO:
             gain = old_gain
@@ -144,16 +133,14 @@ class NodeDemandEstimator:
         return self._reported
 
 
-def _certain_watts(part: NodePart, value: float) -> float:
-    """Return a device's reserve, or else its demand if the fair level meets that."""
-    lowest = limit_at_value(part, inf)
-    if part.curve and part.curve.reserve_watts:
-        return min(max(part.curve.reserve_watts, lowest), part.range.maximum_watts)
-    paying = limit_at_value(part, value)
-    return paying if paying >= (1 - _CHANGE_RATIO) * _likely_watts(part) else lowest
+def _limit_at_level(part: NodePart, level: float) -> float:
+    """Return a busy device's limit at this fraction of its range."""
+    if not part.is_settable:
+        return part.range.maximum_watts
+    return part.range.minimum_watts + level * (part.range.maximum_watts - part.range.minimum_watts)
 
 
-def _likely_watts(part: NodePart) -> float:
+def _demand_watts(part: NodePart) -> float:
     if part.demand_watts is None or not part.is_settable:
         return part.range.maximum_watts
     return min(max(part.demand_watts, part.range.minimum_watts), part.range.maximum_watts)

@@ -3,19 +3,21 @@
 A cap is in whole watts at the inlet. It covers the limits of settable devices, the maximum of other
 devices, uncapped load (fans, NICs, memory, drives) and power supply losses.
 
-Every device gets its minimum. Further watts go where the forecast values them most, and the rest
-is burst headroom. Devices of different priority, or without any forecast, rise to their demand by
-weighted max-min fairness instead. The total never exceeds a cap of at least `floor_watts`.
+Every device gets its minimum. Devices then rise to their demand by weighted max-min fairness, and
+the rest is burst headroom. The total never exceeds a cap of at least `floor_watts`.
 Changes below `DEADBAND_RATIO` of the range are skipped unless the cap needs them.
 """
 
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from cluster.base.structs import dataclass
-from esnode.power.measure.demand.forecast import DemandCurve, marginal_value
 from esnode.power.measure.supply import Chassis, round_up
 from esnode.readings.limits import Limit, LimitRange
+
+if TYPE_CHECKING:
+    from esnode.power.measure.demand._legacy.forecast import DemandCurve
 
 DEADBAND_RATIO = 0.03
 """Fraction of a device's range: 15 W for 200 to 700 W. Demand jitters every second, and writing
@@ -24,7 +26,6 @@ eight limits blocks the driver for 160 ms.
 
 _LEVELS_PER_WATT = 1000
 """Resolution of the water-level search; the remainder is distributed watt by watt."""
-_VALUE_BISECTIONS = 12
 _FINE_DEADBAND_RATIO = 0.006
 """Applies once any limit must change, so that the GPUs of one job keep equal limits."""
 
@@ -42,10 +43,12 @@ class NodePart:
     """None if unknown."""
     weight: int = 1
     """Relative share under contention."""
-    curve: DemandCurve | None = None
-    """The demand forecast; None without readings."""
+    curve: "DemandCurve | None" = None
+    """Unused; kept for compatibility."""
     requested_watts: int | None = None
     """A lower limit that the device has accepted but does not enforce yet."""
+    scale_watts: float | None = None
+    """Busy devices get equal fractions of this, or equal watts without it."""
 
 
 def bound_watts(parts: Sequence[NodePart], chassis: Chassis) -> int | None:
@@ -83,13 +86,13 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     load = chassis.allowed_load_watts(cap_watts)
     available = load - chassis.rest_watts - static
     lowest = [_lowest(part) for part in settable]
-    weights = [part.weight for part in settable]
-    is_by_value = len(set(weights)) == 1 and any(part.curve for part in settable)
-    demand = _by_value(available, settable) if is_by_value else list(map(_needed, settable))
-    needed = _fill(available, lowest, demand, weights)
+    largest = max((part.scale_watts or 1 for part in settable), default=1)
+    weights = [part.weight * (part.scale_watts or largest) / largest for part in settable]
+    needed = _fill(available, lowest, list(map(_needed, settable)), weights)
     targets = _fill(available, needed, [part.range.maximum_watts for part in settable], weights)
     watts = _apply_deadband(available, settable, targets, DEADBAND_RATIO)
-    if is_by_value and (watts != list(map(_current, settable)) or _is_off(settable, targets)):
+    is_measured = any(part.scale_watts and part.demand_watts for part in settable)
+    if is_measured and (watts != list(map(_current, settable)) or _is_off(settable, targets)):
         watts = _apply_deadband(available, settable, targets, _FINE_DEADBAND_RATIO)
     return tuple(
         Limit(device=part.range.device, watts=part_watts)
@@ -122,31 +125,6 @@ def split_equally(
     )
 
 
-def limit_at_value(part: NodePart, value: float) -> float:
-    """Return the highest limit at which a watt is worth more than `value` to this device."""
-    if not part.is_settable:
-        return part.range.maximum_watts
-    lowest, highest = part.range.minimum_watts, part.range.maximum_watts
-    curve = part.curve or DemandCurve.saturated(lowest, highest)
-    return min(max(curve.watts_at(value), lowest), highest)
-
-
-def _by_value(available: int, parts: Sequence[NodePart]) -> list[int]:
-    """Return limits at which one more watt is worth the same to every device.
-
-    They are rounded up, and may slightly exceed `available`.
-    """
-    low, high = 0.0, 1.0
-    if sum(limit_at_value(part, 0.0) for part in parts) > available:
-        for _ in range(_VALUE_BISECTIONS):
-            middle = (low + high) / 2
-            if sum(limit_at_value(part, marginal_value(middle)) for part in parts) > available:
-                high = middle
-            else:
-                low = middle
-    return [round_up(limit_at_value(part, marginal_value(high))) for part in parts]
-
-
 def _is_off(parts: Sequence[NodePart], targets: Sequence[int]) -> bool:
     """Whether differences within the deadband still cost speed.
 
@@ -160,11 +138,11 @@ def _is_off(parts: Sequence[NodePart], targets: Sequence[int]) -> bool:
     throttled = [
         error
         for part, error in zip(parts, errors, strict=True)
-        if part.curve is not None
-        and (part.curve.probabilities[-1] == 1.0 or part.curve.reserve_watts)
+        if _needed(part) > (_current(part) or 0)
     ]
     return bool(throttled) and (
         sum(errors) > _FINE_DEADBAND_RATIO * len(parts)
+        or max(throttled) > 2 * _FINE_DEADBAND_RATIO
         or max(throttled) - min(throttled) > 2 * _FINE_DEADBAND_RATIO
     )
 
@@ -185,13 +163,13 @@ def _needed(part: NodePart) -> int:
 
 
 def _fill(
-    available: int, lowest: Sequence[int], highest: Sequence[int], weights: Sequence[int]
+    available: int, lowest: Sequence[int], highest: Sequence[int], weights: Sequence[float]
 ) -> list[int]:
     """Water-fill until all devices reach `highest` or the available power runs out."""
 
     def at(level: int) -> list[int]:
         return [
-            min(max(level * weight // _LEVELS_PER_WATT, low), high)
+            min(max(int(level * weight) // _LEVELS_PER_WATT, low), high)
             for weight, low, high in zip(weights, lowest, highest, strict=True)
         ]
 
@@ -199,7 +177,7 @@ def _fill(
         return list(highest)
     if sum(at(0)) >= available:
         return at(0)
-    low, high = 0, _LEVELS_PER_WATT * max(highest, default=0)
+    low, high = 0, round_up(_LEVELS_PER_WATT * max(highest) / min(1, *weights))
     while low < high:
         middle = (low + high + 1) // 2
         if sum(at(middle)) <= available:

@@ -1,1 +1,5 @@
-"""What each device would draw without its limit. No I/O."""
+"""What each device asks for.
+
+`_hold` has the one rule for a device's demand. `_gpu_uses` and `serving_reserve` describe the work
+on each GPU, and `_gang_balance` evens out the clocks of a multi-node job.
+"""

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from cluster.base.structs import replace
 from esnode.inputs.errors import BadValue
 from esnode.inputs.reserve import parse_reserve
-from esnode.policy.serving_plan import plan_reserves
+from esnode.policy.serving_plan import _short_hold_gpus, plan_reserves
 from esnode.policy.serving_reserves import ServingReserves
 from esnode.readings.app import TokenCount
 from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading, ProcessOwner
@@ -116,9 +116,23 @@ def test_job_choice_precedes_the_node_setting_unless_that_is_off(setting, choice
     assert {gpu: request.watts for gpu, request in requests.items()} == expected
 
 
+@pytest.mark.parametrize(
+    ("setting", "choices", "expected"),
+    [
+        ("auto", [("g0", "off"), ("g1", "auto")], {"g0"}),
+        ("auto", [("g0", "off"), ("g0", "auto")], set()),
+        ("off", [("g0", 400)], {"g0", "g1"}),
+    ],
+)
+def test_off_shortens_the_hold_unless_another_job_shares_the_gpu(setting, choices, expected):
+    workloads = [scheduled(f"j{at}", *choice) for at, choice in enumerate(choices)]
+
+    assert _short_hold_gpus(node(scraped(LLAMACPP), TRAINING), workloads, setting) == expected
+
+
 def test_server_that_misses_scrapes_keeps_its_reserve_for_two_minutes():
     seen, snapshot = [], node(scraped(VLLM_RECORDED), ("a", "python"))
-    devices = SimpleNamespace(draws=SimpleNamespace(set_reserves=seen.append))
+    devices = SimpleNamespace(draws=SimpleNamespace(set_reserves=seen.append, set_short_holds=len))
     jobs = SimpleNamespace(
         is_any_held=False,
         job_table=SimpleNamespace(held=lambda *_: ()),
@@ -243,7 +257,7 @@ def test_token_counters_tell_a_decode_worker(counts, is_decode_only):
 
 def test_server_without_known_gpus_is_logged_once():
     snapshot = node(scraped(VLLM_RECORDED), ("a", "python"), ("b", "python"))
-    devices = SimpleNamespace(draws=SimpleNamespace(set_reserves=len))
+    devices = SimpleNamespace(draws=SimpleNamespace(set_reserves=len, set_short_holds=len))
     jobs = SimpleNamespace(
         is_any_held=False,
         job_table=SimpleNamespace(held=lambda *_: ()),

@@ -15,14 +15,14 @@ def bursty(tmp_path):
 
 @pytest.mark.parametrize("is_frozen", [False, True])
 @pytest.mark.parametrize("has_reserve", [False, True])
-def test_node_lends_only_with_a_reserve_and_without_a_freeze(bursty, has_reserve, is_frozen):
+def test_every_node_lends_unless_it_is_frozen(bursty, has_reserve, is_frozen):
     rack, node = bursty
     requests = {"gpu1": ReserveRequest(reason="a test")} if has_reserve else {}
     node._link.writer.devices.draws.set_reserves(requests)
     node._link.apply(CapPolicy(is_frozen=is_frozen))
     rack.world.run_until(12)
 
-    assert node.power.may_lend == (has_reserve and not is_frozen)
+    assert node.power.may_lend == (not is_frozen)
 
 
 def test_gain_is_neutral_beside_older_peers_and_zero_while_frozen(bursty):

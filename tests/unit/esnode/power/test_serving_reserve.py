@@ -1,4 +1,4 @@
-"""How a serving reserve changes a GPU's forecast, its limit and the predicted capacity."""
+"""How a serving reserve changes a GPU's demand, its limit and the predicted capacity."""
 
 import pytest
 
@@ -52,14 +52,10 @@ class Node:
         cap = chassis.inlet_watts(total_watts + chassis.rest_watts)
         return [limit.watts for limit in split(cap, self.devices.parts(), chassis)]
 
-    @property
-    def reserve(self):
-        return self.devices.views()[0].reserve
-
 
 @pytest.mark.parametrize(
     ("size", "total", "expected"),
-    [(None, 680, 200), ("on", 680, 280), (330, 680, 330), (600, 680, 340), ("on", 480, 240)],
+    [(None, 680, 200), ("on", 680, 340), (330, 680, 330), (600, 680, 340), ("on", 480, 240)],
 )
 def test_idle_gpu_keeps_its_reserve_but_never_outbids_a_busy_one(size, total, expected):
     limits = Node(size, None).run(20, IDLE, PREFILL).limits(total)
@@ -68,29 +64,18 @@ def test_idle_gpu_keeps_its_reserve_but_never_outbids_a_busy_one(size, total, ex
     assert sum(limits) <= total
 
 
-def test_reserve_rises_within_a_second_of_a_burst_and_falls_after_it():
-    node = Node("on").run(5, IDLE)
-
-    assert node.run(0.4, PREFILL).run(3, DECODE).reserve.watts == 280
-    assert node.run(1.2, PREFILL).reserve.watts == 357
-    assert node.run(9, IDLE).reserve.watts == 357
-    assert node.run(2, IDLE).reserve.watts == 280
+def test_reserve_outlasts_the_hold():
+    assert Node("on", None).run(400, IDLE, PREFILL).limits(800) == [400, 400]
 
 
-def test_decode_yields_to_prefill_only_if_the_clock_is_known():
-    decode, prefill = Node("on", "on").run(20, DECODE, PREFILL).limits(540)
-    without_clock = Node("on", "on").run(20, (270, True, None), (270, True, None)).limits(540)
+@pytest.mark.parametrize("megahertz", [1000, None])
+def test_decode_worker_yields_to_prefill_unless_its_clock_is_low_or_unknown(megahertz):
+    node = Node("on", "on")
+    request = ReserveRequest(reason="test")
+    node.devices.draws.set_reserves({"g0": replace(request, is_decode_only=True), "g1": request})
 
-    assert prefill > decode + 80
-    assert without_clock == pytest.approx([270, 270], abs=1)
-
-
-def test_burst_draw_is_forgotten_only_after_long_work_without_a_burst():
-    node = Node("on").run(0.2, PREFILL).run(20, DECODE).run(700, IDLE)
-
-    assert node.reserve.burst_watts == 700
-    assert node.run(600, DECODE).reserve.burst_watts == 350
-    assert node.run(0.2, PREFILL).reserve.burst_watts == 700
+    assert node.run(20, DECODE, PREFILL).limits(900) == [245, 655]
+    assert node.run(1, (270, True, megahertz), PREFILL).limits(900) == [450, 450]
 
 
 @pytest.mark.parametrize("module", ["", "serial"])
@@ -104,7 +89,7 @@ def test_helper_reply_carries_the_clock(module):
 
 
 def test_explanation_groups_gpus_and_says_when_a_reserve_is_not_met():
-    reserve = {"watts": 280, "burst_watts": 700, "reason": "job chat"}
+    reserve = {"watts": 280, "burst_watts": None, "reason": "job chat"}
     devices = [
         {"kind": "gpu", "index": at, "limit_watts": watts, "serving_reserve": reserve}
         for at, watts in enumerate((280, 300, 240))
@@ -112,11 +97,11 @@ def test_explanation_groups_gpus_and_says_when_a_reserve_is_not_met():
 
     met, unmet = _explain_devices({"devices": devices})
 
-    assert met.startswith("GPU 0, 1: serving reserve of 280 W each, for job chat; a burst")
+    assert met.startswith("GPU 0, 1: serving reserve of 280 W each, for job chat.")
     assert unmet.endswith("a reserve gets no more than a busy GPU would.")
 
 
-def test_explanation_shows_a_grown_reserve_and_the_gpu_that_pays():
+def test_explanation_shows_an_unsized_reserve_and_the_gpu_that_pays():
     gpu = {"kind": "gpu", "held_by": "budget", "maximum_watts": 700}
     reserve = {"watts": 280, "burst_watts": 700, "reason": "job chat"}
     devices = [
@@ -127,7 +112,7 @@ def test_explanation_shows_a_grown_reserve_and_the_gpu_that_pays():
 
     serving, busy = _explain_devices({"devices": devices})
 
-    assert "The limit in force is 429 W" in serving
+    assert "as much as a busy GPU gets" in serving
     assert busy == "GPU 1: capped, and cannot use the power that the serving GPUs hold."
 
 

@@ -1,4 +1,4 @@
-"""The limits and the demand of GPUs that throttle together."""
+"""The limits of GPUs whose jobs compute, pause and end, alone or in a gang."""
 
 import pytest
 
@@ -117,7 +117,7 @@ def test_gang_whose_clocks_cannot_be_compared_keeps_equal_limits(overrides):
 
 
 def test_unthrottled_rank_keeps_its_draw_with_headroom():
-    first, *others = CappedNode("job").run(290, 665, 665, 665)
+    first, *others = CappedNode("job").run(290, 665, 665, 665, seconds=50)
 
     assert 295 <= first <= 320
     assert min(others) >= 400
@@ -127,7 +127,7 @@ def test_job_keeps_its_watts_through_a_pause_and_releases_them_later():
     node = CappedNode(jobs="aabb")
     node.run(665, 665, 665, 665)
 
-    assert node.run(IDLE_WATTS, IDLE_WATTS, 665, 665, seconds=22) == about(EQUAL_WATTS)
+    assert node.run(IDLE_WATTS, IDLE_WATTS, 665, 665, seconds=295) == about(EQUAL_WATTS)
     assert node.run(IDLE_WATTS, IDLE_WATTS, 665, 665, seconds=8)[0] < 280
 
 
@@ -151,7 +151,7 @@ def test_server_beside_a_gang_keeps_its_reserve():
     node = CappedNode("job")
     node.devices.draws.set_reserves({"g0": ReserveRequest(reason="test", watts=350)})
 
-    assert node.run(IDLE_WATTS, 665, 665, 665) == about(350, 390, 390, 390)
+    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=50) == about(350, 390, 390, 390)
     assert node.need_watts is None
 
 
@@ -171,9 +171,56 @@ def test_slowest_gpu_is_the_throttled_one_with_the_lowest_clock(reasons, cause):
     assert slowest_gpu(node.reading(index, 665) for index in range(4)) == (2, 900, cause)
 
 
-def test_single_gpu_job_that_pauses_alone_releases_its_watts():
+def test_job_without_a_reserve_releases_its_watts_after_a_few_seconds():
     node = CappedNode(jobs="abcd")
+    node.devices.draws.set_short_holds({"g0"})
     node.run(665, 665, 665, 665)
 
-    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=5) == about(EQUAL_WATTS)
-    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=8)[0] < 330
+    assert node.run(IDLE_WATTS, IDLE_WATTS, 665, 665, seconds=4) == about(EQUAL_WATTS)
+    assert node.run(IDLE_WATTS, IDLE_WATTS, 665, 665, seconds=3) == about(200, 440, 440, 440)
+
+
+@pytest.mark.parametrize("visible", [None, (), (process("nvidia-cuda-mps"),)])
+def test_hidden_process_keeps_its_watts_until_it_frees_its_memory(visible):
+    node = CappedNode()
+    node.overrides[0] = {"processes": visible, "memory_used_bytes": 20 << 30}
+    node.run(665, 665, 665, 665)
+
+    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=100) == about(EQUAL_WATTS)
+    node.overrides[0]["memory_used_bytes"] = 500 << 20
+    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=1)[0] == 200
+
+
+def test_gpu_without_processes_or_memory_readings_releases_its_watts_within_seconds():
+    node = CappedNode()
+    node.overrides[0] = {"processes": None}
+    node.run(665, 665, 665, 665)
+
+    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=7)[0] == 200
+
+
+def test_new_process_gets_an_equal_limit_and_does_not_inherit_the_last_demand():
+    node = CappedNode()
+    node.run(665, 665, 665, 665, seconds=60)
+    node.overrides[0] = {"processes": (replace(process("python"), pid=2),)}
+
+    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=40) == about(EQUAL_WATTS)
+    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=10)[0] == 200
+
+
+def test_paused_node_does_not_count_as_throttled():
+    node = CappedNode()
+    node.run(665, 665, 665, 665)
+    assert node.devices.draws.is_throttled
+
+    node.run(*[IDLE_WATTS] * 4, seconds=20)
+    assert not node.devices.draws.is_throttled
+
+
+def test_released_views_of_the_demand_still_answer():
+    node = CappedNode()
+    node.run(290, 665, 665, 665, seconds=50)
+    draws = node.devices.draws
+
+    assert [draws.curve(gpu).likely_watts for gpu in ("g0", "g1")] == [310, 700]
+    assert draws.recent_gpu_loads()["g1"].throttled_at_watts == node.limits[1]

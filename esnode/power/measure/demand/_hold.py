@@ -1,0 +1,76 @@
+"""A device's demand is its highest recent draw, held for as long as its work may resume. No I/O.
+
+Watts take seconds to return, so a job that gave them up in each pause would run each burst slowly.
+Max-min fairness then gives every device its demand, or at least an equal limit.
+"""
+
+from collections import deque
+from math import ceil, inf
+
+from esnode.power.measure.demand._gpu_uses import GpuUse
+from esnode.readings.limits import LimitRange
+
+HOLD_SECONDS = 300.0
+SHORT_HOLD_SECONDS = 5.0
+"""For a device that no program has open, and for work with ``reserve = off``."""
+START_SECONDS = 45.0
+"""A new process counts as the maximum for this long, because its draw is still unknown."""
+HEADROOM_RATIO = 1.04
+STEP_WATTS = 10
+
+
+class DemandHold:
+    """One device's demand."""
+
+    def __init__(self, limits: LimitRange) -> None:
+        self.range = limits
+        self.is_short = False
+        """The work prefers total throughput to its own speed after a pause."""
+        self._use = GpuUse()
+        self._peaks: deque[tuple[float, int]] = deque()
+        """(time, watts) with falling watts, so that the first is the highest."""
+        self._read_seconds = -inf
+        self._started_seconds = -inf
+        self._is_starting = False
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether the device keeps its watts through a long pause."""
+        return self._use.is_open and not self.is_short
+
+    @property
+    def watts(self) -> int | None:
+        """The demand; None before the first reading."""
+        if not self._peaks:
+            return None
+        if self.is_holding and self._read_seconds - self._started_seconds < START_SECONDS:
+            return self.range.maximum_watts
+        return self._peaks[0][1]
+
+    def set_use(self, use: GpuUse) -> None:
+        """Follow the device's processes. Ended work leaves no demand behind."""
+        before = self._use
+        self._use = use
+        is_replaced = bool(before.pids and use.pids) and before.pids.isdisjoint(use.pids)
+        if before.is_open and (is_replaced or not use.is_open):
+            self._peaks.clear()
+            self._peaks.append((self._read_seconds, self.range.minimum_watts))
+        if self.range.kind == "gpu" and use.is_open:
+            self._is_starting |= not before.is_open or bool(use.pids - before.pids)
+
+    def observe(self, draw_watts: float, *, is_throttled: bool, now: float) -> None:
+        """Record a reading. Throttling hides the demand, so it counts as the maximum."""
+        self._read_seconds = now
+        if self._is_starting:
+            self._is_starting = False
+            self._started_seconds = now
+        watts = self.range.maximum_watts
+        if not is_throttled:
+            wanted_watts = STEP_WATTS * ceil(HEADROOM_RATIO * draw_watts / STEP_WATTS)
+            watts = min(watts, max(wanted_watts, self.range.minimum_watts))
+        while self._peaks and self._peaks[-1][1] <= watts:
+            self._peaks.pop()
+        self._peaks.append((now, watts))
+        hold_seconds = HOLD_SECONDS if self.is_holding else SHORT_HOLD_SECONDS
+        while now - self._peaks[0][0] > hold_seconds:
+            self._peaks.popleft()

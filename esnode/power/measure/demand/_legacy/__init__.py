@@ -1,0 +1,1 @@
+"""Released demand models that the agent no longer uses."""
