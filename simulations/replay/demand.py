@@ -17,10 +17,12 @@ from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Sensors, parse_sensors
 from esnode.inputs.errors import BadDocument, BadValue, shortened
 from esnode.inputs.quantities import parse_watts
+from esnode.inputs.reserve import AUTO, OFF
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from simulations.driver import Progress
 from simulations.power.trace_rack import TraceRack, node_watts
 from simulations.replay import demand_score as score
+from simulations.replay._generated_demand import JOB_COUNTS, LEVEL_SECONDS, generate_demand
 
 _SHAPE = f"a rack has at most {SLOTS_MAX} nodes, all with the same number of GPUs"
 
@@ -30,6 +32,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_rack_arguments(parser)
     option = parser.add_argument
     option("--mean-limit", type=_watts, metavar="WATTS", help="a temporary limit on the mean draw")
+    option("--no-reserve", action="store_true", help='as with power_serving_reserve = "off"')
+    option(
+        "--generate",
+        type=int,
+        choices=JOB_COUNTS,
+        help="first create FILE, with an hour of so many independent jobs on up to four nodes",
+    )
+    option(
+        "--pattern",
+        choices=LEVEL_SECONDS,
+        default="idle",
+        help="for --generate: whether low draw is an idle GPU (the default) or a job's pause",
+    )
     add_output_arguments(parser)
 
 
@@ -61,8 +76,10 @@ def add_output_arguments(parser: argparse.ArgumentParser) -> None:
 
 def replay(options: argparse.Namespace) -> dict[str, object]:
     """Replay the file under the budget."""
-    trace = read_demand_trace(options.file)
     check_output(options.limits, options.file)
+    if getattr(options, "generate", None):
+        _write_generated(options)
+    trace = read_demand_trace(options.file)
     progress = Progress("replay")
     result, limits = evaluate(
         trace,
@@ -72,9 +89,21 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
         progress.show,
         sensors=getattr(options, "meter", IDEAL),
         mean_limit_watts=getattr(options, "mean_limit", None),
+        has_reserve=not getattr(options, "no_reserve", False),
     )
     write_limits(options.limits, trace, limits)
     return result
+
+
+def _write_generated(options: argparse.Namespace) -> None:
+    if options.file.exists():
+        raise BadDocument("exists already; name another file, or replay it without --generate")
+    trace = generate_demand(options.generate, options.pattern, options.seed)
+    check_rack(trace, options.budget, options.peak)
+    try:
+        write_demand_trace(options.file, trace, trace.rows)
+    except OSError as error:
+        raise BadDocument(f"cannot be written: {error.strerror}") from None
 
 
 def check_output(path: Path | None, trace: Path, *others: Path) -> None:
@@ -103,6 +132,7 @@ def evaluate(
     *,
     sensors: Sensors = IDEAL,
     mean_limit_watts: int | None = None,
+    has_reserve: bool = True,
 ) -> tuple[dict[str, object], list[list[int]]]:
     """Return the scores and the limits in force. Raises `BadDocument` for unusable input.
 
@@ -110,6 +140,8 @@ def evaluate(
     """
     check_rack(trace, budget_watts, peak_watts)
     rack = TraceRack(trace, budget_watts, peak_watts=peak_watts, seed=seed, sensors=sensors)
+    for node in rack.nodes.values():
+        node.serving_reserve = AUTO if has_reserve else OFF
     allowed_watts = score.pool_watts(trace, peak_watts or budget_watts)
     held_watts = budget_watts
     if mean_limit_watts is not None:
@@ -138,7 +170,24 @@ def evaluate(
         "highest_minute_ratio": None if minute_watts is None else minute_watts / held_watts,
         "transfers": sum(node.credited_total for node in rack.nodes.values()),
         "limit_writes": sum(node.gpus.writes_total for node in rack.nodes.values()),
+        **_job_scores(trace, limits, held_watts, is_metered=bool(peak_watts or mean_limit_watts)),
     }, limits
+
+
+def _job_scores(
+    trace: DemandTrace, limits: score.Limits, budget_watts: int, *, is_metered: bool
+) -> dict[str, object]:
+    """Compare each job with static caps, which are tuned by the meter if esnode relies on one."""
+    baseline = score.tuned_static_limits if is_metered else score.static_limits
+    speeds = score._jobs_percent(trace, limits)
+    static = score._jobs_percent(trace, baseline(trace, budget_watts))
+    gains = {job: speed - static[job] for job, speed in speeds.items()}
+    return {
+        "jobs_percent": speeds,
+        "jobs_baseline": "tuned_static" if is_metered else "static",
+        "jobs_gain_points": gains,
+        "worst_job_gain_points": min(gains.values(), default=None),
+    }
 
 
 def check_trace(trace: DemandTrace) -> None:

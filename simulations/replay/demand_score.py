@@ -3,6 +3,7 @@
 Demand is open loop: a limit neither stretches a burst nor builds a queue.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, repeat
 
@@ -12,7 +13,7 @@ from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, Sensors
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.measure.uncapped_bound import EFFICIENCY
-from esnode.readings._speed_curves import DEFAULT, Points
+from esnode.readings._speed_curves import DEFAULT, H100_TRAINING, Points
 from esnode.readings.interpolation import interpolate
 from simulations.power.trace_node import inlet_watts, lagging_inlet_watts
 from simulations.power.trace_rack import node_watts
@@ -64,19 +65,36 @@ def clairvoyant_limits(trace: DemandTrace, budget_watts: int) -> Iterator[Sequen
 
 def work_percent(trace: DemandTrace, limits: Limits, curve: Points = DEFAULT) -> float | None:
     """Return the work done, in percent of uncapped; None if the trace has no work."""
+    done, possible = _work_by_job(trace, limits, curve)
+    return 100 * sum(done.values()) / sum(possible.values()) if possible else None
+
+
+def _jobs_percent(
+    trace: DemandTrace, limits: Limits, curve: Points = H100_TRAINING
+) -> dict[str, float]:
+    """Return the speed of each job that has work, in percent of uncapped."""
+    done, possible = _work_by_job(trace, limits, curve)
+    return {job: 100 * done[job] / possible[job] for job in possible}
+
+
+def _work_by_job(
+    trace: DemandTrace, limits: Limits, curve: Points
+) -> tuple[dict[str, float], dict[str, float]]:
+    """Return the work that each job did, and would have done without limits."""
     jobs: dict[str, list[int]] = {}
     for number, column in enumerate(trace.columns):
         jobs.setdefault(column.job, []).append(number)
-    done = possible = 0.0
+    done = defaultdict[str, float](float)
+    possible = defaultdict[str, float](float)
     for at, demand, limit in zip(trace.seconds, trace.rows, limits, strict=True):
         if at - trace.seconds[0] < WARM_UP_SECONDS - 1e-9:
             continue
-        for gpus in jobs.values():
+        for job, gpus in jobs.items():
             if weight := sum(max(0.0, demand[gpu] - _IDLE_WATTS) for gpu in gpus):
                 slowest = min(limit[gpu] / max(demand[gpu], 1.0) for gpu in gpus)
-                done += weight * interpolate(curve, slowest)
-                possible += weight
-    return 100 * done / possible if possible else None
+                done[job] += weight * interpolate(curve, slowest)
+                possible[job] += weight
+    return done, possible
 
 
 def highest_minute_watts(
