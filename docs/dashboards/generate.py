@@ -153,6 +153,21 @@ def state_tiles(select: Callable[[str, str], str]) -> list[stat.Panel]:
     ]
 
 
+def training_graphs() -> list[timeseries.Panel]:
+    """The jobs of the selected node that count steps."""
+    job = "{{job_name}} {{job_id}}"
+    return [
+        graph(
+            "Steps per second",
+            "none",
+            {job: f"rate(esnode_job_steps_total{NODE}[$__rate_interval])"},
+        ),
+        graph("Energy per step", "joule", {job: f"esnode_job_step_energy_joules{NODE}"}),
+        graph("Training progress", "percentunit", {job: f"esnode_job_progress_ratio{NODE}"}),
+        graph("Training time left", "s", {job: f"esnode_job_remaining_seconds{NODE}"}),
+    ]
+
+
 def node_dashboard() -> models.Dashboard:
     """One node and its GPUs. Needs no cluster."""
     draw = f"max(esnode_node_power_watts{NODE})"
@@ -189,6 +204,7 @@ def node_dashboard() -> models.Dashboard:
             "none",
             {"{{reason}}": f"sum by (reason) (esnode_gpu_clocks_event_reason{NODE})"},
         ),
+        *training_graphs(),
         graph(
             "CPU and memory",
             "percentunit",

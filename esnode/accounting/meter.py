@@ -28,6 +28,7 @@ from esnode.workloads._placement.running_curve import running_curve
 
 if TYPE_CHECKING:
     from esnode.workloads._model.job import Job
+    from esnode.workloads._placement.learned_curves import OwnCurve
     from esnode.workloads.scheduler.curves import PowerCurve
 
 _STALE_SECONDS = 3.0
@@ -62,6 +63,8 @@ class MeterContext(NamedTuple):
     """The optimizer's total savings, by `Workload.key`."""
     own_limit: Callable[[str], int | None] = lambda uuid: None
     site_curve: Points = ()
+    own_curve_of: "Callable[[Workload, Sequence[GpuReading]], OwnCurve | None] | None" = None
+    """Precedes `curve_of`, and also covers Slurm jobs and pods."""
 
 
 class GpuMark(msgspec.Struct):
@@ -87,6 +90,8 @@ class UsageMeter:
         self.pending: dict[Bucket, Usage] = {}
         self.speeds: dict[Consumer, Speed] = {}
         """Of the running workloads."""
+        self.measured: set[Consumer] = set()
+        """The workloads whose speed is measured."""
         self.renamed: dict[tuple[str, str], Consumer] = {}
         """By kind and ID: consumers whose stored rows belong to a job that a scheduler lists."""
         self.accounts: dict[tuple[str, str], str] = {}
@@ -160,6 +165,7 @@ class UsageMeter:
     ) -> dict[Consumer, float]:
         """Update speeds and optimizer savings. Return what fixed policy limits save per GPU."""
         self.speeds, saved_watts = {}, {}
+        self.measured = set()
         for workload, consumer in consumers:
             own = [readings[uuid] for uuid in workload.gpus if uuid in readings]
             draw_ratio = self._draws.ratio(own[0].identity.uuid) if own else None
@@ -167,11 +173,20 @@ class UsageMeter:
             curve = (context.curve_of(job) if job else None) or running_curve(
                 job, own, draw_ratio, context.site_curve
             )
+            if context.own_curve_of and (learned := context.own_curve_of(workload, own)):
+                curve = learned.curve
+                if learned.is_measured:
+                    self.measured.add(consumer)
             expected = job and job.spec and job.spec.expected_watts
             if not draw_ratio and expected and own and own[0].power_limit_max_watts:
                 draw_ratio = expected / own[0].power_limit_max_watts
             speed = estimate_speed(
-                own, curve, context.static_position, context.limit_source, context.own_limit
+                own,
+                curve,
+                context.static_position,
+                context.limit_source,
+                context.own_limit,
+                is_measured=consumer in self.measured,
             )
             if speed is not None:
                 self.speeds[consumer] = speed
@@ -222,6 +237,8 @@ class UsageMeter:
                 if not is_gap and (speed := self.speeds.get(consumer)):
                     _add_work(usage, speed, held, gpu.reading.utilization_ratio)
                     _add_work(self.total, speed, held, gpu.reading.utilization_ratio)
+                    if speed.is_capped and consumer in self.measured:
+                        usage.measured_seconds += held
                     usage.saved_joules += saved_watts.get(consumer, 0.0) * held
 
     def _usage(self, hour: int, consumer: Consumer, context: MeterContext) -> Usage:

@@ -193,7 +193,10 @@ class UsageRecorder:
         self, meter: UsageMeter, query: UsageQuery, last: tuple[str, str] | None, currency: str
     ) -> list[UsageRow]:
         """Return the unwritten usage and present speeds of the groups on one page."""
-        rows = [UsageRow(one, Usage(), speed.ratio) for one, speed in meter.speeds.items()]
+        rows = [
+            UsageRow(consumer, Usage(), speed.ratio, consumer in meter.measured)
+            for consumer, speed in meter.speeds.items()
+        ]
         if query.by != "job" or not query.since <= unix_seconds() < query.until:
             rows = []
         sums: dict[tuple[Consumer, str], Usage] = {}

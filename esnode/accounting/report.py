@@ -21,6 +21,8 @@ _SCHEMA = "esnode.report/1"
 _JOULES_PER_KILOWATT_HOUR = 3.6e6
 _ESTIMATED_RATIO = 0.005
 """A smaller estimated part, such as one counter reset, does not mark a row."""
+_MEASURED_RATIO = 0.9
+"""Of the capped time. The first seconds under a cap always precede the measurement."""
 
 
 class ReportFigures(TypedDict):
@@ -42,6 +44,7 @@ class ReportFigures(TypedDict):
     gained_ratio: float | None
     gained_points: NotRequired[float | None]
     """The gain in percent of the uncapped speed."""
+    is_slowdown_measured: NotRequired[bool]
 
 
 class ReportRow(ReportFigures):
@@ -53,6 +56,7 @@ class ReportRow(ReportFigures):
     user: str | None
     nodes: list[str]
     present_slowdown_ratio: float | None
+    is_present_measured: NotRequired[bool]
     first_token_seconds: NotRequired[float | None]
     """An inference server's own mean time to the first token."""
     next_token_seconds: NotRequired[float | None]
@@ -107,6 +111,7 @@ class _Sum:
     nodes: set[str] = field(default_factory=set)
     currencies: set[str] = field(default_factory=set)
     speed_ratio: float | None = None
+    is_speed_assumed: bool = False
 
     def add(self, row: UsageRow, node: str, currency: str) -> None:
         self.usage.add(row.usage)
@@ -116,6 +121,7 @@ class _Sum:
             self.idle_seconds += row.usage.gpu_seconds
             self.idle_joules += row.usage.joules
         if row.speed_ratio is not None:
+            self.is_speed_assumed |= not row.is_speed_measured
             slowest = 1.0 if self.speed_ratio is None else self.speed_ratio
             self.speed_ratio = min(slowest, row.speed_ratio)
 
@@ -186,6 +192,7 @@ def _row(entry: _Sum, by: str) -> ReportRow:
         "nodes": sorted(entry.nodes),
         **_figures(entry),
         "present_slowdown_ratio": None if speed is None else round(1 - speed, 4),
+        "is_present_measured": speed is not None and not entry.is_speed_assumed,
         "first_token_seconds": _mean(entry.usage.first_token_seconds, entry.usage.first_tokens),
         "next_token_seconds": _mean(entry.usage.next_token_seconds, entry.usage.next_tokens),
     }
@@ -221,6 +228,7 @@ def _figures(entry: _Sum) -> ReportFigures:
         "slowdown_ratio": (
             round(1 - usage.work / usage.uncapped_work, 4) if usage.uncapped_work else None
         ),
+        "is_slowdown_measured": usage.measured_seconds > _MEASURED_RATIO * usage.capped_seconds,
         "saved_kilowatt_hours": energy(usage.saved_joules) if usage.saved_joules else None,
         "gained_gpu_hours": hours(usage.gained_work) if usage.static_work else None,
         "gained_points": round(100 * usage.gained_work / usage.compared_work, 2)

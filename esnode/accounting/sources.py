@@ -80,7 +80,7 @@ class UsageSources:
             static_position=self._static[1] if is_busy and self._is_cap_in_force() else None,
             limit_source=self._limit_source,
             own_limit=lambda uuid: self._power.limits.job_limit_watts(uuid),
-            curve_of=self._curves.measured_curve_of,
+            own_curve_of=self._curves.own_curve_of,
             site_curve=self._curves.site,
             optimizer_joules=self._policies.saved_joules(),
         )

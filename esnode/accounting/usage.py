@@ -44,6 +44,8 @@ class Usage(msgspec.Struct, omit_defaults=True):
     """The part of `uncapped_work` that was done under a budget."""
     compared_static_work: float = 0.0
     """The part of `static_work` that `compared_work` covers; agents before 0.5.0 record neither."""
+    measured_seconds: float = 0.0
+    """The part of `capped_seconds` in which the speed came from the job's own curve."""
 
     def add(self, other: "Usage") -> None:
         """Add another record to this one."""
@@ -123,6 +125,7 @@ class UsageRow(msgspec.Struct):
     usage: Usage
     speed_ratio: float | None = None
     """The present speed of a running job."""
+    is_speed_measured: bool = False
 
 
 class NodeEnergy(msgspec.Struct):

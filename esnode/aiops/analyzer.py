@@ -227,6 +227,8 @@ def _has_ended(dip: Dip | OpenDip, now: GpuSample) -> bool:
 
 def _is_load_change(dip: Dip) -> bool:
     """Whether an unexplained dip is what heavier kernels or unreported demand look like."""
+    if dips.fell(dip.baseline.steps_per_second, dip.level.steps_per_second, dips.SPEED_DROP):
+        return False
     if dip.symptoms == {Symptom.CLOCK}:
         return is_at_limit(dip.level)
     return Symptom.TOKENS in dip.symptoms and dip.level.requests is None

@@ -14,11 +14,17 @@ IDLE_RATIO = 0.1
 UTILIZATION_DROP = 0.2
 """Absolute: 20 percentage points."""
 SPEED_DROP = 0.15
-"""Relative, for clocks and tokens per second."""
+"""Relative, for clocks, and for tokens or steps per second."""
 DEMAND_DROP = 0.1
 _MEASURES = (
-    "utilization_ratio", "clock_hertz", "tokens_per_second", "requests", "draw_watts", "limit_watts"
-)  # fmt: skip
+    "utilization_ratio",
+    "clock_hertz",
+    "tokens_per_second",
+    "requests",
+    "draw_watts",
+    "limit_watts",
+    "steps_per_second",
+)
 
 
 class Symptom(Enum):
@@ -27,6 +33,7 @@ class Symptom(Enum):
     UTILIZATION = "utilization"
     CLOCK = "clock"
     TOKENS = "tokens"
+    """Throughput, also in steps: an older agent could not load a new value."""
     LOST = "lost"
 
 
@@ -75,6 +82,8 @@ def symptoms(baseline: GpuSample, sample: GpuSample, scale: float = 1.0) -> set[
             detected.add(Symptom.CLOCK)
     if fell(baseline.tokens_per_second, sample.tokens_per_second, SPEED_DROP * scale):
         detected.add(Symptom.TOKENS)
+    if fell(baseline.steps_per_second, sample.steps_per_second, SPEED_DROP * scale):
+        detected.add(Symptom.TOKENS)
     return detected
 
 
@@ -102,6 +111,9 @@ def describe(found: set[Symptom], before: GpuSample, now: GpuSample) -> str:
         f"{name} fell from {getattr(before, field) * scale:,.0f} to "
         f"{getattr(now, field) * scale:,.0f}{unit}"
         for symptom, name, field, scale, unit in measures
-        if symptom in found
+        if symptom in found and fell(getattr(before, field), getattr(now, field), 0.0)
     ]
+    if fell(before.steps_per_second, now.steps_per_second, SPEED_DROP):
+        rates = f"{before.steps_per_second:.4g} to {now.steps_per_second:.4g}"
+        parts.insert(0, f"speed fell from {rates} steps/s")
     return ", ".join(parts) or "stopped responding"

@@ -64,6 +64,8 @@ class GpuSample:
     pids: frozenset[int] = frozenset()
     is_batch: bool = False
     """The workload is expected to keep the GPU busy, unlike a server."""
+    steps_per_second: float | None = None
+    """Holds its value during an evaluation or a checkpoint."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

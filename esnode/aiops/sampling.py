@@ -46,6 +46,7 @@ def sample_gpus(
             utilization_ratio=reading.utilization_ratio,
             clock_hertz=core_clock_hertz(reading),
             tokens_per_second=sum_if_complete(speeds[server.endpoint] for server in servers),
+            steps_per_second=_step_rate(holders),
             requests=sum_if_complete(map(_requests, servers)),
             temperature_celsius=reading.temperature_celsius,
             throttle_reasons=reading.throttle_reasons,
@@ -58,6 +59,11 @@ def sample_gpus(
             is_batch=is_scheduled and all(_requests(server) is None for server in servers),
         )
     return samples
+
+
+def _step_rate(holders: Iterable[Workload]) -> float | None:
+    paces = (workload.pace for workload in holders if workload.pace)
+    return next((pace.training.steps_per_second for pace in paces if pace.training), None)
 
 
 def _external_names(workload: Workload) -> list[str]:

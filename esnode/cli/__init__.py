@@ -99,7 +99,7 @@ SUMMARIES = {
     "job": "Submit and operate jobs.",
     "migrate": "Migrate a job to another node.",
     "migrations": "List active and recent migrations from this node.",
-    "instrument": "Make training save and resume under Slurm or Kubernetes.",
+    "instrument": "Measure, save and resume training under another scheduler.",
     "scheduler": "Show this node's state in Slurm or Kubernetes.",
     "control": "Inspect, pause and undo automatic actions.",
     "plan": "Preview what an efficiency profile would do.",

@@ -32,12 +32,14 @@ def instrument(
     install_folder: str | None,
     command: tuple[str, ...],
 ) -> None:
-    """Run a training command that saves when it is stopped, and resumes. Needs no agent.
+    """Run a training command that reports its steps, saves when it is stopped, and resumes.
 
-    On SIGTERM or SIGUSR1, an unmodified Hugging Face Trainer or Lightning script saves at its next
-    step and exits. The job's next attempt resumes at that step.
+    Any PyTorch program reports its steps to the node's agent, if there is one. With --checkpoint,
+    an unmodified Hugging Face Trainer or Lightning script also saves at its next step on SIGTERM
+    or SIGUSR1, and exits. The job's next attempt resumes at that step.
 
     \b
+      srun esnode instrument -- python train.py
       srun esnode instrument --checkpoint out -- torchrun train.py
       esnode instrument --checkpoint out --job-id run1 -- python train.py
       esnode instrument --install esnode-hook
@@ -52,8 +54,6 @@ def instrument(
             fail("--install runs no command. Pass it alone.", code=EXIT_USAGE)
         _install(install_folder)
         return
-    if checkpoint is None:
-        fail("--checkpoint DIR is required. Name a folder for checkpoints.", code=EXIT_USAGE)
     if not command:
         fail("No command was given. Add it after `--`.", code=EXIT_USAGE)
     if not system.IS_LINUX:

@@ -192,8 +192,10 @@ def jobs(
 ) -> None:
     """List the jobs of all nodes, with their watts and speed.
 
-    WATTS is the draw of the job's GPUs. SPEED is estimated from their power limits; 100% is the
-    speed without a cap. Includes Slurm jobs and GPU pods. Exits with 1 if a node did not answer.
+    WATTS is the draw of the job's GPUs. SPEED is what their power limits leave of the uncapped
+    speed: measured if marked with *, and otherwise estimated. A job that counts steps
+    (--instrument) also shows STEPS/S, J/STEP, DONE and LEFT. Includes Slurm jobs and GPU pods.
+    Exits with 1 if a node did not answer.
 
     \b
     esnode jobs

@@ -30,7 +30,7 @@ _TIMEOUT_SECONDS = 340.0
 """The agent asks every node, and takes up to 295 s for 10,000."""
 _NAMES_SHOWN = 5
 _BARS_MAX = 12
-_ESTIMATES = "SLOWDOWN, SAVED KWH and GAINED H are estimated from a speed curve, not measured."
+_ESTIMATES = "SLOWDOWN, SAVED KWH and GAINED H are estimated from a speed curve, unless marked *."
 _CSV_COLUMNS = (
     "name", "kind", "id", "user", "nodes", "gpu_hours", "idle_gpu_hours", "energy_kilowatt_hours",
     "idle_kilowatt_hours", "is_estimated", "unmetered_gpu_hours", "cost", "currency",
@@ -83,8 +83,9 @@ def report(
     GPUs. CAPPED H is GPU-hours at a lowered power limit, and SLOWDOWN the speed that limits cost.
     SAVED KWH is what policies saved. GAINED H is the extra work, in GPU-hours at full speed, over
     an equal static cap for each node under the tightest budget; it can be negative. These last
-    three are estimates. For a rack in shadow mode, the slowdown and gain under its budget are
-    predicted from the recorded demand. A scraped inference server also shows its own mean latency.
+    three are estimates, but a SLOWDOWN marked * was measured on the job itself. For a rack in
+    shadow mode, the slowdown and gain under its budget are predicted from the recorded demand.
+    A scraped inference server also shows its own mean latency.
 
     \b
       esnode report --since 7d
@@ -212,13 +213,14 @@ def _figures(row: _Row) -> list[str]:
         return "~" * (row["is_estimated"] and row[key] is not None) + _amount(row[key]) + unit
 
     slowdown, gained = row["slowdown_ratio"], row["gained_gpu_hours"]
+    mark = "*" if row.get("is_slowdown_measured") else ""
     return [
         apportioned("gpu_hours"),
         apportioned("energy_kilowatt_hours"),
         apportioned("cost", f" {row['currency']}" if row["currency"] else ""),
         apportioned("carbon_kilograms"),
         _amount(row["capped_gpu_hours"]),
-        UNKNOWN if slowdown is None else f"{slowdown:.0%}",
+        UNKNOWN if slowdown is None else f"{mark}{slowdown:.0%}",
         _amount(row["saved_kilowatt_hours"]),
         "+" * bool(gained and gained > 0) + _amount(gained),
     ]
@@ -255,6 +257,8 @@ def _notes(document: _Row) -> Iterator[str]:
         yield _LATENCY_NOTE
     if any(row["is_estimated"] for row in document["rows"]):
         yield "~ is estimated: the GPU was shared or partitioned, or had no usable energy counter."
+    if any(row.get("is_slowdown_measured") for row in document["rows"]):
+        yield "* marks a slowdown that was measured on the job itself, not estimated."
     if total["unmetered_gpu_hours"]:
         yield f"Energy is missing for {_amount(total['unmetered_gpu_hours'])} GPU-hours."
     if total["energy_kilowatt_hours"] is not None:

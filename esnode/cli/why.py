@@ -25,6 +25,7 @@ from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo, fitted
+from esnode.display._training import training_lines
 from esnode.display.gpu_names import named_gpus
 from esnode.display.text import duration, one_line
 from esnode.readings.codes import ReasonCode
@@ -71,6 +72,8 @@ class _CurrentDecisions:
     """The job's rows of the usage report."""
     listed_jobs: tuple[dict[str, Any], ...] = ()
     """The job's rows of `esnode jobs`, if it is queued or has its own power limit."""
+    training_jobs: tuple[dict[str, Any], ...] = ()
+    """The job's rows of `esnode jobs`, if it counts steps."""
     slowest_gpu: dict[str, Any] | None = None
     """The job's throttled GPU with the lowest SM clock, on any node."""
     move_refusals: tuple[str, ...] = ()
@@ -135,6 +138,9 @@ def why(
             index = now.gpu_indices.get(uuid)
             name = uuid if index is None else f"GPU {index}"
             echo(fitted(one_line(f"{name} gets no new jobs: {reason}")))
+        for job in now.training_jobs:
+            for sentence in training_lines(job):
+                echo(fitted(one_line(sentence)))
         for job in now.listed_jobs:
             echo(fitted(_job_line(job)))
         for row in now.usage:
@@ -177,6 +183,7 @@ def why(
         or is_slowed
         or now.scheduler_runs
         or now.listed_jobs
+        or now.training_jobs
         or now.usage
         or now.unusable_gpus
     ):
@@ -202,6 +209,7 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         "rca_events": None if now.error else list(now.slowdowns),
         **({"scheduler_runs": list(now.scheduler_runs)} if now.scheduler_runs else {}),
         **({"jobs": list(now.listed_jobs)} if now.listed_jobs else {}),
+        **({"training_jobs": list(now.training_jobs)} if now.training_jobs else {}),
         "before": [dict(entry.fields) for entry in before],
     }
 
@@ -249,6 +257,7 @@ def _with_listing(
         listed_jobs=tuple(
             job for job in jobs if now.is_job and (job["phase"] == "queued" or has_own_limit(job))
         ),
+        training_jobs=tuple(job for job in jobs if job.get("training")),
         is_node=not now.is_job and any(node["name"] == what for node in listing["nodes"]),
     )
 
@@ -257,7 +266,10 @@ def _job_line(job: Mapping[str, Any]) -> str:
     """Say why a job is queued, or how fast it runs under its own power limit."""
     state = "is queued" if job["phase"] == "queued" else f"is {job['state']}"
     if (speed := job.get("speed_ratio")) is not None:
-        state = f"runs at {speed:.0%} of its full speed (estimated)"
+        basis = "measured" if job.get("is_speed_measured") else "estimated"
+        # Older agents, which lack the flag, count the job's own limit as a slowdown.
+        full = "the speed that it asked for" if job.get("has_own_limit") else "its full speed"
+        state = f"runs at {speed:.0%} of {full} ({basis})"
     return one_line(f"{job['name']} {state}: {job['why'] or 'not evaluated by the scheduler yet'}")
 
 
@@ -303,12 +315,14 @@ def _speed_line(row: Mapping[str, Any], limits: str) -> str:
     capped = duration(row["capped_gpu_hours"] * 3600), duration(row["gpu_hours"] * 3600)
     subject = f"made {name}"
     if present:
-        subject = f"make {name} {_slowdown_text(present)} slower now, and"
+        now = "now (measured)" if row.get("is_present_measured") else "now"
+        subject = f"make {name} {_slowdown_text(present)} slower {now}, and"
     elif present is not None:
         subject = f"do not slow {name} now, but made it"
+    basis = "measured" if row.get("is_slowdown_measured") else "estimated"
     return (
         f"{limits} {subject} {_slowdown_text(row['slowdown_ratio'])} slower over its whole "
-        f"run (estimated). Capped for {capped[0]} of {capped[1]} of GPU time."
+        f"run ({basis}). Capped for {capped[0]} of {capped[1]} of GPU time."
     )
 
 

@@ -86,6 +86,7 @@ from esnode.workloads._inventory.metering import metrics_urls_of
 from esnode.workloads._inventory.workloads import OWN
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import LIVE, Job
+from esnode.workloads._placement.speed_monitor import SpeedMonitor
 
 if TYPE_CHECKING:
     from esnode.accounting.recorder import UsageRecorder
@@ -318,6 +319,9 @@ class Node:
                 scheduler_jobs=lambda: list(scheduler.jobs.running) if scheduler else [],
             )  # fmt: skip
             optional["overdraw"] = advisory(run=overdraw.run)
+        speeds = SpeedMonitor(
+            self.work.inventory, self.migration.scheduler.curves, self._state_path
+        )
         return {
             "control": Controller(  # guardrails and the kill switch
                 run=self.executor.run,
@@ -365,6 +369,7 @@ class Node:
                 observe=self.work.tick,
                 status=lambda: count_jobs(self.work, self.migration),
             ),
+            "job-speeds": advisory(run=speeds.run, observe=speeds.observe),
             "migration": Controller(run=self.migration.run, conditions=self.migration.conditions),
             "cluster": Controller(
                 run=self.cluster_service.run,

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from cluster.base.structs import replace
 from esnode.display import fields
+from esnode.display._training import is_stalled, rate_text, training_columns
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.efficiency import joules_text
 from esnode.display.text import duration
@@ -46,7 +47,9 @@ _POWER = (
     replace(
         _SPEED,
         write=lambda job, units: (
-            "~" * bool(job.get("is_demand_assumed")) + _SPEED.write(job, units)
+            "~" * bool(job.get("is_demand_assumed"))
+            + "*" * bool(job.get("is_speed_measured"))
+            + _SPEED.write(job, units)
         ),
     ),
 )
@@ -61,6 +64,7 @@ def cluster_job_columns(jobs: Sequence[Row]) -> tuple[Column, ...]:
     job_id, name, *details, reason = JOB_COLUMNS
     if any("power_watts" in job for job in jobs):  # agents before 0.3.0 report neither
         details += _POWER
+    details += training_columns(jobs)
     if not any(job.get("scheduler") for job in jobs):
         return (job_id, name, _NODE, *details, reason)
     # Commands take these jobs by id only.
@@ -70,6 +74,10 @@ def cluster_job_columns(jobs: Sequence[Row]) -> tuple[Column, ...]:
 def _speed_notes(jobs: Sequence[Row]) -> Iterator[str]:
     if any(job.get("is_demand_assumed") for job in jobs):
         yield "~ marks a speed with assumed demand: the job has not been seen uncapped"
+    if any(job.get("is_speed_measured") for job in jobs):
+        yield "* marks a speed that was measured on the job itself, not estimated"
+    for job in filter(is_stalled, jobs):
+        yield f"{job['name']} has made {rate_text(job)}"
 
 
 def job_reason(job: Row) -> str:

@@ -1,4 +1,4 @@
-"""Job and migration metrics. No job ID label, to bound cardinality; see `/v1/jobs` instead."""
+"""Job and migration metrics. To bound cardinality, only jobs that count steps have an ID label."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -24,6 +24,10 @@ def _each(
     return read
 
 
+def _training(name: str) -> Callable[[MetricsView], Iterable[Sample]]:
+    return _each(lambda jobs: ((labels, figures[name]) for labels, figures in jobs.training))
+
+
 _family = partial(families, "jobs", basic=frozenset({"jobs"}))
 
 JOBS = (
@@ -43,6 +47,33 @@ JOBS = (
             "counter",
             "Job transitions since the agent started: submitted, started, requeued or the final state.",
             _each(lambda j: j.turns_total),
+        ),
+    ),
+    *_family(
+        ("kind", "job_id", "job_name"),
+        (
+            "job_steps_total",
+            "counter",
+            "Training steps of a running job on this node, from --instrument or esnode_progress_total.",
+            _training("total"),
+        ),
+        (
+            "job_step_energy_joules",
+            "gauge",
+            "GPU energy of a job's recent steps, per step, without evaluations and checkpoints.",
+            _training("joules_per_step"),
+        ),
+        (
+            "job_progress_ratio",
+            "gauge",
+            "Completed part of a job's steps, if its framework knows their total.",
+            _training("done_ratio"),
+        ),
+        (
+            "job_remaining_seconds",
+            "gauge",
+            "Estimated time until a job's last step, at its present speed.",
+            _training("remaining_seconds"),
         ),
     ),
     *_family(

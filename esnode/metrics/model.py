@@ -5,7 +5,7 @@ so a removed device's series disappear.
 """
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field
 from typing import Literal, NamedTuple
 
@@ -121,6 +121,8 @@ class JobStats:
     """By step."""
     move_bytes_total: int | None = None
     move_downtime_seconds_total: float | None = None
+    training: tuple[tuple[tuple[str, ...], Mapping[str, float | None]], ...] = ()
+    """The labels and figures of each running workload that counts steps."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

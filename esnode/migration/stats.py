@@ -1,7 +1,9 @@
 """Job statistics for `/metrics` and rack gossip."""
 
 from collections import Counter
+from collections.abc import Iterator
 
+from cluster.rack.migration.messages import printable
 from cluster.rack.model import JobCounts
 from esnode.metrics.model import JobStats
 from esnode.migration.service import MigrationService
@@ -56,4 +58,19 @@ def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
         ),
         move_bytes_total=moved.checkpoint_bytes,
         move_downtime_seconds_total=moved.downtime_seconds,
+        training=tuple(_training_figures(workloads)),
     )
+
+
+def _training_figures(
+    workloads: WorkloadManager,
+) -> Iterator[tuple[tuple[str, ...], dict[str, float | None]]]:
+    if workloads.snapshot is None or not workloads.inventory.paces:
+        return
+    for workload in workloads.inventory.with_cpu_jobs(workloads.snapshot):
+        if workload.pace is None or (training := workload.pace.training) is None:
+            continue
+        name = workload.tracked.job.name if workload.tracked else workload.name
+        labels = (workload.manager, printable(workload.id), printable(name[:128]))
+        done = min(1.0, training.step / training.last_step) if training.last_step else None
+        yield labels, training._asdict() | {"total": workload.pace.total, "done_ratio": done}

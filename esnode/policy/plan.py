@@ -108,7 +108,10 @@ def _warnings(engine: PolicyEngine, rule: Rule, gpus: Sequence[GpuFacts]) -> Ite
         if isinstance(action, ThrottlePower):
             yield from _range_warnings(action.floor_watts, gpu)
         for workload in gpu.workloads:
-            if isinstance(action, OptimizePower) and work_total(workload.app) is None:
+            spec = workload.job and workload.job.spec
+            has_steps = workload.pace or (spec and spec.is_instrumented)
+            has_signal = has_steps or work_total(workload.app) is not None
+            if isinstance(action, OptimizePower) and not has_signal:
                 yield f"{workload.name} has {NO_SIGNAL}"
             if isinstance(action, Migrate) and workload.job is None:
                 yield f"{workload.name} is not an esnode job and will not be migrated"

@@ -5,17 +5,21 @@ from statistics import fmean
 
 from cluster.base.structs import dataclass
 from esnode.policy.search import Measurement
-from esnode.readings.app import AppReading
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._inventory.pace_tracker import scraped_at_seconds
+from esnode.workloads._inventory.pace_tracker import work_total as work_total
 from esnode.workloads._inventory.workloads import Workload
 
 UNITS_MIN = 100
 """A window is extended until it has this much work, which bounds the counting error to 1%."""
 EXTENSION_MAX = 10
+_TIMED_STEPS_MIN = 5
+"""Timed steps have no counting error."""
+_NO_STEP = "waiting for the first step of a PyTorch optimizer"
 NO_SIGNAL = (
-    "no throughput signal: export token counters or esnode_progress_total at the job's "
-    "metrics_url, or at app_metrics_url"
+    "no throughput signal: run a PyTorch job with --instrument, or export token counters or "
+    "esnode_progress_total at the job's metrics_url or at app_metrics_url"
 )
 
 
@@ -37,22 +41,25 @@ class Sample:
     is_throttled: bool
     requests_running: float | None = None
     utilization_ratio: float | None = None
-
-
-def work_total(app: AppReading | None) -> float | None:
-    """Return the progress counter, else generated tokens, else prompt tokens."""
-    if app is None or app.progress_total is not None:
-        return None if app is None else app.progress_total
-    generated = sum(count.tokens_total for count in app.tokens if count.kind != "prompt")
-    return generated or (sum(count.tokens_total for count in app.tokens) if app.tokens else None)
+    timed_seconds: float | None = None
+    """The time that `work_total` took without pauses, if the training hook timed it."""
+    is_paused: bool = False
+    is_training: bool = False
+    """The timed job has neither stalled nor finished, although it may pause."""
 
 
 def sample_of(workload: Workload, snapshot: Snapshot) -> Sample:
-    """Extract a workload's sample, or raise `Unmeasurable`."""
-    app, total = workload.app, work_total(workload.app)
-    scraped = {source.target: source.last_success_at_seconds for source in snapshot.sources}
-    if app is None or total is None or (at_seconds := scraped.get(app.endpoint)) is None:
-        raise Unmeasurable(NO_SIGNAL)
+    """Extract a workload's sample, or raise `Unmeasurable`. The hook precedes a counter."""
+    app = workload.app
+    total = work_total(app)
+    at_seconds = scraped_at_seconds(app, snapshot) if app else None
+    timed = workload.pace if workload.pace and workload.pace.is_timed else None
+    if timed:
+        total = timed.steady_total
+        at_seconds = snapshot.taken_at_seconds
+    if total is None or at_seconds is None:
+        spec = workload.job and workload.job.spec
+        raise Unmeasurable(_NO_STEP if spec and spec.is_instrumented else NO_SIGNAL)
     readings = [gpu.reading for gpu in snapshot.gpus if gpu.uuid in workload.gpus and gpu.reading]
     draw = _mean(reading.power_watts for reading in readings)
     limits = [round(reading.power_limit_enforced_watts or 0) for reading in readings]
@@ -71,17 +78,27 @@ def sample_of(workload: Workload, snapshot: Snapshot) -> Sample:
         minimum_watts=max(round(reading.power_limit_min_watts or 0) for reading in readings),
         maximum_watts=min(maxima),
         is_throttled=bool(reasons & HARMFUL_THROTTLE_REASONS),
-        requests_running=app.requests_running,
+        requests_running=app.requests_running if app and not timed else None,
+        timed_seconds=timed.steady_seconds if timed else None,
+        is_training=bool(timed and timed.training and timed.training.steps_per_second),
+        is_paused=bool(timed and timed.is_paused),
         utilization_ratio=_mean(reading.utilization_ratio for reading in readings),
     )
 
 
 def measure(samples: Sequence[Sample], window_seconds: float) -> Measurement | None:
     """Return the measurement of a window; None while the window is too short."""
-    seconds = samples[-1].at_seconds - samples[0].at_seconds
-    work = samples[-1].work_total - samples[0].work_total
-    if seconds < window_seconds * (1 if work >= UNITS_MIN else EXTENSION_MAX):
+    first = samples[0]
+    last = samples[-1]
+    seconds = last.at_seconds - first.at_seconds
+    work = last.work_total - first.work_total
+    units_min = UNITS_MIN
+    if first.timed_seconds is not None and last.timed_seconds is not None:
+        seconds = last.timed_seconds - first.timed_seconds
+        units_min = _TIMED_STEPS_MIN
+    if seconds < window_seconds * (1 if work >= units_min else EXTENSION_MAX):
         return None
+    samples = [sample for sample in samples if not sample.is_paused] or samples
     return Measurement(
         work_per_second=work / seconds,
         gpu_watts=fmean(sample.gpu_watts for sample in samples),

@@ -55,7 +55,7 @@ class Tuner:
             return
         has_progress = sample.work_total > previous.work_total
         is_in_effect = self._is_in_effect(sample)
-        if self._usable_at is None or (has_progress and is_in_effect):
+        if self._usable_at is None or ((has_progress or sample.is_training) and is_in_effect):
             self._usable_at = now
         patience = max(STALL_SECONDS_MIN, STALL_WINDOWS * self.action.window_seconds)
         if now - self._usable_at > patience:
@@ -95,7 +95,8 @@ class Tuner:
         return self.limit_watts is None and not self._top.is_throttled
 
     def _end_window(self, measurement: Measurement, sample: Sample) -> None:
-        seconds = sample.at_seconds - self._window[0].at_seconds
+        work = sample.work_total - self._window[0].work_total
+        seconds = work / measurement.work_per_second  # without the pauses of a timed job
         self.latest, self._window, search = measurement, [sample], self.search
         if search is None:  # the first window only shows which limit applies without the tuner
             self._top = sample

@@ -11,6 +11,7 @@ from cluster.base.structs import dataclass
 from esnode.runtime.times import optional_utc_text
 from esnode.workloads._inventory.external import ExternalWorkload
 from esnode.workloads._inventory.metering import ServedModels
+from esnode.workloads._inventory.pace import Training
 from esnode.workloads._model.checkpoint_evidence import CheckpointEvidence, describe_training
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.job import Job, Phase
@@ -39,6 +40,7 @@ class JobView:
     unprotected_reason: str = ""
     power_limit_status: str = ""
     why_no_memory_limit: str = ""
+    training: Training | None = None
 
 
 def state_word(view: JobView) -> str:
@@ -105,6 +107,7 @@ def summarize(view: JobView) -> dict[str, Any]:
         "energy_joules": energy,
         "tokens": tokens,
         "tokens_per_joule": tokens / energy if tokens is not None and energy else None,
+        "training": None if view.training is None else view.training._asdict(),
         "output_bytes": None if status is None else status.output_bytes,
         "output_lost_bytes": None if status is None else status.output_lost_bytes,
         "replaces": job.replaces or None,

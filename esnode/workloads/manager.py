@@ -20,6 +20,7 @@ from esnode.runtime.timer import next_aligned_time
 from esnode.workloads._inventory.current import Inventory
 from esnode.workloads._inventory.external import ExternalWorkloads
 from esnode.workloads._inventory.usage_store import load_usage, persist_usage
+from esnode.workloads._inventory.workloads import OWN
 from esnode.workloads._model.ids import JobId, make_job_id
 from esnode.workloads._model.job import HELD, InvalidJobTransition, Job, Owner, Phase
 from esnode.workloads._model.journal import JournalUnusable
@@ -163,7 +164,9 @@ class WorkloadManager:
         use = meter.use_of(job)
         saving = (runner.waiting_for,) if runner is not None and runner.waiting_for else ()
         backup_node, unprotected_reason = self.deps.backup_of(job)
+        pace = self.inventory.paces.get((OWN, job.id)) if job.is_live else None
         return JobView(
+            training=pace.training if pace else None,
             backup_node=backup_node,
             unprotected_reason=unprotected_reason,
             job=job,

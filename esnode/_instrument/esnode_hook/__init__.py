@@ -1,4 +1,4 @@
-"""Saves and resumes training inside the user's process.
+"""Counts steps, and saves and resumes training, inside the user's process.
 
 This package runs in the user's Python, 3.9 or later. It imports only the standard library, and
 its own modules only by relative name.

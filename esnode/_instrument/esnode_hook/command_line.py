@@ -13,10 +13,11 @@ def main(hook_folder: str) -> int:
     """Run the command that the arguments name, and return the exit code."""
     parser = argparse.ArgumentParser(
         prog=f"python {hook_folder}",
-        usage="%(prog)s --checkpoint DIR [--job-id NAME] -- COMMAND...",
-        description="Run a training command that saves on SIGTERM or SIGUSR1, and resumes.",
+        usage="%(prog)s [--checkpoint DIR] [--job-id NAME] -- COMMAND...",
+        description="Run a training command that reports its steps. With --checkpoint, it also "
+        "saves on SIGTERM or SIGUSR1, and resumes.",
     )
-    parser.add_argument("--checkpoint", metavar="DIR", required=True, help="checkpoint folder")
+    parser.add_argument("--checkpoint", metavar="DIR", help="checkpoint folder")
     parser.add_argument("--job-id", metavar="NAME", help="default: the Slurm or Kubernetes job")
     parser.add_argument("command", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     options = parser.parse_args()

@@ -30,7 +30,7 @@ def hook_environment(
 
     Paths must be absolute, because the job may change its directory. `python_path` is the job's
     own `PYTHONPATH`. `attempt` must differ between the attempts of a job, on all nodes. Without
-    a checkpoint folder the hook does nothing.
+    a checkpoint folder the hook only counts steps.
     """
     search_path = [os.fspath(hook_folder)]
     if python_path:

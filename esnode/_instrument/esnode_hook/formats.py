@@ -7,6 +7,7 @@ import re
 
 STATUS_SCHEMA = "esnode.hook_status/1"
 REQUEST_SCHEMA = "esnode.hook_request/1"
+STEPS_SCHEMA = "esnode.hook_steps/1"
 RESUME_SCHEMA = "esnode.hook_resume/1"
 
 STATE_FOLDER = ".esnode"
@@ -24,3 +25,8 @@ def job_folder_name(job_id: str) -> str:
     if _PLAIN_JOB_ID.fullmatch(job_id):
         return job_id
     return "_" + hashlib.sha256(job_id.encode(errors="backslashreplace")).hexdigest()[:32]
+
+
+def steps_address(pid: int) -> bytes:
+    """Return the abstract Unix socket on which a process reports its steps."""
+    return b"\0esnode-steps-%d" % pid

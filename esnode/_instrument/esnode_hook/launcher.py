@@ -25,19 +25,22 @@ _EXIT_NOT_FOUND = 127
 def run_command(
     command: list[str],
     *,
-    checkpoint: str,
+    checkpoint: str | None,
     job_id: str | None,
     provide_hook: Callable[[Path], Path],
 ) -> int:
     """Run a command to its end, and return the exit code for it.
 
     `provide_hook` gets a temporary folder, and returns the folder of the installed hook.
+    Without `checkpoint`, the hook only counts steps.
 
     Raises:
         UsageError: the command was not started.
     """
-    identity = job_identity(job_id, os.environ)
-    checkpoint_folder = _usable_folder(checkpoint)
+    if checkpoint is None and job_id is not None:
+        raise UsageError("--checkpoint DIR is required with --job-id. Name a checkpoint folder.")
+    identity = JobIdentity("") if checkpoint is None else job_identity(job_id, os.environ)
+    checkpoint_folder = None if checkpoint is None else _usable_folder(checkpoint)
     try:
         temporary = tempfile.TemporaryDirectory(prefix="esnode-instrument-")
         folder = Path(temporary.name)
@@ -76,8 +79,17 @@ def _usable_folder(checkpoint: str) -> Path:
 
 
 def _variables(
-    identity: JobIdentity, checkpoint_folder: Path, hook_folder: Path, folder: Path
+    identity: JobIdentity, checkpoint_folder: Path | None, hook_folder: Path, folder: Path
 ) -> dict[str, str]:
+    if checkpoint_folder is None:
+        return os.environ | environment.hook_environment(
+            hook_folder=hook_folder,
+            checkpoint_folder=None,
+            job_id="",
+            attempt=None,
+            request_file=None,
+            python_path=os.environ.get("PYTHONPATH"),
+        )
     # Kubernetes signals only a container's first process.
     is_pod = "KUBERNETES_SERVICE_HOST" in os.environ and "SLURM_JOB_ID" not in os.environ
     return {

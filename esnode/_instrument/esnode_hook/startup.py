@@ -16,9 +16,8 @@ _ADAPTERS = {
 
 
 def start() -> None:
-    """Watch for the frameworks' imports, if the job has a checkpoint folder."""
-    if not os.environ.get(environment.CHECKPOINT_FOLDER):
-        return
+    """Watch for the frameworks' imports."""
+    after_import("torch.optim.optimizer", lambda module: _apply(".step_counter", module))
     for name in _ADAPTERS:
         after_import(name, _patch)
     if os.environ.get(environment.SHIELD):
@@ -28,5 +27,10 @@ def start() -> None:
 
 
 def _patch(module: object) -> None:
-    adapter = _ADAPTERS[vars(module)["__name__"]]
+    if os.environ.get(environment.CHECKPOINT_FOLDER):
+        _apply(_ADAPTERS[vars(module)["__name__"]], module)
+    _apply(".step_targets", module)
+
+
+def _apply(adapter: str, module: object) -> None:
     importlib.import_module(adapter, __package__).patch(module)

@@ -10,6 +10,7 @@ from esnode.cli.job.placement_table import places_table, term_name, term_value
 from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.shared.options import exits_on_error
 from esnode.cli.shared.text import duration, echo, sanitize_document, table
+from esnode.display._training import figure
 from esnode.display.gpu_names import named_gpus
 from esnode.display.jobs import job_state
 from esnode.display.text import one_line
@@ -179,6 +180,7 @@ def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> lis
     ]
     if document["gpu_count"]:
         lines += _gpus(explained)
+        lines += (f"  {one_line(_model_line(model))}" for model in explained.get("models", ()))
     rows = [
         (
             term_name(term),
@@ -194,6 +196,20 @@ def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> lis
     text = table(("TERM", "VALUE", "RATIO", "WEIGHT", "POINTS"), rows, right=(1, 2, 3, 4))
     head = f"  this node scores {total:.2f} points{as_if}:"
     return [*lines, head, *(f"    {line}" for line in text.split("\n"))]
+
+
+def _model_line(model: dict[str, Any]) -> str:
+    """Say how fast a GPU model is for the job, and how that is known."""
+    name = model["model"]
+    if unit := model["unit"]:
+        rate = f"{figure(model['units_per_second'])} {unit}/s"
+        efficiency = f"{figure(1000 * model['units_per_joule'])} {unit}/kJ"
+        return f"{name}: {rate}, {efficiency} (measured for this job)"
+    if model["h100_ratio"] is None:
+        return f"{name}: speed unknown, because the driver reports no power limit"
+    source = "estimated from the driver's data" if model["source"] == "estimated" else "data sheet"
+    draw = f" at {model['draw_watts']:,.0f} W" if model["draw_watts"] else ""
+    return f"{name}: {figure(model['h100_ratio'])} x an H100{draw} ({source})"
 
 
 def _elsewhere(explained: dict[str, Any]) -> str:

@@ -36,6 +36,7 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
         document["name"] = options["name"]
     if options["gpus"] is not None:
         document.setdefault("devices", {})["gpu"] = options["gpus"]
+    _apply_gpu_models(document, options.get("gpu_model", ()))
     if options["priority"] is not None:
         document["priority"] = options["priority"]
     _apply_limits(document, options)
@@ -70,6 +71,17 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
             note("note: without --checkpoint, the job starts over when preempted or migrated.")
     if not options.get("is_forced"):
         _refuse_certain_failures(document, is_local=is_local)
+
+
+def _apply_gpu_models(document: dict[str, Any], texts: Sequence[str]) -> None:
+    models = [model.strip() for text in texts for model in text.split(",")]
+    if not models:
+        return
+    if not all(models):
+        fail("--gpu-model: a name is empty. `esnode gpus` lists the models.", code=EXIT_USAGE)
+    if not document.get("devices", {}).get("gpu"):
+        fail("--gpu-model: the job has no GPU. Add --gpus N.", code=EXIT_USAGE)
+    document["devices"]["gpu_model"] = models
 
 
 def _apply_environment(

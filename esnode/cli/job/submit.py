@@ -44,6 +44,12 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]", type=click.UNPROCESSED)
 @click.option("--name", metavar="NAME", help="Job name; default: the file's, or the program's.")
 @click.option("--gpus", type=click.IntRange(0, 16), metavar="N", help="Number of whole GPUs.")
+@click.option(
+    "--gpu-model",
+    multiple=True,
+    metavar="TEXT",
+    help="Use only GPUs whose model name contains TEXT, e.g. h100 or 5090. Repeatable.",
+)
 @click.option("--priority", type=click.IntRange(0, 9), metavar="0..9", help="9 is highest.")
 @click.option(
     "--time",
@@ -95,8 +101,8 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
 @click.option(
     "--instrument",
     is_flag=True,
-    help="With --checkpoint: make an unmodified Hugging Face Trainer or Lightning script save "
-    "when it is stopped, and resume there.",
+    help="Measure the steps of a PyTorch program. With --checkpoint, an unmodified Hugging Face "
+    "Trainer or Lightning script also saves when it is stopped, and resumes there.",
 )
 @click.option(
     "--wait",

@@ -25,6 +25,7 @@ from esnode.cli.shared.text import (
     table,
 )
 from esnode.display import fields
+from esnode.display._training import progress_text, rate_text, training_columns
 from esnode.display.cluster_text import Units, cut
 from esnode.display.jobs import JOB_COLUMNS, job_reason, job_state
 from esnode.display.table import TableStyle, lay_out
@@ -120,7 +121,8 @@ class LocalJobsScreen:
         self._cpu_samples = {
             job["id"]: (job["cpu_seconds"], now) for job in jobs if job["cpu_seconds"] is not None
         }
-        blocks = [lay_out(rows, _TOP_COLUMNS, TableStyle()).text if rows else if_idle]
+        columns = (*_TOP_COLUMNS, *training_columns(rows))
+        blocks = [lay_out(rows, columns, TableStyle()).text if rows else if_idle]
         if others := document.get("others"):
             blocks.append(lay_out(others, _OTHER_COLUMNS, TableStyle()).text)
         return "\n\n".join(filter(None, blocks))
@@ -242,6 +244,10 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
         ("restarts", UNKNOWN if job["restarts"] is None else str(job["restarts"])),
         ("output", size(job["output_bytes"])),
     ]
+    if job.get("training"):
+        facts += [("progress", progress_text(job)), ("speed", rate_text(job))]
+    elif job["state"] == "running" and (job.get("spec") or {}).get("instrument"):
+        facts.append(("progress", "no step of a PyTorch optimizer has been reported"))
     if spec := job.get("spec"):
         private = f"STATE_DIR/jobs/{job['id']}/work (private, deleted with the job)"
         facts.append(("directory", spec.get("workdir") or private))

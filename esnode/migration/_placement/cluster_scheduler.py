@@ -551,6 +551,7 @@ class ClusterScheduler:
                 log.debug("machine_unknown", node=peer.name, detail=str(result))
             else:  # use the roster's identity, not the self-reported one
                 found[peer.node_id] = _named(result[1], peer)
+                self.curves.learn_from_peer(result[1].speeds)
                 self._machines[peer.node_id, question] = result[0], found[peer.node_id]
         return [found[node_id] for node_id in sorted(found)]
 

@@ -267,7 +267,12 @@ class Evacuator:
                 raise EvictionRefused("the job runs at its own power limit, so no node is faster")
             since = self.condition().short_since_seconds
             if reason := why_not_worth(
-                speed_here=speed_of(job, self.work.snapshot, self.scheduler.curves.curve_of(job)),
+                speed_here=speed_of(
+                    job,
+                    self.work.snapshot,
+                    self.scheduler.curves.curve_of(job),
+                    self.scheduler.curves.speeds_of(job),
+                ),
                 speed_there=speed_there(best),
                 job=self._describe(job),
                 short_seconds=0.0 if since is None else self.clock() - since,

@@ -1,18 +1,29 @@
 """Job speed estimates, in reference GPUs, to judge whether migrating for power is worthwhile."""
 
+from collections.abc import Sequence
+
 from esnode.migration._placement.node_selection import NodeOption
 from esnode.readings.gpu import SW_POWER_CAP, GpuReading
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._model.job import Job
 from esnode.workloads._placement.running_curve import running_curve
-from esnode.workloads.scheduler.curves import PowerCurve, peak_work
+from esnode.workloads.scheduler._gpu_speed import (
+    ModelSpeed,
+    measured_work,
+    rated_work,
+    unlisted_peak,
+)
+from esnode.workloads.scheduler.curves import PowerCurve
 
 SPEED = "speed"
 """The name of the scoring term."""
 
 
 def speed_of(
-    job: Job, snapshot: Snapshot | None, learned: PowerCurve | None = None
+    job: Job,
+    snapshot: Snapshot | None,
+    learned: PowerCurve | None = None,
+    speeds: Sequence[ModelSpeed] = (),
 ) -> float | None:
     """Estimate speed at current power limits, bounded by the slowest GPU; None if unknown."""
     if snapshot is None or job.spec is None or not job.gpus:
@@ -25,7 +36,9 @@ def speed_of(
             return None
         limit = reading.power_limit_enforced_watts
         highest = reading.power_limit_max_watts
-        peak = peak_work(reading.identity.name, job.spec.load)
+        model = reading.identity.name
+        rated = rated_work(model, unlisted_peak(reading), job.spec.load)
+        peak = measured_work(speeds, model) or rated
         if peak is None or limit is None or not highest:
             return None
         curve = learned or running_curve(job, [reading], None)

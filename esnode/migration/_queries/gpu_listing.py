@@ -9,10 +9,11 @@ from cluster.rack.migration.messages import printable
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import ask_all, json_parts
 from esnode.migration._queries.listing import CACHE_SECONDS, JobLister
-from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+from esnode.readings.gpu import GpuReading
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry._gpu_problems import faulty_gpus
+from esnode.workloads._inventory.capping import is_power_capped
 from esnode.workloads._inventory.holders import owner_of
 from esnode.workloads._inventory.workloads import UNMANAGED
 
@@ -110,7 +111,4 @@ def _state(reading: GpuReading, *, has_jobs: bool) -> str:
         return "unknown"
     if not has_jobs and not reading.has_work:
         return "idle"
-    limit = reading.power_limit_enforced_watts
-    highest = reading.power_limit_max_watts
-    is_lowered = limit is not None and highest is not None and limit < highest
-    return "capped" if is_lowered and SW_POWER_CAP in (reading.throttle_reasons or ()) else "busy"
+    return "capped" if is_power_capped(reading) else "busy"

@@ -3,10 +3,12 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from esnode.migration._placement.speeds import speed_ratio
-from esnode.power.capacity.demand import GpuSample
-from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+from esnode.power.capacity.uncapped_draw import BUSY_RATIO
+from esnode.readings.gpu import GpuReading
+from esnode.workloads._inventory.capping import is_power_capped
 from esnode.workloads.scheduler.curves import PowerCurve
+
+_NOISE_RATIO = 0.02
 
 
 class Speed(NamedTuple):
@@ -24,11 +26,14 @@ def estimate_speed(
     static_position: float | None,
     limit_source: Callable[[str], str],
     own_limit: Callable[[str], int | None] = lambda uuid: None,
+    *,
+    is_measured: bool = False,
 ) -> Speed | None:
     """Return None if a limit or draw is unknown.
 
     `static_position` is how far a static cap lies from a GPU's lowest limit to its highest.
     A limit that the job asked for, `own_limit`, replaces the default: the job chose that speed.
+    A measured curve also applies without a throttle reason: a limit can clip only brief peaks.
     """
     is_any_capped = False
     ratio = 1.0
@@ -41,13 +46,13 @@ def estimate_speed(
         default = gpu.power_limit_default_watts or highest
         default = min(default, own_limit(gpu.identity.uuid) or default)
         full_speed = curve.work_ratio(default / highest) or 1.0
-        if gpu.throttle_reasons is None:
-            is_capped = GpuSample(draw, limit).is_capped(default)
-        else:
-            is_capped = limit < default and SW_POWER_CAP in gpu.throttle_reasons
+        is_capped = is_power_capped(gpu, default)
+        limited_ratio = min(1.0, curve.work_ratio(limit / highest)) / full_speed
+        if is_measured and (gpu.utilization_ratio or 0.0) >= BUSY_RATIO:
+            is_capped = is_capped or limited_ratio < 1 - _NOISE_RATIO
         if is_capped:
             is_any_capped = True
-            ratio = min(ratio, (speed_ratio(gpu, curve) or 0.0) / full_speed)
+            ratio = min(ratio, limited_ratio)
         if static_position is None:
             continue
         lowest = gpu.power_limit_min_watts or 0.0

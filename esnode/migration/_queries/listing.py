@@ -26,7 +26,7 @@ from esnode.migration._recovery.recovery import HeldBackup
 from esnode.readings._clock_causes import clock_cause, slowest_gpu
 from esnode.readings.totals import sum_if_complete
 from esnode.workloads._inventory.holders import allocation_source
-from esnode.workloads._inventory.workloads import Workload
+from esnode.workloads._inventory.workloads import OWN, Workload
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import LIVE
 from esnode.workloads._placement.learned_curves import LearnedCurves
@@ -143,12 +143,21 @@ class JobLister:
         if len(readings) < len(row.gpu_uuids):
             return row
         job = self.work.job_table.get(JobId(row.job))
-        measured = job and self.curves.measured_curve_of(job)
+        workloads = self.work.inventory.workloads(self.work.snapshot)
+        workload = next((workload for workload in workloads if _is_row_of(row, workload)), None)
+        measured = workload and self.curves.own_curve_of(workload, readings)
         draw_ratio = self.uncapped_ratio(row.gpu_uuids[0])
-        curve = measured or running_curve(job, readings, draw_ratio, self.curves.site)
-        is_known = measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
+        curve = (
+            measured.curve
+            if measured
+            else running_curve(job, readings, draw_ratio, self.curves.site)
+        )
+        is_measured = bool(measured and measured.is_measured)
+        is_known = is_measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
         watts = sum_if_complete([reading.power_watts for reading in readings])
-        speed = estimate_speed(readings, curve, None, lambda uuid: "rack", self.own_limit)
+        speed = estimate_speed(
+            readings, curve, None, lambda uuid: "rack", self.own_limit, is_measured=is_measured
+        )
         if any(clock_cause(reading) in ("brake", "heat", "hardware") for reading in readings):
             speed = None  # the estimate covers only power limits
         return replace(
@@ -156,6 +165,8 @@ class JobLister:
             power_watts=None if watts is None else round(watts),
             speed_percent=None if speed is None else round(100 * speed.ratio),
             is_demand_assumed=bool(speed and speed.is_capped and not is_known),
+            is_speed_measured=is_measured and speed is not None,
+            training=workload.pace.training if workload and workload.pace else None,
             slowest_gpu=slowest_gpu(readings),
         )
 
@@ -246,6 +257,10 @@ class JobLister:
             for peer in failed
             if not isinstance(result := results[peer.node_id], PeerRequestFailed)
         }
+
+
+def _is_row_of(row: ListedJob, workload: Workload) -> bool:
+    return (row.scheduler or OWN, row.job) == (workload.manager, printable(workload.id))
 
 
 def _observed_job(workload: Workload) -> ListedJob:

@@ -13,6 +13,7 @@ from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.rack.migration.ownership import read_epoch, read_job
 from esnode.readings._clock_causes import SlowestGpu
 from esnode.runtime.times import optional_utc_text
+from esnode.workloads._inventory.pace import Training
 from esnode.workloads._model.job import HELD, LIVE, Phase
 from esnode.workloads._model.records import Result
 from esnode.workloads.document import JobView, state_word
@@ -31,6 +32,9 @@ _UNIX_SECONDS_MAX = 2**37
 _FORMAT = 1
 _COMMON_FIELDS = 12
 _USAGE_FIELD = 15
+_MILLIONTHS = 10**6
+"""The codec has no floats."""
+_FIGURE_MAX = 2**62
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +62,7 @@ class ListedJob:
     power_watts: int | None = None
     """The draw of the job's GPUs."""
     speed_percent: int | None = None
-    """Estimated, relative to the speed without a power cap."""
+    """Relative to the speed without a power cap."""
     is_cancelled: bool = False
     has_own_limit: bool | None = None
     """Whether the job runs with a power limit that it asked for; None from older agents."""
@@ -67,6 +71,9 @@ class ListedJob:
     """The job was never seen uncapped, so its speed rests on a default demand."""
     gpu_uuids: tuple[str, ...] = ()
     """Of a running job of this node; not sent to peers."""
+    is_speed_measured: bool = False
+    """The speed comes from the job's own curve."""
+    training: Training | None = None
 
 
 def select(
@@ -130,6 +137,7 @@ def listed(view: JobView) -> ListedJob:
         why=_text(reason, REASON_CHARACTERS_MAX),
         is_cancelled=job.is_cancelled,
         has_own_limit=bool(own_limit),
+        training=view.training,
         gpu_uuids=job.gpus if job.is_live else (),
     )
 
@@ -193,6 +201,8 @@ def describe_listed(one: ListedJob) -> dict[str, Any]:
         "power_watts": job.power_watts,
         "speed_ratio": None if job.speed_percent is None else job.speed_percent / 100,
         **({"is_demand_assumed": True} if job.is_demand_assumed else {}),
+        **({"is_speed_measured": True} if job.is_speed_measured else {}),
+        **({"training": job.training._asdict()} if job.training else {}),
         **({"slowest_gpu": job.slowest_gpu._asdict()} if job.slowest_gpu else {}),
         **({"scheduler": job.scheduler, **usage} if job.scheduler else {}),
     }
@@ -206,8 +216,11 @@ def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     """Encode positionally; new fields may only be appended."""
     newer = (job.power_watts, job.speed_percent, job.is_cancelled or None)
     last: tuple[str | int | None, ...] = job.slowest_gpu or ()
-    if job.is_demand_assumed:
-        last = (*(last or (None, None, None)), True)
+    measured: tuple[int | None, ...] = ()
+    if job.is_speed_measured or job.training:
+        measured = (job.is_speed_measured, *_training_fields(job.training))
+    if job.is_demand_assumed or measured:
+        last = (*(last or (None, None, None)), job.is_demand_assumed, *measured)
     newest = (job.has_own_limit, *last) if job.has_own_limit is not None or last else ()
     has_newer = any(value is not None for value in (*newer, *newest))
     is_long = job.scheduler or has_newer
@@ -228,6 +241,43 @@ def _row(job: ListedJob) -> tuple[str | int | None, ...]:
         *(newer if has_newer else ()),
         *newest,
     )
+
+
+def _training_fields(training: Training | None) -> tuple[int | None, ...]:
+    def whole(value: float | None, scale: int = 1) -> int | None:
+        return None if value is None else min(round(value * scale), _FIGURE_MAX - 1)
+
+    if training is None:
+        return ()
+    return (
+        whole(training.step),
+        whole(training.last_step),
+        whole(training.steps_per_second, _MILLIONTHS),
+        whole(training.joules_per_step, _MILLIONTHS),
+        whole(training.remaining_seconds),
+        whole(training.stalled_seconds),
+        training.is_busy,
+    )
+
+
+def _read_training(values: Sequence[object]) -> Training | None:
+    def fraction(value: object) -> float | None:
+        millionths = _read_number(value, _FIGURE_MAX)
+        return None if millionths is None else millionths / _MILLIONTHS
+
+    match values:
+        case (int() as step, last_step, rate, joules, remaining, stalled, bool() as is_busy, *_):
+            return Training(
+                step=_read_number(step, _FIGURE_MAX) or 0,
+                last_step=_read_number(last_step, _FIGURE_MAX),
+                steps_per_second=fraction(rate),
+                joules_per_step=fraction(joules),
+                remaining_seconds=_read_number(remaining, _FIGURE_MAX),
+                stalled_seconds=_read_number(stalled, _FIGURE_MAX),
+                is_busy=is_busy,
+            )
+        case _:
+            return None
 
 
 def _read_scheduler_row(row: object) -> ListedJob:
@@ -270,6 +320,8 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 has_own_limit=_read_flag(*newest),
                 slowest_gpu=_read_slowest_gpu(newest[1:]),
                 is_demand_assumed=bool(_read_flag(*newest[4:])),
+                is_speed_measured=bool(_read_flag(*newest[5:])),
+                training=_read_training(newest[6:]),
             )
         case _:
             raise Malformed("malformed job list entry")

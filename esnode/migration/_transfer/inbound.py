@@ -111,7 +111,8 @@ class InboundMigrations:
             self.work.job_table, snapshot, self.unix_clock()
         )
         reason = self.why_closed() or refusal or ("" if gate.is_open else gate.reason)
-        return encode_machine(replace(machine, gate_reason=reason))
+        speeds = tuple(self.scheduler.curves.runs.speeds())
+        return encode_machine(replace(machine, gate_reason=reason, speeds=speeds))
 
     async def _persist(self, record: InboundRecord) -> None:
         job = JobId(record.job)

@@ -13,6 +13,7 @@ from esnode.runtime.decoding import convert, parse_object
 from esnode.workloads.scheduler.machine import NodeCapacity
 
 _GPUS_MAX = 64
+_SPEEDS_MAX = 32
 _TEXT_CHARACTERS_MAX = 200
 _NUMBER_MAX = 2.0**53
 _MAY_BE_NEGATIVE = ("margin_celsius",)
@@ -25,6 +26,7 @@ def encode_machine(machine: NodeCapacity) -> bytes:
     document = {
         name: value for name, value in asdict(machine).items() if name not in ("running", "labels")
     }
+    document["speeds"] = document["speeds"][-_SPEEDS_MAX:]
     return json.dumps(document, separators=(",", ":")).encode()
 
 

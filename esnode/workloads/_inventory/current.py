@@ -1,11 +1,15 @@
 """Keeps the node's one list of workloads."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from cluster.base.structs import replace
 from esnode.readings.snapshot import Snapshot
-from esnode.workloads._inventory.workloads import Workload, list_workloads
+from esnode.workloads._inventory.pace import Pace
+from esnode.workloads._inventory.workloads import Workload, list_workloads, own_workload
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
+
+REPORTING_PIDS_MAX = 64
 
 
 class Inventory:
@@ -16,6 +20,8 @@ class Inventory:
     ) -> None:
         self.scheduled: Callable[[Snapshot], Sequence[Workload]] = lambda snapshot: ()
         """Returns the jobs of the configured scheduler."""
+        self.paces: Mapping[tuple[str, str], Pace] = {}
+        """By `Workload.key`."""
         self._running = running
         self._pids_of = pids_of
         self._snapshot: Snapshot | None = None
@@ -30,9 +36,39 @@ class Inventory:
         if snapshot is not self._snapshot or (running, scheduled) != self._jobs:
             self._update_pids(snapshot, running)
             self._workloads = list_workloads(snapshot, running, scheduled, self._job_of_pid)
+            self.set_paces(self.paces)
             self._snapshot = snapshot
             self._jobs = running, scheduled
         return self._workloads
+
+    def with_cpu_jobs(self, snapshot: Snapshot) -> list[Workload]:
+        """Return the holders of GPUs, and the running esnode jobs that have no GPU."""
+        cpu_jobs = [
+            own_workload(job, snapshot) for job in self._running() if job.spec and not job.gpus
+        ]
+        return [*self.workloads(snapshot), *map(self._with_pace, cpu_jobs)]
+
+    def reporting_pids(self, workload: Workload) -> list[int]:
+        """Return the processes that may report a workload's steps, those on a GPU first."""
+        pids = [entry.process.pid for entry in workload.processes]
+        if job := workload.job:
+            if not (job.spec and job.spec.is_instrumented):
+                return []
+            # An outside process on the job's GPU is listed with the job, but is not part of it.
+            own = set(self._pids_of(job.id))
+            pids = [*(pid for pid in pids if pid in own), *sorted(own)]
+        elif any(entry.process.owner for entry in workload.processes):
+            pids = [entry.process.pid for entry in workload.processes if entry.process.owner]
+        return list(dict.fromkeys(pids))[:REPORTING_PIDS_MAX]
+
+    def set_paces(self, paces: Mapping[tuple[str, str], Pace]) -> None:
+        """Attach the latest measurements to the workloads."""
+        self.paces = paces
+        self._workloads = list(map(self._with_pace, self._workloads))
+
+    def _with_pace(self, workload: Workload) -> Workload:
+        pace = self.paces.get(workload.key)
+        return workload if pace is workload.pace else replace(workload, pace=pace)
 
     def _update_pids(self, snapshot: Snapshot, running: Iterable[Job]) -> None:
         """Remember a job's process while a GPU reading shows it, which can be after its exit."""

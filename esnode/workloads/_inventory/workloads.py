@@ -5,9 +5,10 @@ from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
 from esnode.readings.app import AppReading, display_url
-from esnode.readings.gpu import GpuProcess
+from esnode.readings.gpu import GpuProcess, GpuReading
 from esnode.readings.snapshot import GpuJob, Snapshot
 from esnode.workloads._inventory.metering import metrics_url_of
+from esnode.workloads._inventory.pace import Pace
 from esnode.workloads._inventory.scheduler_jobs import TrackedJob
 from esnode.workloads._model.job import Job
 
@@ -49,6 +50,13 @@ class Workload:
     uses: tuple[GpuJob, ...] = ()
     """The workload's entries of `Snapshot.gpu_jobs`."""
     processes: tuple[ProcessOnGpu, ...] = ()
+    pace: Pace | None = None
+    """Set if the workload reports steps or tokens."""
+
+    def readings(self, snapshot: Snapshot) -> list[GpuReading]:
+        """Return the readings of the workload's GPUs; empty if one is missing."""
+        readings = [gpu.reading for gpu in snapshot.gpus if gpu.uuid in self.gpus and gpu.reading]
+        return readings if len(readings) == len(self.gpus) else []
 
     @property
     def key(self) -> tuple[str, str]:

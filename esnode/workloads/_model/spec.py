@@ -260,8 +260,9 @@ class JobSpec:
         "instrument",
         "true|false",
         values.truth,
-        "Load the training hook, which makes an unmodified Hugging Face Trainer or Lightning "
-        "script save on request and resume. Needs `checkpoint.class: app`.",
+        "Load the training hook, which measures the speed of any PyTorch program. With "
+        "`checkpoint.class: app`, an unmodified Hugging Face Trainer or Lightning script also "
+        "saves on request and resumes.",
         False,
         since=(0, 6),
         stored_as="JOB_INSTRUMENT_FOR_ESNODE",

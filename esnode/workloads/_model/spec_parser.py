@@ -251,11 +251,6 @@ def _contradictions(spec: JobSpec) -> Iterator[str]:
         yield (
             "engine.replicated: two copies would write conflicting checkpoints; remove checkpoint"
         )
-    if spec.is_instrumented and spec.checkpoint != "app":
-        yield (
-            "instrument: needs a checkpoint directory; add --checkpoint DIR, or "
-            "`checkpoint: {class: app, path: DIR}`"
-        )
     if spec.is_instrumented and container_command(spec.command):
         yield "instrument: cannot reach into a container; run `esnode instrument` in the image"
     if spec.gpu_count == 0 and (spec.gpu_memory_bytes or spec.gpu_models):

@@ -1,24 +1,41 @@
 """What this node has measured about its jobs' response to power limits."""
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from cluster.base.structs import replace
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings._speed_curves import Points
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._inventory.pace import Level
+from esnode.workloads._inventory.workloads import Workload
 from esnode.workloads._model.job import Job
 from esnode.workloads._placement.machine import resource_request_of
+from esnode.workloads._placement.measured_runs import MeasuredRuns, run_key
 from esnode.workloads._placement.running_curve import running_curve
+from esnode.workloads.scheduler._gpu_speed import ModelSpeed
 from esnode.workloads.scheduler.curves import MeasuredCurve, PowerCurve
 from esnode.workloads.scheduler.request import ResourceRequest
 
 CURVES_MAX = 200
+PEER_SPEEDS_MAX = 1000
+_NEAR_RATIO = 0.03
+"""Of the maximum limit. Further from a measured limit, the speed is an estimate."""
+_Levels = dict[tuple[str, str], tuple[Level, ...]]
+
+
+class OwnCurve(NamedTuple):
+    """A curve that rests on measurements of a job."""
+
+    curve: MeasuredCurve
+    is_measured: bool
+    """False if the present speed is partly assumed, or is that of an earlier run."""
 
 
 class LearnedCurves:
-    """Curves from the power optimizer, and the uncapped draw of running jobs."""
+    """Curves from counted steps and the power optimizer, and running jobs' uncapped draw."""
 
     def __init__(self, draws: UncappedDraws | None = None, site: Points = ()) -> None:
         self.site = site
@@ -28,12 +45,20 @@ class LearnedCurves:
         self.measured: dict[str, MeasuredCurve] = {}
         """By user, job name and command, so that later runs benefit. Oldest first."""
         self._draw_ratios: dict[str, float | None] = {}
+        self._tuned_ids: dict[str, str] = {}
+        """The job on which the optimizer measured each curve."""
+        self.runs = MeasuredRuns()
+        self._levels: _Levels = {}
+        self._running_curves: dict[str, MeasuredCurve] = {}
+        self._peer_speeds: dict[tuple[str, str], ModelSpeed] = {}
 
     def learn(self, job: Job, curve: MeasuredCurve) -> None:
         """Record a job's measured curve."""
         key = _key(job)
         others = [item for item in self.measured.items() if item[0] != key]
         self.measured = dict([*others, (key, curve)][-CURVES_MAX:])
+        ids = self._tuned_ids | {key: job.id}
+        self._tuned_ids = {kept: ids[kept] for kept in self.measured if kept in ids}
 
     def observe(self, snapshot: Snapshot, running: Iterable[Job]) -> None:
         """Track the uncapped draw of each job's first GPU."""
@@ -41,8 +66,53 @@ class LearnedCurves:
         self._gpus = [gpu.reading for gpu in snapshot.gpus if gpu.reading]
         self._draw_ratios = {job.id: self._draws.ratio(job.gpus[0]) for job in running if job.gpus}
 
+    def learn_paces(self, snapshot: Snapshot, workloads: Iterable[Workload]) -> None:
+        """Record the speeds of the workloads that report steps or tokens."""
+        recorded = self._levels
+        self._levels = {}
+        self._running_curves = {}
+        for workload in workloads:
+            pace = workload.pace
+            if pace is None or not (gpus := workload.readings(snapshot)):
+                continue
+            self._levels[workload.key] = pace.levels
+            if pace.levels and pace.levels != recorded.get(workload.key):
+                ratio = self._draws.ratio(workload.gpus[0])
+                assumed = running_curve(workload.job, gpus, ratio, self.site)
+                self.runs.update(workload, pace, gpus, assumed)
+            if workload.job and (record := self.runs.find(workload, gpus)) and record.curve:
+                self._running_curves[workload.id] = record.curve
+
+    def learn_from_peer(self, speeds: Iterable[ModelSpeed]) -> None:
+        """Remember what another node has measured."""
+        known = self._peer_speeds | {(speed.run_key, speed.model): speed for speed in speeds}
+        self._peer_speeds = dict(list(known.items())[-PEER_SPEEDS_MAX:])
+
+    def speeds_of(self, job: Job) -> tuple[ModelSpeed, ...]:
+        """Return the job's speed on each model. This node's measurement precedes a peer's."""
+        if not (self._peer_speeds or self.runs.records):
+            return ()
+        key = run_key(job)
+        known = (*self._peer_speeds.values(), *self.runs.speeds())
+        speeds = [speed for speed in known if speed.run_key == key]
+        by_model = {speed.model: speed for speed in speeds if speed.unit == speeds[-1].unit}
+        return tuple(by_model.values())
+
+    def own_curve_of(self, workload: Workload, gpus: Sequence[GpuReading]) -> OwnCurve | None:
+        """Return the curve that `jobs`, `why` and `report` prefer to the assumed one."""
+        record = self.runs.find(workload, gpus)
+        if record and record.curve:
+            return OwnCurve(record.curve, _covers(record.measured_limits(workload.id), gpus))
+        if workload.job and (curve := self.measured_curve_of(workload.job)):
+            is_same_run = self._tuned_ids.get(_key(workload.job)) == workload.id
+            limits = [limit for limit, _ in curve.points] if is_same_run else []
+            return OwnCurve(curve, _covers(limits, gpus))
+        return None
+
     def measured_curve_of(self, job: Job) -> MeasuredCurve | None:
         """Return the curve of a job whose throughput was measured."""
+        if curve := self._running_curves.get(job.id):
+            return curve
         return self.measured.get(_key(job)) if self.measured else None
 
     def curve_of(self, job: Job) -> PowerCurve | None:
@@ -56,7 +126,22 @@ class LearnedCurves:
 
     def request_of(self, job: Job) -> ResourceRequest:
         """Build a job's scheduling request, with its learned curve."""
-        return replace(resource_request_of(job), curve=self.curve_of(job))
+        return replace(
+            resource_request_of(job), curve=self.curve_of(job), speeds=self.speeds_of(job)
+        )
+
+
+def _covers(limits: Sequence[float], gpus: Sequence[GpuReading]) -> bool:
+    """Whether the GPUs' lowest limit is near one of these ascending limits, or above them all."""
+    ratios = [
+        gpu.power_limit_enforced_watts / gpu.power_limit_max_watts
+        for gpu in gpus
+        if gpu.power_limit_enforced_watts and gpu.power_limit_max_watts
+    ]
+    if not (limits and ratios):
+        return False
+    lowest = min(*ratios, limits[-1])
+    return any(abs(lowest - limit) <= _NEAR_RATIO for limit in limits)
 
 
 def _key(job: Job) -> str:

@@ -35,6 +35,12 @@ from esnode.workloads._placement.preemption import (
     with_preemptible_gpus,
 )
 from esnode.workloads._process.adapters import JobAllocation
+from esnode.workloads.scheduler._model_choice import (
+    demand_watts,
+    gpu_work,
+    measured_speed,
+    speed_source,
+)
 from esnode.workloads.scheduler.decide import (
     Decision,
     Placed,
@@ -192,7 +198,7 @@ class LocalScheduler:
         if machine is not None and job.phase is Phase.QUEUED:
             for request in _reserved_ahead_of(job.id, *self._latest):
                 machine = reserve_free_resources(request, machine, now)
-        return explain_job(job, resource_request_of(job), machine, now)
+        return explain_job(job, self.curves.request_of(job), machine, now)
 
     def machine(self, book: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
         """Build the node's capacity from telemetry and job allocations."""
@@ -232,7 +238,7 @@ class LocalScheduler:
         if snapshot is None:
             return ("the node has no telemetry yet",)
         machine = self.machine(job_table, snapshot, now_unix_seconds)
-        requests = [*self._ready(job_table, now_unix_seconds), resource_request_of(job)]
+        requests = [*self._ready(job_table, now_unix_seconds), self.curves.request_of(job)]
         for decision in decide(
             requests, [_without_preemption(machine)], PreemptionHistory(), now_unix_seconds
         ):
@@ -395,10 +401,25 @@ def explain_job(
         }
         for gpu in machine.gpus
     ]
+    models = {gpu.model: gpu for gpu in machine.gpus if gpu.model and request.gpu_count}
+    document["models"] = [_explain_model(request, gpu) for gpu in models.values()]
     packing = fitted.packing
     document["gpus_now"] = [] if packing is None else [gpu.uuid for gpu in packing.gpus]
     document["gpus_share"] = level_of([gpu for gpu in machine.gpus if gpu.uuid in job.gpus])
     return document
+
+
+def _explain_model(request: ResourceRequest, gpu: GpuCapacity) -> dict[str, Any]:
+    speed = measured_speed(request, gpu)
+    return {
+        "model": gpu.model,
+        "source": speed_source(request, gpu),
+        "h100_ratio": gpu_work(request, gpu),
+        "draw_watts": demand_watts(request, gpu),
+        "unit": speed.unit if speed else None,
+        "units_per_second": speed.per_second if speed else None,
+        "units_per_joule": speed.per_second / speed.watts if speed else None,
+    }
 
 
 def _without(job: Job, machine: NodeCapacity) -> NodeCapacity:

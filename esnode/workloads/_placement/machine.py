@@ -10,6 +10,7 @@ from esnode.workloads._inventory.workloads import Workload, list_workloads
 from esnode.workloads._model.job import HELD, Job, Phase
 from esnode.workloads._model.state import JobTable
 from esnode.workloads._placement.topology import groups_of
+from esnode.workloads.scheduler._gpu_speed import unlisted_peak
 from esnode.workloads.scheduler.filters import BASELINE_SLACK_BYTES
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
 from esnode.workloads.scheduler.queueing import effective_priority
@@ -166,6 +167,7 @@ def _gpu_capacity(
     baseline = reading.memory_reserved_bytes
     if reading.identity.is_superchip and reading.processes is not None and not reading.has_work:
         baseline = used_bytes  # a NUMA node: the kernel keeps its own pages there
+    default = reading.power_limit_default_watts
     is_governed = power.cap_watts is not None
     return GpuCapacity(
         uuid=gpu.uuid,
@@ -185,6 +187,8 @@ def _gpu_capacity(
         promised_watts=promised,
         lowest_watts=lowest,
         highest_watts=reading.power_limit_max_watts,
+        default_watts=None if default == reading.power_limit_max_watts else default,
+        estimated_peak=unlisted_peak(reading),
     )
 
 

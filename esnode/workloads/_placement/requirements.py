@@ -1,6 +1,7 @@
 """Finds the requirements of a job that a node cannot meet, however long the job waits."""
 
 import os
+from collections import Counter
 
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.launch import PATH
@@ -22,7 +23,7 @@ def missing_hardware(spec: JobSpec, machine: NodeCapacity) -> str:
     gpus = f"{spec.gpu_count} GPU{'' if spec.gpu_count == 1 else 's'}"
     if spec.gpu_count > len(machine.gpus):
         return f"needs {gpus} on one node, but the node has {len(machine.gpus)}"
-    reasons = [reason for gpu in machine.gpus if (reason := _mismatch(spec, gpu))]
+    reasons = [reason for gpu in machine.gpus if (reason := _mismatch(spec, gpu, machine))]
     if len(machine.gpus) - len(reasons) < spec.gpu_count:
         return f"needs {gpus} {reasons[0]}"
     memory = machine.memory_total_bytes
@@ -47,10 +48,13 @@ def missing_files(spec: JobSpec, paths: tuple[str, ...]) -> str:
     )
 
 
-def _mismatch(spec: JobSpec, gpu: GpuCapacity) -> str:
+def _mismatch(spec: JobSpec, gpu: GpuCapacity, machine: NodeCapacity) -> str:
     is_model = any(model.lower() in gpu.model.lower() for model in spec.gpu_models)
     if spec.gpu_models and gpu.model and not is_model:
-        return f"of model {' or '.join(spec.gpu_models)}, but the node has {gpu.model}"
+        counts = Counter(other.model for other in machine.gpus if other.model)
+        mixed = " and ".join(f"{count} x {model}" for model, count in counts.items())
+        models = mixed if len(counts) > 1 else gpu.model
+        return f"of model {' or '.join(spec.gpu_models)}, but the node has {models}"
     memory = gpu.memory_total_bytes
     highest = gpu.highest_watts
     if memory is not None and memory < spec.gpu_memory_bytes:

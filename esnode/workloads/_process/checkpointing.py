@@ -76,7 +76,8 @@ class Checkpointer:
         workdir = Path(job.spec.workdir or folder / launch.WORK)
         self._ready = workdir / job.spec.checkpoint_ready
         self._data = workdir / job.spec.checkpoint_path
-        self._hook = launch.training_hook(job, folder) if job.spec.is_instrumented else None
+        has_hook = job.spec.is_instrumented and job.spec.checkpoint == "app"
+        self._hook = launch.training_hook(job, folder) if has_hook else None
         self._request = self._load()
         self._answered_unix_seconds = None if self._request is None else 0.0
         """When the answer was first seen. An earlier agent's answer is of unknown age."""

@@ -33,7 +33,7 @@ class TrainingHook:
         """Return the variables that load the hook."""
         return _instrument.hook_environment(
             hook_folder=self._folder / HOOK_FOLDER,
-            checkpoint_folder=str(self._checkpoints),
+            checkpoint_folder=str(self._checkpoints) if self._spec.checkpoint == "app" else None,
             job_id=self._job.id,
             attempt=self._job.history.attempts,
             request_file=str(self._folder / REQUEST_FILE),

@@ -1,5 +1,6 @@
 """GPU throughput by power, workload type and model, relative to an uncapped H100."""
 
+import re
 from functools import lru_cache
 
 from cluster.base.structs import dataclass
@@ -76,7 +77,7 @@ def replay_curve(draw_ratio: float | None) -> ReplayCurve:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MeasuredCurve:
-    """One job's throughput at the limits that the power optimizer tried."""
+    """One job's throughput at the limits at which it has run."""
 
     knee_ratio: float
     """Uncapped draw as a fraction of the maximum limit."""
@@ -120,6 +121,18 @@ class Peak:
     """Dense BF16."""
     memory_terabytes_per_second: float
 
+    def work(self, load: str) -> float:
+        """Return uncapped throughput relative to an H100.
+
+        Compute scales with FLOPS, decode with memory bandwidth, and mixed (by assumption) with
+        their geometric mean.
+        """
+        arithmetic = self.tensor_teraflops_per_second / REFERENCE.tensor_teraflops_per_second
+        bandwidth = self.memory_terabytes_per_second / REFERENCE.memory_terabytes_per_second
+        if load == "compute":
+            return arithmetic
+        return bandwidth if load == "decode" else float((arithmetic * bandwidth) ** 0.5)
+
 
 PEAKS = {
     "b300": Peak(tensor_teraflops_per_second=2250.0, memory_terabytes_per_second=8.0),
@@ -143,17 +156,8 @@ REFERENCE = PEAKS["h100"]
 
 @lru_cache(maxsize=256)
 def peak_work(model: str, load: str) -> float | None:
-    """Return uncapped throughput relative to an H100; None for an unknown model.
-
-    Compute scales with FLOPS, decode with memory bandwidth, and mixed (by assumption) with their
-    geometric mean.
-    """
-    name = model.lower()
-    peak = next((peak for key, peak in PEAKS.items() if key in name), None)
-    if peak is None:
-        return None
-    arithmetic = peak.tensor_teraflops_per_second / REFERENCE.tensor_teraflops_per_second
-    bandwidth = peak.memory_terabytes_per_second / REFERENCE.memory_terabytes_per_second
-    if load == "compute":
-        return arithmetic
-    return bandwidth if load == "decode" else float((arithmetic * bandwidth) ** 0.5)
+    """Return uncapped throughput relative to an H100; None for an unknown model."""
+    for key, peak in PEAKS.items():
+        if re.search(f"{key}(?![0-9])", model.lower()):  # an RTX A1000 is no A100
+            return peak.work(load)
+    return None

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
+from esnode.workloads.scheduler._model_choice import best_model_first
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, RunningJob, occupy
 from esnode.workloads.scheduler.packing import Packing, packings
 from esnode.workloads.scheduler.request import ResourceRequest
@@ -59,7 +60,7 @@ def fit(need: ResourceRequest, machine: NodeCapacity) -> Fit:
     if refused:
         return Fit(refusals=tuple(refused))
     first: Fit | None = None
-    for packing in packings(need.gpu_count, free, machine.gpus):
+    for packing in best_model_first(need, packings(need.gpu_count, free, machine.gpus), free):
         admitted = _admit(need, machine, packing)
         if admitted.packing is not None:
             return admitted

@@ -3,6 +3,8 @@
 from collections.abc import Collection, Mapping
 
 from cluster.base.structs import dataclass, replace
+from esnode.workloads.scheduler._gpu_speed import ModelSpeed
+from esnode.workloads.scheduler.curves import Peak
 
 RISKY_SCORE = 40
 """Placement avoids GPUs from this failure risk score on."""
@@ -54,6 +56,10 @@ class GpuCapacity:
     highest_watts: float | None = None
     expected_watts: float | None = None
     """Uncapped draw of similar workloads on this GPU."""
+    default_watts: float | None = None
+    """The default power limit, if it is below the highest."""
+    estimated_peak: Peak | None = None
+    """Set for a model without a data sheet in `PEAKS`."""
 
     @property
     def committed_watts(self) -> float:
@@ -149,6 +155,8 @@ class NodeCapacity:
     labels: tuple[tuple[str, str], ...] = ()
     resident: Mapping[str, int] | None = None
     """Locally stored bytes per data path; None if unknown."""
+    speeds: tuple[ModelSpeed, ...] = ()
+    """What the node has recently measured for its jobs; set in reports to peers."""
 
     @property
     def shown(self) -> str:

@@ -7,7 +7,7 @@ wait. The default is not to wait.
 from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
-from esnode.workloads.scheduler.curves import peak_work
+from esnode.workloads.scheduler._model_choice import gpu_work
 from esnode.workloads.scheduler.filters import usable_gpus
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity
 from esnode.workloads.scheduler.preemption import UNRESOLVABLE_FILTERS
@@ -24,7 +24,7 @@ class NodeSpeed:
     """A job's estimated speed on an idle node."""
 
     work: float = 0.0
-    """`peak_work` of the slowest GPU; 0 if the job cannot run there."""
+    """`gpu_work` of the slowest GPU; 0 if the job cannot run there."""
     node: str = ""
     name: str = ""
 
@@ -69,8 +69,8 @@ def best_speed(need: ResourceRequest, rooms: ReservationTable) -> NodeSpeed:
     """Return the job's best speed on any of these nodes if idle."""
     speed = NodeSpeed()
     for reservations, fit in zip(rooms.rooms, rooms.fits(need), strict=True):
-        models = {gpu.model for gpu in reservations.plain.gpus}
-        if max((peak_work(model, need.load) or 0.0 for model in models), default=0.0) <= speed.work:
+        models = {gpu.model: gpu for gpu in reservations.plain.gpus}.values()
+        if max((gpu_work(need, gpu) or 0.0 for gpu in models), default=0.0) <= speed.work:
             continue  # cheap check before the costly GPU filter
         if not any(refusal.what in UNRESOLVABLE_FILTERS for refusal in fit.refusals):
             work = _pace_of(need, reservations.plain)
@@ -82,14 +82,14 @@ def best_speed(need: ResourceRequest, rooms: ReservationTable) -> NodeSpeed:
 
 
 def _pace_of(request: ResourceRequest, machine: NodeCapacity) -> float:
-    paces = [peak_work(gpu.model, request.load) or 0.0 for gpu in usable_gpus(request, machine)]
+    paces = [gpu_work(request, gpu) or 0.0 for gpu in usable_gpus(request, machine)]
     paces.sort(reverse=True)
     return paces[request.gpu_count - 1] if len(paces) >= request.gpu_count else 0.0
 
 
 def _pace(request: ResourceRequest, gpus: Sequence[GpuCapacity]) -> float | None:
     """Return the speed of the slowest GPU; None if a model is unknown."""
-    paces = [peak_work(gpu.model, request.load) for gpu in gpus]
+    paces = [gpu_work(request, gpu) for gpu in gpus]
     known = [pace for pace in paces if pace is not None]
     return min(known) if len(known) == len(paces) else None
 

@@ -1,6 +1,7 @@
 """The scheduler's representation of a queued job."""
 
 from cluster.base.structs import dataclass, replace
+from esnode.workloads.scheduler._gpu_speed import ModelSpeed
 from esnode.workloads.scheduler.curves import PowerCurve
 
 PRIORITY_MAX = 9
@@ -55,6 +56,8 @@ class ResourceRequest:
     """Target restart time of a preempted job."""
     runs_for_seconds: float | None = None
     """Expected run time; None if unknown."""
+    speeds: tuple[ModelSpeed, ...] = ()
+    """Measured for this job: one for each GPU model, all in the same unit."""
 
     @property
     def shown(self) -> str:

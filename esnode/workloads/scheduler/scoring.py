@@ -8,9 +8,10 @@ from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
 from esnode.workloads.scheduler._job_curve import job_curve
-from esnode.workloads.scheduler.curves import CURVES, peak_work
+from esnode.workloads.scheduler._model_choice import SPEED_WEIGHTS as SPEED_WEIGHTS
+from esnode.workloads.scheduler._model_choice import demand_watts, gpu_work
 from esnode.workloads.scheduler.filters import Fit
-from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity
+from esnode.workloads.scheduler.machine import NodeCapacity
 from esnode.workloads.scheduler.request import ResourceRequest
 
 
@@ -39,9 +40,6 @@ TERMS: dict[str, Term] = {
     "failure risk": Term(unit="GPUs", weight=1.0, least_span=1.0, is_less_better=True),
 }
 """Tuned with the placement benchmark so that work per watt decides between similar nodes."""
-
-SPEED_WEIGHTS = {"low": 0.1, "medium": 0.3, "high": 1.0}
-"""Weight of the ``speed`` term, by the job's latency class."""
 
 GIB = 1024**3
 Raw = tuple[float | None, ...]
@@ -192,16 +190,17 @@ def _work_and_watts(
     slowest: float | None = None
     added = 0.0
     for gpu in gpus:
-        peak, highest = peak_work(gpu.model, request.load), gpu.highest_watts
-        demand_watts = _demand_watts(request, gpu)
-        if peak is None or not highest or demand_watts is None:
+        peak = gpu_work(request, gpu)
+        highest = gpu.highest_watts
+        demand = demand_watts(request, gpu)
+        if peak is None or not highest or demand is None:
             return None, None
         limit = fit.minimum_watts[gpu.uuid] + extra
         expected = request.expected_watts or gpu.expected_watts
         curve = request.curve or job_curve(request.load, expected and expected / highest)
         ratio = curve.work_ratio(limit / highest)
         slowest = peak * ratio if slowest is None else min(slowest, peak * ratio)
-        added += max(0.0, demand_watts - (gpu.idle_watts or 0.0))
+        added += max(0.0, demand - (gpu.idle_watts or 0.0))
     if slowest is None:
         return None, None
     return slowest * len(gpus), added / machine.power.supply_efficiency_ratio
@@ -225,19 +224,6 @@ def _extra_watts(machine: NodeCapacity, gpu_count: int, free_watts: float | None
         return float("inf")
     each = max(0.0, free_watts) / max(1, gpu_count)
     return each * machine.power.supply_efficiency_ratio
-
-
-def _demand_watts(request: ResourceRequest, gpu: GpuCapacity) -> float | None:
-    """Estimate the job's uncapped draw on a GPU."""
-    highest = gpu.highest_watts
-    knee = None if highest is None else (request.curve or CURVES[request.load]).knee_ratio * highest
-    declared_watts = (
-        request.expected_watts if request.expected_watts is not None else gpu.expected_watts
-    )
-    demand_watts = knee if declared_watts is None else declared_watts
-    if demand_watts is None or highest is None:
-        return demand_watts
-    return min(demand_watts, highest)
 
 
 def _resident_gib(request: ResourceRequest, machine: NodeCapacity) -> float | None:

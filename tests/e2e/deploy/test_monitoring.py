@@ -20,6 +20,8 @@ from tests.support.harness.agents import (
     running_agent,
     wait_until,
 )
+from tests.support.harness.job_agents import end_all, order
+from tests.support.harness.paced_training import REPORTED_STEPS
 from tests.support.harness.peer_processes import find_program
 from tests.support.harness.programs import write_program
 from tests.support.harness.prometheus_server import prometheus_in
@@ -70,7 +72,8 @@ def test_one_url_finds_the_rack_and_every_dashboard_query_returns_data(tmp_path)
     with ExitStack() as stack:
         pdu = stack.enter_context(redfish_service(flickering_pdus()))
         (tmp_path / "esnode.toml").write_text(config_text(table("redfish", 0, target=pdu.url)))
-        n1, _, n3 = (stack.enter_context(agent(tmp_path, name)) for name in ("n1", "n2", "n3"))
+        stack.callback(end_all, tmp_path / "n2")
+        n1, n2, n3 = (stack.enter_context(agent(tmp_path, name)) for name in ("n1", "n2", "n3"))
         assert n1.get("/v1/sd/prometheus").status == 409
         server = stack.enter_context(discovering_prometheus(tmp_path, n1.address))
         write_program(tmp_path, f'exec {sys.executable} -m esnode "$@"', "esnode")
@@ -87,8 +90,15 @@ def test_one_url_finds_the_rack_and_every_dashboard_query_returns_data(tmp_path)
             if re.search(r"_predicted_|esnode_work_|rack_power_(peak|limit)_watts\{", query):
                 assert not server.query(query)  # test_dashboard_states.py has their states
                 continue
+            if "esnode_job_" in query:
+                continue
             wait_until(lambda query=query: server.query(query), seconds=30, why=query)
         wait_until(lambda: not alerts(), seconds=30, why="a healthy rack raises no alert")
+
+        command = (sys.executable, str(REPORTED_STEPS))
+        order(n2, "submit", "--gpus=1", "--node=n2", "--instrument", "--", *command)
+        for query in (query for query in queries if "esnode_job_" in query):
+            wait_until(lambda query=query: server.query(query), seconds=120, why=query)
 
         n3.process.kill()
         run(

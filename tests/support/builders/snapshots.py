@@ -246,6 +246,12 @@ AGENT_STATS = AgentStats(
 
 
 JOB_STATS = JobStats(
+    training=(
+        (
+            ("slurm", "812", "train"),
+            {"total": 40, "joules_per_step": 295.0, "done_ratio": 0.4, "remaining_seconds": 30},
+        ),
+    ),
     moves_under_way=1,
     places_kept=2,
     moves_total=((("released", "thermal"), 3),),

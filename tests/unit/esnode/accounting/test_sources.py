@@ -26,7 +26,7 @@ def test_gain_counts_only_while_the_cap_is_in_force(
         governor=SimpleNamespace(actuator=SimpleNamespace(is_refusing=is_refusing)),
         unset_reason=unset_reason,
     )
-    others = SimpleNamespace(saved_joules=dict, site=(), measured_curve_of=None)
+    others = SimpleNamespace(saved_joules=dict, site=(), own_curve_of=None)
     sources = UsageSources(
         Config, jobs=None, power=power, policies=others, curves=others, scheduler=None
     )

@@ -14,6 +14,7 @@ from esnode.control.audit.entries import entry_dry_run
 from esnode.control.guardrails.types import DryRun, Evidence, Mode, Proposal
 from esnode.control.status import describe_control
 from esnode.display.gpu_names import named_gpus
+from esnode.workloads._inventory.pace import Training
 from tests.support.builders.acting_cases import rules
 from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
 
@@ -234,3 +235,19 @@ def test_small_slowdown_is_not_shown_as_zero(agent: PretendedAgent) -> None:
     agent.answers[f"/v1/report?job={JOB}"] = (200, report)
 
     assert "under 1% slower now, and under 1% slower over" in run("why", "counter").stdout
+
+
+def test_why_does_not_call_the_jobs_own_limit_its_full_speed(agent: PretendedAgent) -> None:
+    list_job(agent, why="own power limit 250 W per GPU", speed_ratio=1.0, has_own_limit=True)
+
+    assert "100% of the speed that it asked for" in run("why", "counter").stdout
+
+
+def test_why_says_that_steps_have_stopped_on_busy_gpus(agent: PretendedAgent) -> None:
+    training = Training(step=412, steps_per_second=0.0, stalled_seconds=200, is_busy=True)
+    list_job(agent, why="", node_name="n1", training=training._asdict())
+
+    printed = run("why", "counter").stdout
+
+    assert "step 412: no step for 3 min 20 s, although its GPUs are busy." in printed
+    assert "esnode does not stop a job for this" in printed

@@ -199,7 +199,7 @@ def test_job_slowed_by_hardware_has_no_speed_estimate(reasons, speed):
         *reasons, power_average_watts=300, power_limit_enforced_watts=700, power_limit_max_watts=700
     )
     lister = SimpleNamespace(
-        work=SimpleNamespace(snapshot=snapshot, job_table={}),
+        work=SimpleNamespace(snapshot=snapshot, job_table={}, inventory=Inventory(tuple, tuple)),
         curves=SimpleNamespace(site=()),
         uncapped_ratio=lambda _: None,
         own_limit=lambda _: None,

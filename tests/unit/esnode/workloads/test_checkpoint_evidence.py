@@ -16,7 +16,7 @@ from esnode.workloads._model.outcome import (
     CheckpointOutcome,
     attempt_end_record,
 )
-from esnode.workloads._model.spec_parser import SpecRefused, spec_of
+from esnode.workloads._model.spec_parser import spec_of
 from tests.support.builders.job_records import JOB
 
 SAVED = CheckpointOutcome(caused_exit=True, is_saved=True)
@@ -70,6 +70,5 @@ def test_a_resume_is_claimed_only_once_the_hook_reports_it(progress, summary):
     assert describe_training(CheckpointEvidence(saved_step=412), progress) == summary
 
 
-def test_instrument_needs_a_checkpoint_directory():
-    with pytest.raises(SpecRefused, match="--checkpoint DIR"):
-        spec_of({"name": "a", "command": ["true"], "instrument": True})
+def test_instrument_needs_no_checkpoint_directory():
+    assert spec_of({"name": "a", "command": ["true"], "instrument": True}).is_instrumented

@@ -1,0 +1,66 @@
+"""Times steps, and tells them from warm-up and from pauses such as evaluations and checkpoints."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import NamedTuple
+
+WARM_UP_INTERVALS = 5
+PAUSE_RATIO = 1.5
+_RECENT_INTERVALS = 32
+_RECURRING_EVERY = 8
+"""A delay at every eighth step or more often, such as a wait for data, is part of the steps."""
+_JITTER_SECONDS = 0.05
+
+
+class StepTotals(NamedTuple):
+    """Sums since the first step. The steady sums leave out warm-up and pauses."""
+
+    steps: float = 0
+    steady_steps: float = 0
+    steady_seconds: float = 0.0
+    pause_seconds: float = 0.0
+    longest_pause_seconds: float = 0.0
+    pause_from_seconds: float = 0.0
+    """A longer interval between two steps is a pause."""
+
+
+class StepClock:
+    """Another thread may read `totals` and `stepped_at_seconds` at any time."""
+
+    def __init__(self, pause_ratio: float = PAUSE_RATIO) -> None:
+        self.totals = StepTotals()
+        self.stepped_at_seconds: float | None = None
+        self._pause_ratio = pause_ratio
+        self._intervals: deque[float] = deque(maxlen=_RECENT_INTERVALS)
+
+    def add(self, now_seconds: float, steps: float = 1) -> None:
+        """Count steps that have just ended."""
+        previous_seconds = self.stepped_at_seconds
+        self.stepped_at_seconds = now_seconds
+        totals = self.totals._replace(steps=self.totals.steps + steps)
+        if previous_seconds is not None:
+            totals = self._with_interval(totals, now_seconds - previous_seconds, steps)
+        self.totals = totals
+
+    def _with_interval(self, totals: StepTotals, seconds: float, steps: float) -> StepTotals:
+        is_pause = seconds > totals.pause_from_seconds
+        self._intervals.append(seconds)
+        count = len(self._intervals)
+        # Never the longest of several intervals, which is often the compilation of the model.
+        place = min(count, max(2, count // _RECURRING_EVERY))
+        usual_seconds = sorted(self._intervals)[-place]
+        threshold = self._pause_ratio * usual_seconds + _JITTER_SECONDS
+        if count <= WARM_UP_INTERVALS:
+            return totals._replace(pause_from_seconds=threshold)
+        if is_pause:
+            return totals._replace(
+                pause_seconds=totals.pause_seconds + max(0.0, seconds - usual_seconds),
+                longest_pause_seconds=max(totals.longest_pause_seconds, seconds),
+                pause_from_seconds=threshold,
+            )
+        return totals._replace(
+            steady_steps=totals.steady_steps + steps,
+            steady_seconds=totals.steady_seconds + seconds,
+            pause_from_seconds=threshold,
+        )

@@ -1,0 +1,85 @@
+"""A job's steps, as table columns and as sentences."""
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any
+
+from esnode.display import fields
+from esnode.display.columns import Column, Row
+from esnode.display.text import UNKNOWN, duration, number
+
+
+def figure(value: float | None) -> str:
+    """Format a rate with three significant digits."""
+    if value is None:
+        return UNKNOWN
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
+def _field(name: str) -> Callable[[Row], Any]:
+    return lambda job: (job.get("training") or {}).get(name)
+
+
+def _done_percent(job: Row) -> int | None:
+    """Rounded down, so that only a finished job shows 100%."""
+    training = job.get("training")
+    if not training or not training["last_step"]:
+        return None
+    return int(min(100, 100 * training["step"] // training["last_step"]))
+
+
+_RATES = (
+    fields.numeric("STEPS/S", _field("steps_per_second"), figure, keeps=8),
+    fields.numeric("J/STEP", _field("joules_per_step"), figure, keeps=6),
+)
+_PROGRESS = (
+    fields.numeric("DONE", _done_percent, partial(number, unit="%"), keeps=6),
+    fields.seconds("LEFT", _field("remaining_seconds"), write=duration, keeps=7),
+)
+
+
+def training_columns(jobs: Sequence[Row]) -> tuple[Column, ...]:
+    """Return the columns for which at least one job can have a value."""
+    if any(_done_percent(job) is not None for job in jobs):
+        return (*_RATES, *_PROGRESS)
+    return _RATES if any(job.get("training") for job in jobs) else ()
+
+
+def progress_text(job: Row) -> str:
+    """Describe the step of a job that counts steps, and the remaining time."""
+    training = job["training"]
+    text = f"step {training['step']:,}"
+    if training["last_step"]:
+        text += f" of {training['last_step']:,} ({_done_percent(job)}%)"
+    if training["remaining_seconds"] is not None:
+        text += f", about {duration(training['remaining_seconds'])} left"
+    return text
+
+
+def rate_text(job: Row) -> str:
+    """Describe the speed of a job that counts steps, or its stall."""
+    training = job["training"]
+    if training["stalled_seconds"] is not None:
+        busy = ", although its GPUs are busy" if training["is_busy"] else ""
+        return f"no step for {duration(training['stalled_seconds'])}{busy}"
+    if training["steps_per_second"] is None:
+        return "training has finished" if _done_percent(job) == 100 else "not timed yet"
+    text = f"{figure(training['steps_per_second'])} steps/s"
+    if training["joules_per_step"] is not None:
+        text += f", {figure(training['joules_per_step'])} J per step"
+    return text
+
+
+def is_stalled(job: Row) -> bool:
+    """Whether the job's steps have stopped."""
+    return _field("stalled_seconds")(job) is not None
+
+
+def training_lines(job: Row) -> Iterator[str]:
+    """Yield what `why` says about a job that counts steps."""
+    yield f"{job['name']} on {job['node_name']} is at {progress_text(job)}: {rate_text(job)}."
+    if is_stalled(job):
+        yield (
+            "The job may hang, for example while one rank waits for another, or be in a long "
+            "evaluation. Check its log; esnode does not stop a job for this."
+        )

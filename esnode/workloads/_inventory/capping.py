@@ -1,0 +1,15 @@
+"""The one definition of a power-capped GPU, for `gpus`, `jobs`, `why` and `report`."""
+
+from esnode.power.capacity.demand import GpuSample
+from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+
+
+def is_power_capped(gpu: GpuReading, full_watts: float | None = None) -> bool:
+    """Whether a limit below `full_watts`, or else below the GPU's default, holds the GPU back."""
+    limit = gpu.power_limit_enforced_watts
+    full_watts = full_watts or gpu.power_limit_default_watts or gpu.power_limit_max_watts
+    if limit is None or full_watts is None:
+        return False
+    if gpu.throttle_reasons is not None:
+        return limit < full_watts and SW_POWER_CAP in gpu.throttle_reasons
+    return gpu.power_watts is not None and GpuSample(gpu.power_watts, limit).is_capped(full_watts)

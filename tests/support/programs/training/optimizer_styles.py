@@ -1,0 +1,40 @@
+"""Takes 20 steps in each of several styles. After each, prints its name and waits for a line."""
+
+import os
+import sys
+
+import torch
+
+STEPS = 20
+
+
+class Subclass(torch.optim.SGD):
+    def step(self, closure=None):
+        return super().step(closure)
+
+
+def optimizer_of(kind=torch.optim.SGD):
+    weight = torch.nn.Parameter(torch.ones(2))
+    weight.grad = torch.ones(2)
+    return kind([weight], lr=0.01)
+
+
+def train(name, *steps):
+    for _ in range(STEPS):
+        for step in steps:
+            step()
+    print(name, flush=True)
+    sys.stdin.readline()
+
+
+first = optimizer_of()
+train("one optimizer", first.step)
+train("two optimizers", first.step, optimizer_of(torch.optim.Adam).step)
+train("a subclass", first.step, optimizer_of(Subclass).step)
+if os.fork() == 0:
+    first.step()
+    os._exit(0)
+os.wait()
+train("after a fork", first.step)
+torch._dynamo.config.error_on_recompile = True
+train("compiled", torch.compile(lambda: first.step(), backend="eager"))

@@ -1,0 +1,85 @@
+"""A job gets the GPU model that does most of its work per joule."""
+
+import pytest
+
+from cluster.base.structs import replace
+from esnode.cli.job.options import _apply_gpu_models
+from esnode.migration._placement.node_selection import rank
+from esnode.migration._transfer.machine_wire import decode_machine, encode_machine
+from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.workloads._model.job import Owner, Phase
+from esnode.workloads._placement.learned_curves import LearnedCurves
+from esnode.workloads._placement.local_scheduler import explain_job
+from esnode.workloads._placement.machine import NodeName, PowerHeadroom, machine_of
+from esnode.workloads.scheduler.curves import peak_work
+from esnode.workloads.scheduler.filters import fit
+from tests.support.builders.gpu_data_sheets import LISTED, UNLISTED, right_pairs
+from tests.support.builders.placing_places import need
+from tests.support.harness.paced_nodes import JOB, PacedNode
+
+SHEETS = {sheet.name.removeprefix("GeForce RTX "): sheet for sheet in (*LISTED, *UNLISTED)}
+
+
+def node_with(*models, name="n1"):
+    """The node as a peer sees it."""
+    gpus = tuple(
+        GpuState(uuid=f"g{index}", is_up=True, reading=SHEETS[model].reading())
+        for index, model in enumerate(models)
+    )
+    snapshot = Snapshot(taken_at_seconds=0, sequence=0, gpus=gpus)
+    machine = machine_of(snapshot, (), PowerHeadroom(), {}, NodeName(name=name))
+    return decode_machine(encode_machine(machine))
+
+
+def chosen(request, machine):
+    return [gpu.model.removeprefix("GeForce RTX ") for gpu in fit(request, machine).packing.gpus]
+
+
+@pytest.mark.parametrize("models", [("3090", "5090"), ("3060", "4080"), ("3090", "RTX 6000 Ada")])
+def test_better_model_wins_on_one_node_and_between_nodes(models):
+    nodes = [node_with(model, name=model) for model in models]
+
+    assert chosen(need(), node_with(*models)) == [models[1]]
+    assert rank(need(), None, nodes, 0)[0].name == models[1]
+
+
+def test_equal_gpus_precede_a_mix_with_a_better_model():
+    assert chosen(need(gpu_count=2), node_with("5090", "3090", "3090")) == ["3090", "3090"]
+
+
+@pytest.mark.parametrize("load", ["compute", "mixed", "decode"])
+@pytest.mark.parametrize("per_watt", [False, True])
+def test_estimate_orders_four_of_five_pairs_of_listed_models(load, per_watt):
+    right, count = right_pairs(LISTED, load, per_watt=per_watt)
+
+    assert right >= 0.8 * count
+
+
+def test_similar_name_gets_no_data_sheet():
+    assert peak_work("NVIDIA RTX A1000", "mixed") is None
+    assert node_with("H100 PCIe").gpus[0].estimated_peak.work("mixed") < 0.8
+
+
+def test_measurements_of_peers_precede_the_data_sheet_for_the_same_job():
+    curves = LearnedCurves()
+    for model, step_seconds in (("3090", 0.4), ("5090", 0.5)):
+        peer = PacedNode(step_seconds)
+        peer.run(120, model=SHEETS[model].name)
+        report = replace(node_with(model), speeds=tuple(peer.curves.runs.speeds()))
+        curves.learn_from_peer(decode_machine(encode_machine(report)).speeds)
+    job = replace(JOB, phase=Phase.QUEUED, gpus=())
+    other_users = replace(job, owner=Owner(uid=7, gid=7))
+
+    explained = explain_job(job, curves.request_of(job), node_with("3090", "4090", "4080"), 0)
+
+    assert chosen(curves.request_of(job), node_with("5090", "3090")) == ["3090"]
+    assert chosen(curves.request_of(other_users), node_with("5090", "3090")) == ["5090"]
+    assert [row["source"] for row in explained["models"]] == ["measured", "data sheet", "estimated"]
+
+
+def test_gpu_model_option_takes_lists():
+    document = {"devices": {"gpu": 1}}
+
+    _apply_gpu_models(document, ["h100, b200", "5090"])
+
+    assert document["devices"]["gpu_model"] == ["h100", "b200", "5090"]
