@@ -192,3 +192,14 @@ def test_failing_source_emits_no_recovery(monitor):
         monitor.update(report())
     monitor.update([ignored])
     assert lines == [ignored.message]
+
+
+@pytest.mark.parametrize(
+    ("is_cooling", "level"), [(False, "critical"), (True, "cooling down, was critical")]
+)
+def test_held_thermal_level_is_not_reported_as_current(monitor, is_cooling, level):
+    decision = SimpleNamespace(
+        gpu="0", word="critical", must_drain=True, is_cooling=is_cooling, lines=("54 C",)
+    )
+    monitor.heat.decisions = (decision,)
+    assert [found.message for found in monitor._triggers()] == [f"GPU 0 is {level}: 54 C"]
