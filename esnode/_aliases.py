@@ -1318,6 +1318,9 @@ NAMES: dict[str, dict[str, str]] = {
         "TOLD_MAX": "RECENT_NOTICES_MAX",
         "Told": "DeviceNotice",
     },
+    "esnode.power.capacity.demand": {
+        "demand_steps": "esnode.power.report._held_demand:demand_steps",
+    },
     "esnode.power.controller": {
         "CAP_NOT_ENFORCED": "esnode.power._mode:CAP_NOT_ENFORCED",
         "ALONE": "OFFLINE",

@@ -12,10 +12,10 @@ from cluster.rack.model import RackBudgetSummary
 from cluster.rack.power_effects import PowerView
 from cluster.rack.units import PowerDomainId
 from esnode.power._mode import Mode
-from esnode.power.capacity._gossiped import ShadowRack, gossiped_demands
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.report._fixed_racks import gossiped_fixed_racks
+from esnode.power.report._gossiped import ShadowRack, gossiped_demands
 from esnode.power.report._observed import is_only_observed
 from esnode.power.report.status import DeviceFact, PowerStatus
 from esnode.power.report.status_rack import FRESH_SECONDS, describe_domain, grade, stranded_watts

@@ -10,7 +10,7 @@ _CAPTURE = (
     "nvidia-smi capture in NVIDIA/k8s-test-infra at 3b2b865d, "
     "tests/e2e/go/assertions/nvidiasmi/testdata/hardware"
 )
-_SWEEPS = "owners' power sweeps in noonghunna/club-3090 at 0c9fb8ea, docs/HARDWARE.md"
+_SWEEPS = "power sweeps on the hardware page of noonghunna/club-3090 at 0c9fb8ea"
 _SWEPT_DEFAULT = f"{_SWEEPS}; the lowest limit and the idle draw are assumed"
 _SWEPT_RANGE = f"{_SWEEPS}, where some boards default to 600 W; the idle draw is assumed"
 

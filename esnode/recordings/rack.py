@@ -9,18 +9,13 @@ from cluster.base.structs import dataclass, replace
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.proposal import LOWEST_LIMIT_RATIO
 from esnode.power.capacity._track import NodeTracks, RackDraw, rack_draw
-from esnode.power.capacity.demand import (
-    BUSY_RATIO,
-    GpuSample,
-    demand_steps,
-    fit_meter,
-    typical_meter,
-)
+from esnode.power.capacity.demand import BUSY_RATIO, GpuSample, fit_meter, typical_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.sampling import choose_instants, nearest, resample
 from esnode.power.measure._reserve import default_reserve_watts
 from esnode.power.measure.compliance import _floor_share_watts
 from esnode.power.measure.uncapped_bound import EFFICIENCY, MODULE_CPU_WATTS_PER_GPU
+from esnode.power.report._held_demand import demand_steps
 from esnode.readings._gpu_models import GPUS_PER_MODULE, find_model, is_workstation_card
 from esnode.readings.limits import LimitRange
 from esnode.recordings import RecordingError

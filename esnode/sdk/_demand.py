@@ -20,7 +20,7 @@ from esnode.power.capacity._track import (
     step_ms_for,
     window_count_for,
 )
-from esnode.power.capacity.demand import FOLLOWED_RATIO, GpuSample, demand_steps, fit_meter
+from esnode.power.capacity.demand import FOLLOWED_RATIO, GpuSample, fit_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.record import (
     DRAW,
@@ -39,6 +39,7 @@ from esnode.power.capacity.sampling import (
     choose_windows,
     resample,
 )
+from esnode.power.report._held_demand import demand_steps
 from esnode.sdk._errors import parsing_response
 
 _JOB_INFO = "esnode_gpu_job_info"

@@ -18,9 +18,11 @@ from esnode.config import Config
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.parts import H100
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
-from esnode.power.capacity.demand import GpuSample, demand_steps, fit_meter
+from esnode.power.capacity.demand import GpuSample, fit_meter
 from esnode.power.capacity.model import GpuDemand, NodeDemand
 from esnode.power.capacity.rack import predict_rack
+from esnode.power.report._held_demand import demand_steps
+from simulations.power._trace_processes import TraceProcesses
 from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import node_watts
 from simulations.replay.demand import evaluate
@@ -33,12 +35,16 @@ def recorded_demand(trace, limits, columns):
     every = round(Config().scrape_interval / trace.step_seconds)
     rows = list(zip(trace.rows, limits, strict=True))[every::every]
     times_ms = [round(1000 * at) for at in trace.seconds[every::every]]
+    processes = TraceProcesses(trace)
+
+    def job(column, at_ms):
+        is_running = processes.is_running(column, at_ms / 1000 - trace.seconds[0])
+        return trace.columns[column].job if is_running else ""
+
     gpus = [
         [
-            GpuSample(
-                min(row[at], limit[at]), limit[at], row[at] > limit[at], trace.columns[at].job
-            )
-            for row, limit in rows
+            GpuSample(min(row[at], limit[at]), limit[at], row[at] > limit[at], job(at, at_ms))
+            for (row, limit), at_ms in zip(rows, times_ms, strict=True)
         ]
         for at in columns
     ]

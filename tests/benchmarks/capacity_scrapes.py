@@ -12,10 +12,12 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import defaultdict
 from pathlib import Path
 from statistics import fmean
 
 import psutil
+from simulations.power._trace_processes import TraceProcesses
 
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
@@ -36,22 +38,28 @@ from tests.support.harness.prometheus_server import backfill, prometheus_in
 SCRAPE_SECONDS = 15
 
 
-def estimate(trace, budget_watts, *, has_job_labels):
-    """Each node is scraped at its own offset."""
+def estimate(trace, budget_watts, peak_watts=None, *, has_job_labels):
+    """Each node is scraped at its own offset. A GPU has a job's label while it has a process."""
     series, every = SeriesSet(), round(SCRAPE_SECONDS / trace.step_seconds)
     rng = random.Random(1)
+    processes = TraceProcesses(trace)
     for node, columns in trace.nodes.items():
         steps = range(rng.randrange(every), len(trace.rows), every)
         for at in columns:
             labels = {"Hostname": node, "gpu": str(at), "modelName": H100.name}
-            labels |= {"hpc_job": trace.columns[at].job} if has_job_labels else {}
-            points = [(round(1000 * trace.seconds[step]), trace.rows[step][at]) for step in steps]
-            series.add(Quantity.DRAW, labels, points)
+            points_by_job = defaultdict(list)
+            for step in steps:
+                is_running = processes.is_running(at, trace.seconds[step] - trace.seconds[0])
+                job = trace.columns[at].job if has_job_labels and is_running else ""
+                points_by_job[job].append((round(1000 * trace.seconds[step]), trace.rows[step][at]))
+            for job, points in points_by_job.items():
+                series.add(Quantity.DRAW, labels | ({"hpc_job": job} if job else {}), points)
     nodes = {name: one.demand for name, one in RecordedRack(series, RackOptions()).nodes.items()}
     slots = (Slot(name=n, node_id=n, floor_watts=one.floor_watts) for n, one in nodes.items())
     layout = Layout(margin_ppm=MARGIN_PPM_DEFAULT, slots=tuple(slots))
-    comparison = Comparison(layout, budget_watts, None, nodes)
-    return [100 * comparison.predict(name, 0).speed_ratio for name in ("strict", "static")]
+    comparison = Comparison(layout, budget_watts, peak_watts, nodes)
+    methods = ("peak" if peak_watts else "strict", "static")
+    return [100 * comparison.predict(name, 0).speed_ratio for name in methods]
 
 
 def accuracy(options):
@@ -61,9 +69,10 @@ def accuracy(options):
         highest = sum(node_watts(len(gpus), H100.limit_max_watts) for gpus in trace.nodes.values())
         for percent in map(float, options.budgets.split(",")):
             budget = round(highest * percent / 100)
-            replayed, _ = evaluate(trace, budget, sensors=REALISTIC)
+            peak = options.peak and round(options.peak * budget)
+            replayed, _ = evaluate(trace, budget, peak, sensors=REALISTIC)
             for has_job_labels, found in errors.items():
-                ours, static = estimate(trace, budget, has_job_labels=has_job_labels)
+                ours, static = estimate(trace, budget, peak, has_job_labels=has_job_labels)
                 ours -= replayed["work_percent"]
                 static -= replayed["static_work_percent"]
                 found.append((ours, static, ours - static))
@@ -140,6 +149,7 @@ def main():
     command = commands.add_parser("accuracy")
     command.add_argument("traces", nargs="+", type=Path)
     command.add_argument("--budgets", default="70,80", help="percent of the maximum draw")
+    command.add_argument("--peak", type=float, help="as a multiple of the budget")
     command.set_defaults(run=accuracy)
     command = commands.add_parser("cost")
     command.add_argument("--nodes", default="8,80", help="of eight GPUs each")

@@ -3,24 +3,19 @@
 The draw of a capped GPU is only a lower bound on its demand.
 """
 
-from bisect import bisect_left
 from collections.abc import Sequence
 from statistics import fmean, linear_regression, pstdev
 from typing import NamedTuple
 
-from esnode.power.capacity.model import DemandStep, MeterLine
+from esnode.power.capacity.model import MeterLine
 
 BUSY_RATIO = 0.9
 """Assumed demand of a capped GPU that was never seen uncapped, as a part of its maximum limit."""
 FOLLOWED_RATIO = 0.3
-"""For samples 5 s apart and an agent that needs 3.5 s to raise a limit. Fitted to real agents on
-the trace single-gpu-serving, with `tests.benchmarks.shadow_mode`."""
+"""For samples 5 s apart and an agent that needs 3.5 s to raise a limit."""
 _AT_LIMIT_RATIO = 0.97
 _ASSUMPTION_WEIGHT = 3
 """How many uncapped samples the assumption counts as."""
-_MEMORY_MS = 16_000
-"""Limits are assumed to follow the highest demand of this period. Fitted to the agent's allocation
-with `tests.benchmarks.capacity`."""
 _SLOPE_DEFAULT, _SLOPE_MIN, _SLOPE_MAX = 1.25, 1.0, 1.6
 """Inlet watts per GPU watt. The default fits the BMC readings of two air-cooled 8 x H100 nodes."""
 _BASE_WATTS_PER_GPU = 1450 / 8
@@ -62,29 +57,6 @@ def estimate_demand(
         count += 1
         mean += (demand[at] - mean) / count
     return demand
-
-
-def demand_steps(
-    samples: Sequence[GpuSample],
-    times_ms: Sequence[int],
-    highest_watts: float,
-    assumed_watts: float | None = None,
-    interval_ms: int = 0,
-    *,
-    followed_ratio: float = 0.0,
-) -> list[DemandStep]:
-    """Turn a GPU's samples, at ascending times and `interval_ms` apart, into model input.
-
-    `followed_ratio` is the part of a rise that the limit has followed by the next sample.
-    """
-    memory_ms = max(_MEMORY_MS, 3 * interval_ms // 2)  # at least the previous sample
-    demand, steps = estimate_demand(samples, highest_watts, assumed_watts), []
-    for at, (watts, sample) in enumerate(zip(demand, samples, strict=True)):
-        earlier = demand[bisect_left(times_ms, times_ms[at] - memory_ms) : at]
-        expected = max(earlier, default=watts)
-        expected += followed_ratio * max(0.0, watts - expected)
-        steps.append(DemandStep(watts, expected, sample.job))
-    return steps
 
 
 def typical_meter(gpu_count: int) -> MeterLine:

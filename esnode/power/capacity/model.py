@@ -22,9 +22,10 @@ class DemandStep(NamedTuple):
     watts: float
     """The draw without a cap."""
     expected_watts: float
-    """What the agent would plan for. Limits follow this, so they lag behind the demand."""
+    """The demand that the agent would hold. Limits follow this, and not the present draw."""
     job: str = ""
     """GPUs of one job run at the pace of the slowest. Empty for an independent GPU."""
+    has_process: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,17 +109,14 @@ def predict(
         node.unthrottled_watts - node.floor_watts for node in nodes if node.gpus
     ):
         pool = sum(gpu.highest_watts for gpu in gpus)
-    meters = [node.meter for node in nodes if node.meter]
-    metered_pool = metered_watts - sum(meter.base_watts for meter in meters)
-    metered_pool /= fmean(meter.slope for meter in meters) if meters else 1.0
+    metered_pool = _metered_pool(nodes, metered_watts)
     drawn = 0.0
     work_by_served: defaultdict[float, float] = defaultdict(float)
-    busy = [DemandStep(gpu.highest_watts, gpu.highest_watts) for gpu in gpus]
-    limits = _allocate(gpus, bases, busy, pool)
+    limits = _equal_limits(gpus, bases, pool)
     ceiling = _water_level(limits, metered_pool)
-    has_peak = metered_watts < inf
+    tuned = [min(limit, ceiling) for limit in limits] if metered_watts < inf else None
     for steps in zip(*(gpu.steps for gpu in gpus), strict=True):
-        limits = limits if is_static else _allocate(gpus, bases, steps, pool, has_peak=has_peak)
+        limits = limits if is_static else _allocate(gpus, bases, steps, pool, tuned)
         draws = [min(step.watts, limit) for step, limit in zip(steps, limits, strict=True)]
         if not is_static and metered_pool < inf:
             ceiling = _water_level(draws, metered_pool)
@@ -133,14 +131,16 @@ def predict(
             work_by_served[served] += work
     if not (demanded := sum(work_by_served.values())):
         return Prediction(speed_ratio=None, gpu_watts=None)
-    bins: defaultdict[int, list[float]] = defaultdict(lambda: [0.0, 0.0])
+    work_by_bin: defaultdict[int, float] = defaultdict(float)
+    served_by_bin: defaultdict[int, float] = defaultdict(float)
     for served, work in work_by_served.items():  # the curves are nearly straight within a bin
-        one = bins[int(500 * served)]
-        one[0], one[1] = one[0] + work, one[1] + work * served
+        work_by_bin[int(500 * served)] += work
+        served_by_bin[int(500 * served)] += work * served
+    bins = [(work, served_by_bin[key] / work) for key, work in work_by_bin.items()]
     curves = {node.speed_curve for node in nodes if node.gpus}
     site = curves.pop() if len(curves) == 1 else ()
     speed, *others = (
-        sum(work * interpolate(curve, total / work) for work, total in bins.values()) / demanded
+        sum(work * interpolate(curve, served) for work, served in bins) / demanded
         for curve in (site or SPEED_CURVE, *(site or one for one in MEASURED.values()))
     )
     return Prediction(
@@ -149,16 +149,24 @@ def predict(
 
 
 def predict_caps(
-    nodes: Sequence[NodeDemand], shared_watts: float, *, has_peak: bool = False
+    nodes: Sequence[NodeDemand],
+    shared_watts: float,
+    *,
+    has_peak: bool = False,
+    metered_watts: float = inf,
 ) -> list[float]:
     """Return each node's cap at the last step of the demand, as `predict` allocates."""
     gpus = [gpu for node in nodes for gpu in node.gpus]
     bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
     if not (ratio := _gpu_watts_ratio(nodes)):
         return [node.floor_watts for node in nodes]
-    limits = _allocate(
-        gpus, bases, [gpu.steps[-1] for gpu in gpus], shared_watts * ratio, has_peak=has_peak
-    )
+    pool = shared_watts * ratio
+    tuned = None
+    if has_peak:
+        equal = _equal_limits(gpus, bases, pool)
+        ceiling = _water_level(equal, _metered_pool(nodes, metered_watts))
+        tuned = [min(limit, ceiling) for limit in equal]
+    limits = _allocate(gpus, bases, [gpu.steps[-1] for gpu in gpus], pool, tuned)
     raises = (limit - base for limit, base in zip(limits, bases, strict=True))
     return [node.floor_watts + sum(islice(raises, len(node.gpus))) / ratio for node in nodes]
 
@@ -169,20 +177,40 @@ def _gpu_watts_ratio(nodes: Sequence[NodeDemand]) -> float:
     return sum(node.gpu_range_watts for node in nodes) / node_range if node_range > 0 else 0.0
 
 
+def _metered_pool(nodes: Sequence[NodeDemand], metered_watts: float) -> float:
+    """Return what the GPUs may draw while the nodes' meters total `metered_watts`."""
+    if not (meters := [node.meter for node in nodes if node.meter]):
+        return metered_watts
+    base_watts = sum(meter.base_watts for meter in meters)
+    return (metered_watts - base_watts) / fmean(meter.slope for meter in meters)
+
+
+def _equal_limits(gpus: Sequence[GpuDemand], bases: Sequence[float], pool: float) -> list[float]:
+    """Return the limits of a fully busy rack."""
+    busy = [DemandStep(gpu.highest_watts, gpu.highest_watts) for gpu in gpus]
+    return _allocate(gpus, bases, busy, pool)
+
+
 def _allocate(
     gpus: Sequence[GpuDemand],
     bases: Sequence[float],
     steps: Sequence[DemandStep],
     pool: float,
-    *,
-    has_peak: bool = False,
+    tuned: Sequence[float] | None = None,
 ) -> list[float]:
-    """Return limits that meet the expected demand fairly, and then share what is left."""
+    """Return limits that meet the expected demand fairly, and then share what is left.
+
+    Under a peak, a GPU with a process asks for at least its `tuned` equal limit.
+    """
     limits = list(bases)
-    expected = [
-        max(step.expected_watts, gpu.peak_reserve_watts if has_peak else gpu.reserve_watts)
-        for gpu, step in zip(gpus, steps, strict=True)
-    ]
+    if tuned is None:
+        least = [gpu.reserve_watts for gpu in gpus]
+    else:
+        least = [
+            max(gpu.peak_reserve_watts, watts if step.has_process else 0.0)
+            for gpu, step, watts in zip(gpus, steps, tuned, strict=True)
+        ]
+    expected = [max(step.expected_watts, watts) for step, watts in zip(steps, least, strict=True)]
     for targets in (expected, [gpu.highest_watts for gpu in gpus]):
         needs = [
             max(0.0, min(target, gpu.ceiling_watts) - limit)

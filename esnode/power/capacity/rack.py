@@ -150,8 +150,14 @@ def predict_rack_caps(
     """Return the cap of each known node, by slot. A peak counts only if `is_metered`."""
     known = _known_nodes(layout, demands)
     bound_watts = peak_watts if peak_watts and is_metered(demands) else budget_watts
-    shared_watts = max(0, layout.spare_watts(bound_watts)) * len(known) / len(node_slots(layout))
-    caps = predict_caps(list(known.values()), shared_watts, has_peak=bound_watts != budget_watts)
+    part = len(known) / len(node_slots(layout))
+    floors = sum(node.floor_watts for node in known.values())
+    caps = predict_caps(
+        list(known.values()),
+        part * max(0, layout.spare_watts(bound_watts)),
+        has_peak=bound_watts != budget_watts,
+        metered_watts=floors + part * layout.spare_watts(budget_watts),
+    )
     return {name: int(cap) for name, cap in zip(known, caps, strict=True)}
 
 

@@ -21,11 +21,11 @@ from cluster.rack.power_effects import PowerView
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
-from esnode.power.capacity._gossiped import ShadowRack
 from esnode.power.measure.demand.serving_reserve import ReserveView
 from esnode.power.measure.external_meters.rack_total import RackTotal
 from esnode.power.measure.settling import ObservedSettleTime
 from esnode.power.report._fixed_racks import FixedRack
+from esnode.power.report._gossiped import ShadowRack
 from esnode.readings.limits import LimitRange
 from esnode.readings.meters import MeterStatus, Pue
 from esnode.readings.schemas._floors import FloorParts

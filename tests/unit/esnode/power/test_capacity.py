@@ -11,10 +11,11 @@ from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.cli.power.capacity_screen import render_capacity
 from esnode.power.admin.inventory import InventoryNode
-from esnode.power.capacity.demand import GpuSample, demand_steps, estimate_demand, fit_meter
+from esnode.power.capacity.demand import GpuSample, estimate_demand, fit_meter
 from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand, predict
 from esnode.power.capacity.rack import predict_rack, thinned, with_room_for
 from esnode.power.capacity.sampling import WINDOW_MS, choose_instants, choose_windows, resample
+from esnode.power.report._held_demand import demand_steps
 from esnode.sdk._capacity_document import describe_capacity
 from esnode.sdk._demand import NodeReading, _job_key
 from tests.support.builders.cluster_known import node_id
@@ -51,10 +52,64 @@ def test_demand_is_between_the_draw_and_the_maximum(samples):
         assert sample.draw_watts <= demand <= 700
 
 
-def test_limit_follows_a_part_of_a_rise_and_none_of_a_fall():
-    samples = [GpuSample(watts, 700) for watts in (100, 600, 200)]
-    steps = demand_steps(samples, [0, 5000, 10_000], 700, followed_ratio=0.3)
-    assert [step.expected_watts for step in steps] == [100, 250, 600]
+def held(draws, *, times_ms=None, jobs=None, highest_watts=700, **options):
+    """Return the demand that an agent would hold, for readings a minute apart by default."""
+    pairs = zip(draws, jobs or [""] * len(draws), strict=True)
+    samples = [GpuSample(watts, highest_watts, job=job) for watts, job in pairs]
+    times_ms = times_ms or range(0, 60_000 * len(draws), 60_000)
+    return [
+        step.expected_watts for step in demand_steps(samples, times_ms, highest_watts, **options)
+    ]
+
+
+def test_demand_is_held_through_a_pause_of_five_minutes():
+    assert held([500, *[120] * 6]) == [520] * 6 + [130]
+
+
+def test_ended_work_leaves_no_demand_and_new_work_asks_for_the_maximum():
+    assert held([500, 70, 300, 300]) == [520, 80, 700, 320]
+    assert held([500, 70, 300, 300], jobs="aabb") == [520, 520, 700, 320]
+
+
+def test_single_reading_in_a_pause_holds_the_draw_that_the_agent_remembers():
+    assert held([120], assumed_watts=500) == [520]
+    assert held([70], assumed_watts=500) == [80]
+
+
+def test_idle_draw_of_a_b200_is_not_taken_for_a_process():
+    assert held([900, 200], highest_watts=1000) == [940, 210]
+
+
+def test_burst_after_the_hold_is_partly_met_and_then_counts_as_the_maximum():
+    draws = [*[120] * 7, 630, 120]
+    assert held(draws, followed_ratio=0.3)[-3:] == [130, 280, 700]
+    assert 580 < held(draws, interval_ms=60_000)[-2] < 630
+
+
+def test_sampled_window_infers_the_demand_from_before_its_start():
+    times_ms = [0, 60_000, 3_600_000, 7_200_000, 10_800_000]
+    assert held([120, 500, 120, 120, 300], times_ms=times_ms) == [520, 520, 520, 130, 320]
+
+
+def test_pausing_job_keeps_its_watts_under_a_strict_budget_and_lends_them_under_a_peak():
+    samples = [GpuSample(watts, 700) for watts in (690, *[120] * 6) * 3]
+    steps = demand_steps(samples, range(0, 105_000, 5000), 700)
+    steady = replace(node(*[690] * 21), meter=MeterLine(750, 1.25))
+    nodes = [steady, replace(steady, gpus=(replace(steady.gpus[0], steps=steps),))]
+
+    static = predict(nodes, 500, is_static=True)
+
+    assert predict(nodes, 500) == static
+    assert predict(nodes, 1100, 2500).speed_ratio > static.speed_ratio + 0.2
+
+
+def test_process_keeps_the_tuned_limit_under_a_peak():
+    def busy_watts(has_process):
+        nodes = [with_step(700, 700), with_step(120, 130, "", has_process)]
+        metered = [replace(member, meter=MeterLine(750, 1.25)) for member in nodes]
+        return predict(metered, 625, 2500).gpu_watts
+
+    assert (busy_watts(True), busy_watts(False)) == pytest.approx((500, 680))
 
 
 def test_thinning_bounds_a_large_rack_and_keeps_its_prediction():
@@ -158,12 +213,6 @@ def test_instants_are_shared_and_gaps_are_filled_with_own_samples():
     assert resample({900_100: busy}, instants) == [busy] * 3
 
 
-def test_expected_demand_is_the_recent_peak_and_does_not_cross_a_gap():
-    samples = [GpuSample(watts, 700) for watts in (600, 70, 70, 70, 70, 500, 300)]
-    steps = demand_steps(samples, [*range(0, 30_000, 5000), 900_000], 700)
-    assert [step.expected_watts for step in steps] == [600, 600, 600, 600, 70, 70, 300]
-
-
 def with_step(*step):
     return replace(node(0), gpus=(replace(node(0).gpus[0], steps=[DemandStep(*step)]),))
 
@@ -209,8 +258,3 @@ def test_static_caps_give_an_idle_nodes_power_to_nobody():
 def test_windows_of_31_days_do_not_all_fall_on_one_hour():
     windows = choose_windows(range(0, 31 * 86_400_000 + 1, 600_000))
     assert len({at // 3_600_000 % 24 for at in windows}) >= 20
-
-
-def test_slow_scrapes_plan_for_the_previous_sample():
-    samples = [GpuSample(70, 700), GpuSample(600, 700)]
-    assert demand_steps(samples, [0, 60_000], 700, interval_ms=60_000)[1].expected_watts == 70

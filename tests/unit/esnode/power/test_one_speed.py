@@ -4,9 +4,10 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.migration._queries.job_speed import estimate_speed
-from esnode.power.capacity.demand import GpuSample, demand_steps
+from esnode.power.capacity.demand import GpuSample
 from esnode.power.capacity.model import GpuDemand, NodeDemand, predict
 from esnode.power.capacity.uncapped_draw import UncappedDraws
+from esnode.power.report._held_demand import demand_steps
 from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuProcess, GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads.scheduler.curves import replay_curve

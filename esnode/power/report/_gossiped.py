@@ -11,9 +11,10 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.model import NodeState
 from cluster.rack.units import WATTS_MAX
 from esnode.power.capacity._outlook import lifted
-from esnode.power.capacity.demand import GpuSample, demand_steps, fit_meter
+from esnode.power.capacity.demand import GpuSample, fit_meter
 from esnode.power.capacity.model import GpuDemand, NodeDemand
 from esnode.power.capacity.rack import Demands, node_slots, predict_rack, predict_rack_caps
+from esnode.power.report._held_demand import demand_steps
 from esnode.readings._speed_curves import Points
 from esnode.readings.limits import LimitRange
 

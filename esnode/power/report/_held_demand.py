@@ -1,0 +1,132 @@
+"""Applies the agent's demand rule to a recording, which has gaps and shows no processes."""
+
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from typing import NamedTuple
+
+from esnode.power.capacity.demand import GpuSample, estimate_demand
+from esnode.power.capacity.model import _IDLE_RATIO, DemandStep
+from esnode.power.measure.demand._gpu_uses import GpuUse
+from esnode.power.measure.demand._hold import HOLD_SECONDS, START_SECONDS, DemandHold
+from esnode.readings._gpu_models import MODELS
+from esnode.readings.limits import LimitRange
+
+_RAISE_MS = 3500
+"""How long an agent needs to raise a limit."""
+_UNUSED_RATIO = 0.13
+"""Of the maximum limit. An unused H100 draws about 70 W, and one with an idle process 120 W."""
+_IDLE_SPREAD_RATIO = 1.15
+
+
+class Reading(NamedTuple):
+    """A GPU's demand at one time."""
+
+    seconds: float
+    watts: float
+    job: str
+
+
+def demand_steps(
+    samples: Sequence[GpuSample],
+    times_ms: Sequence[int],
+    highest_watts: float,
+    assumed_watts: float | None = None,
+    interval_ms: int = 0,
+    *,
+    followed_ratio: float = 0.0,
+) -> list[DemandStep]:
+    """Turn a GPU's samples, at ascending times and `interval_ms` apart, into model input.
+
+    `followed_ratio` is the part of a rise that the limit has followed by the next sample.
+    """
+    if interval_ms:
+        followed_ratio = max(followed_ratio, 1 - _RAISE_MS / interval_ms)
+    demand = estimate_demand(samples, highest_watts, assumed_watts)
+    readings = [
+        Reading(at_ms / 1000, watts, sample.job)
+        for at_ms, watts, sample in zip(times_ms, demand, samples, strict=False)
+    ]
+    return list(
+        _held_steps(readings, highest_watts, interval_ms / 1000, followed_ratio, assumed_watts)
+    )
+
+
+def _held_steps(
+    readings: Sequence[Reading],
+    highest_watts: float,
+    interval_seconds: float,
+    followed_ratio: float,
+    busy_watts: float | None,
+) -> Iterator[DemandStep]:
+    """Yield each reading with the demand that an agent would have held at that time.
+
+    `busy_watts` is what the work draws between its pauses, if an agent remembers that.
+    """
+    limits = LimitRange(
+        device="gpu", kind="gpu", minimum_watts=1, maximum_watts=round(highest_watts)
+    )
+    unused_watts = _unused_watts(highest_watts)
+    previous = [readings[0]._replace(watts=busy_watts)] if readings and busy_watts else []
+    for window in _windows(readings, max(HOLD_SECONDS, 2 * interval_seconds)):
+        hold = DemandHold(limits)
+        before = _use(window[0], unused_watts)
+        hold.set_use(before)
+        # The work began earlier, so it is past its start and has already reached its highest draw.
+        earlier_watts = _earlier_watts(window, previous, highest_watts, unused_watts)
+        for seconds in (window[0].seconds - 2 * START_SECONDS, window[0].seconds):
+            hold.observe(earlier_watts, is_throttled=False, now=seconds)
+        for reading in window:
+            use = _use(reading, unused_watts)
+            held_watts = hold.watts or 0
+            is_burst = use == before and use.is_open and reading.watts > held_watts
+            hold.set_use(use)
+            hold.observe(reading.watts, is_throttled=is_burst, now=reading.seconds)
+            expected_watts = float(hold.watts or 0)
+            if is_burst:
+                expected_watts = held_watts + followed_ratio * (reading.watts - held_watts)
+            yield DemandStep(reading.watts, expected_watts, reading.job, use.is_open)
+            before = use
+        previous = window
+
+
+def _unused_watts(highest_watts: float) -> float:
+    """Return the highest draw of a GPU that no process has open."""
+    idle = [model.idle_watts for model in MODELS.values() if model.default_watts == highest_watts]
+    return max(_UNUSED_RATIO * highest_watts, _IDLE_SPREAD_RATIO * max(idle, default=0))
+
+
+def _use(reading: Reading, unused_watts: float) -> GpuUse:
+    """Infer a process from a job's label or from the draw."""
+    if reading.job:
+        return GpuUse(is_open=True, pids=frozenset({hash(reading.job)}))
+    return GpuUse(is_open=reading.watts > unused_watts)
+
+
+def _windows(readings: Sequence[Reading], gap_seconds: float) -> list[list[Reading]]:
+    windows: list[list[Reading]] = []
+    for reading in readings:
+        if not windows or reading.seconds - windows[-1][-1].seconds > gap_seconds:
+            windows.append([])
+        windows[-1].append(reading)
+    return windows
+
+
+def _earlier_watts(
+    window: Sequence[Reading],
+    previous: Sequence[Reading],
+    highest_watts: float,
+    unused_watts: float,
+) -> float:
+    """Estimate the highest draw before a window from what the same work draws in it.
+
+    A window is shorter than the hold. If it shows only a pause, the previous window stands in.
+    """
+    use = _use(window[0], unused_watts)
+    end_seconds = window[0].seconds + HOLD_SECONDS
+    same_work = takewhile(lambda reading: _use(reading, unused_watts) == use, window)
+    watts = max(reading.watts for reading in same_work if reading.seconds <= end_seconds)
+    if use.is_open and watts <= _IDLE_RATIO * highest_watts:
+        return max(
+            [watts, *(reading.watts for reading in previous if reading.job == window[0].job)]
+        )
+    return watts

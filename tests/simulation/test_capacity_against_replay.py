@@ -1,0 +1,28 @@
+"""The estimate from scrapes agrees with the agents' own allocation."""
+
+import pytest
+
+from esnode.drivers.simulated.demand_traces import read_demand_trace
+from esnode.drivers.simulated.sensors import REALISTIC
+from simulations.replay.demand import evaluate
+from tests.benchmarks.capacity_scrapes import estimate
+
+NEIGHBOURS = {
+    "pausing": lambda second: 690 if second % 35 < 10 else 120,
+    "unused": lambda second: 70,
+}
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("peak_watts", [None, 15_600])
+@pytest.mark.parametrize("neighbour", NEIGHBOURS)
+def test_predicted_speed_is_near_the_replay(tmp_path, neighbour, peak_watts):
+    rows = [["seconds", *(f"{node}:{gpu}:{node}" for node in ("n1", "n2") for gpu in range(8))]]
+    rows += [[second, *[690] * 8, *[NEIGHBOURS[neighbour](second)] * 8] for second in range(210)]
+    (tmp_path / "trace.csv").write_text("".join(",".join(map(str, row)) + "\n" for row in rows))
+    trace = read_demand_trace(tmp_path / "trace.csv")
+
+    replayed, _ = evaluate(trace, 12_500, peak_watts, sensors=REALISTIC)
+    predicted, _ = estimate(trace, 12_500, peak_watts, has_job_labels=False)
+
+    assert predicted == pytest.approx(replayed["work_percent"], abs=3)
