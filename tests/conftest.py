@@ -1,10 +1,13 @@
 """Test selection, and fixtures shared by all tiers."""
 
 import gc
+import getpass
 import os
 import re
+import shutil
 import signal
 import tarfile
+import tempfile
 import zlib
 from pathlib import Path
 
@@ -51,8 +54,21 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+def _shorten_temporary_paths(config: pytest.Config) -> None:
+    """A socket's path has at most 107 bytes, and pytest's default contains the user's name."""
+    if config.option.basetemp:
+        return
+    default = f"{tempfile.gettempdir()}/pytest-of-{getpass.getuser()}"
+    if len(default) > len("/tmp/pytest-of-root"):
+        folder = tempfile.mkdtemp(prefix="pytest-", dir="/tmp")
+        config.option.basetemp = folder
+        config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     """Undo the SIGINT setting that background shell jobs inherit and would pass on to agents."""
+    _shorten_temporary_paths(config)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     # Common where containers are built; with it each of hundreds of agents would compile itself.
