@@ -53,7 +53,7 @@ _COLUMNS = (
     fields.watts(
         "CHANGE",
         "change",
-        write=lambda w: f"{'▲' if w > 0 else '▼'} {abs(w):,.0f} W" if w else "",
+        write=lambda w: f"{'▲' if w > 0 else '▼'}{abs(w):,.0f} W" if w else "",
         keeps=5,
     ),
     fields.watts("DEMAND", "demand", keeps=1),
