@@ -423,10 +423,7 @@ class PowerDomain:
             peer for peer in peers if now - self._lent_seconds.get(peer, -inf) < _LENDER_SECONDS
         )
         borrowers = tuple(peer for peer in peers if peer not in lenders)
-        for recipients, total_joules in (
-            (borrowers, joules),
-            (lenders, 0),
-        ):
+        for recipients, total_joules in ((borrowers, joules), (lenders, 0)):
             if recipients:
                 loan = AllowanceLoan(stamp=row.stamp, joules=total_joules // len(recipients))
                 self._effects.append(
