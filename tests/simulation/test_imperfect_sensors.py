@@ -71,6 +71,21 @@ def test_peak_holds_every_minute_if_the_load_rose_before_a_restart(meter, second
     assert min(limits[-1]) > 440
 
 
+@pytest.mark.parametrize(
+    ("meter", "seconds"), [("period=120,mean=120,noise=0.01", 8), ("period=90,mean=90", 1)]
+)
+def test_peak_holds_every_minute_if_a_meter_refreshes_rarely_after_a_restart(meter, seconds):
+    trace = trace_of(300, lambda at, gpu: 70 if at < 70 else 690)
+    budget = budget_for(trace, 400)
+    sensors = parse_sensors(meter)
+    rack = TraceRack(trace, budget, peak_watts=int(1.25 * budget), sensors=sensors, seed=seconds)
+    (node,) = rack.nodes.values()
+    rack.at(69 + seconds, node.stop)
+    rack.at(70 + seconds, node.start)
+
+    assert demand_score.highest_minute_watts(trace, rack.play()) <= budget
+
+
 def test_flickering_throttle_flag_costs_little():
     trace = trace_of(40, 680, 420, 70)
     budget = budget_for(trace, 370)

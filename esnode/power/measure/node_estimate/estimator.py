@@ -14,7 +14,7 @@ from esnode.power.measure.node_estimate._earlier_load import EarlierLoad
 from esnode.power.measure.node_estimate.fit import MeterFit, MeterPoint
 from esnode.power.measure.node_estimate.history import DrawHistory
 from esnode.power.measure.node_estimate.noise import MeterNoise
-from esnode.power.measure.node_estimate.timing import LEAD_SECONDS, MeterTiming
+from esnode.power.measure.node_estimate.timing import _PERIOD_SECONDS_MAX, LEAD_SECONDS, MeterTiming
 from esnode.readings.snapshot import NodePower
 
 _HIGH_DEVIATIONS, _LOW_DEVIATIONS = 2.0, 3.0
@@ -29,6 +29,10 @@ _NOISE_CHANGE_RATIO = 1.5
 _STEADY_RATIO = 0.05
 _IDLE_RATIO = 0.75
 """Devices below this part of their lowest limits are idle, so their load has not just risen."""
+_ANSWER_SECONDS = 12.0
+"""Most meters have refreshed within this time."""
+_UNKNOWN_RATIO = 2.0
+"""Raises an estimate so far that the bound of a strict budget applies instead."""
 _SKEW_SECONDS = 3.0
 """The most that the GPUs' readings trail an instantaneous meter."""
 
@@ -85,6 +89,8 @@ class DrawEstimator:
         self._points: deque[MeterPoint] = deque(maxlen=_POINTS_MAX)
         self._devices = DevicesDraw(watts=0.0)
         self._is_early = True
+        self._rose_seconds = -inf
+        """When the devices first drew notably more than when the meter's value appeared."""
         self._earlier: EarlierLoad | None = None
         self._declared_seconds = self._meter_watts = 0.0
         self.evidence: LoadEvidence | None = None
@@ -101,6 +107,12 @@ class DrawEstimator:
         self.history.add(devices.watts, now - devices.age_seconds, devices.limit_watts)
         if self._earlier and self._earlier.is_over(now):
             self._earlier = None
+        if self._earlier and self._rose_seconds < self.timing.changed_seconds:
+            rise_watts = devices.watts - self.history.mean_watts(
+                self.timing.changed_seconds + _SKEW_SECONDS, 0
+            )
+            if rise_watts > _STEADY_RATIO * self._meter_watts:
+                self._rose_seconds = now
 
     def record_meter(self, meter: NodePower, now: float) -> None:
         """Record the meter's latest value, which may repeat an earlier one."""
@@ -238,7 +250,15 @@ class DrawEstimator:
         if self._earlier:
             least, least_high = self._earlier.least_watts(devices.watts)
             watts, high = max(watts, least), max(high, least_high)
+            if self._may_predate_start(now):
+                high = max(high, _UNKNOWN_RATIO * watts)
         return DrawEstimate(watts=watts, high_watts=max(high, watts), low_watts=min(low, watts))
+
+    def _may_predate_start(self, now: float) -> bool:
+        """Whether the meter is so slow that its value may describe a load before the history."""
+        if (interval := self.timing.shortest_interval_seconds) is not None:
+            return interval > _PERIOD_SECONDS_MAX
+        return self.timing.changed_seconds < self._rose_seconds < now - _ANSWER_SECONDS
 
     def _prefer_steady_meter(self, fitted_watts: float, now: float) -> float:
         """Return the meter's value instead of the fit, if the devices are as when it appeared.

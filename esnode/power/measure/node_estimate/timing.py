@@ -77,6 +77,11 @@ class MeterTiming:
         return not (is_usual or self._is_steady or self.period_seconds is not None)
 
     @property
+    def shortest_interval_seconds(self) -> float | None:
+        """The shortest recent time between two new values; None before the second."""
+        return min(self._intervals, default=None)
+
+    @property
     def is_slow(self) -> bool:
         """Whether the period has turned out longer than was assumed."""
         return self.period_seconds is not None and min(self._intervals) > _USUAL_PERIOD_SECONDS
