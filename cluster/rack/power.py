@@ -547,7 +547,7 @@ class RackPower:
             self._loans.suspend()
         else:
             own_watts = draw_watts - self._loans.borrowed_watts
-            if self._loans.is_borrowing(allowance):
+            if self._loans.is_borrowing(allowance) and not self.may_lend:
                 self._loan_seconds = now
             is_busy = self._demand.is_busy and now - self._loan_seconds > _LOAN_SECONDS
             self._regulator.observe(

@@ -17,7 +17,6 @@ from pathlib import Path
 from statistics import fmean
 
 import psutil
-from simulations.power._trace_processes import TraceProcesses
 
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
@@ -30,6 +29,7 @@ from esnode.recordings.metrics import Quantity
 from esnode.recordings.rack import RackOptions, RecordedRack
 from esnode.recordings.series import SeriesSet
 from esnode.runtime.clock import unix_seconds
+from simulations.power._trace_processes import TraceProcesses
 from simulations.power.trace_rack import node_watts
 from simulations.replay.demand import evaluate
 from tests.support.harness.agents import esnode_command

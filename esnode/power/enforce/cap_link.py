@@ -24,6 +24,8 @@ _PROBE_SECONDS = 3.0
 _STEADY_SECONDS = 10.0
 """Polls slow down once no demand has changed for this long."""
 _STEADY_DELAY_SECONDS = 0.8
+_LENDING_DELAY_SECONDS = 1.5
+"""A shorter pause is part of a training step. Loans for it would make the ranks' caps unequal."""
 _BURST_WATTS = 100
 _STATIC_POLL_SECONDS, _RECOVERED_POLL_SECONDS = 0.7, 0.35
 """Typical poll durations at which the node falls back to equal limits, and returns."""
@@ -152,7 +154,8 @@ class CapLink:
     def _update_lending(self, tracker: NodeDrawTracker, now: float) -> None:
         """Under a peak, work keeps the limits of tuned static caps, and unused energy is lent."""
         devices = self.writer.devices
-        self.power.set_lending(may_lend=not devices.policy.is_frozen)
+        has_spare = devices.draws.unthrottled_seconds > _LENDING_DELAY_SECONDS
+        self.power.set_lending(may_lend=has_spare and not devices.policy.is_frozen)
         is_lending = self.power.budget_control(now) is not BudgetControl.CAP
         devices.draws.set_lending(is_lending=is_lending)
         allowance_watts = self.power.equal_allowance_watts

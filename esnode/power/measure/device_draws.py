@@ -115,7 +115,12 @@ class DrawTracker:
     @property
     def is_throttled(self) -> bool:
         """Whether a limit has lately slowed a device. Held demand alone slows nothing."""
-        return self._now_seconds - self._throttled_seconds <= _THROTTLED_SECONDS
+        return self.unthrottled_seconds <= _THROTTLED_SECONDS
+
+    @property
+    def unthrottled_seconds(self) -> float:
+        """The time since a limit last slowed a device."""
+        return self._now_seconds - self._throttled_seconds
 
     def set_reserves(self, requests: Mapping[str, ReserveRequest]) -> None:
         """Replace the serving reserves."""

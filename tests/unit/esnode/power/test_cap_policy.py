@@ -2,7 +2,6 @@
 
 import pytest
 
-from esnode.power.measure.demand.serving_reserve import ReserveRequest
 from esnode.power.plan._policy import CapPolicy
 from tests.simulation.test_power_defects import rack_of
 
@@ -14,15 +13,14 @@ def bursty(tmp_path):
 
 
 @pytest.mark.parametrize("is_frozen", [False, True])
-@pytest.mark.parametrize("has_reserve", [False, True])
-def test_every_node_lends_unless_it_is_frozen(bursty, has_reserve, is_frozen):
-    rack, node = bursty
-    requests = {"gpu1": ReserveRequest(reason="a test")} if has_reserve else {}
-    node._link.writer.devices.draws.set_reserves(requests)
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_node_lends_unless_it_is_frozen_or_throttled(tmp_path, is_busy, is_frozen):
+    watts = 700 if is_busy else 120
+    rack, node = rack_of(tmp_path, lambda at: [watts, watts, 700, 700])
     node._link.apply(CapPolicy(is_frozen=is_frozen))
     rack.world.run_until(12)
 
-    assert node.power.may_lend == (not is_frozen)
+    assert node.power.may_lend == (not is_frozen and not is_busy)
 
 
 def test_gain_is_neutral_beside_older_peers_and_zero_while_frozen(bursty):
