@@ -12,12 +12,12 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import fmean
 
-from cluster.base.structs import replace
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC, parse_sensors
-from esnode.readings._speed_curves import H100_TRAINING, MEASURED
+from esnode.readings._speed_curves import MEASURED
 from simulations.driver import run_all
 from simulations.power.runs import PEAK_RATIO
+from simulations.power.trace_rack import node_watts
 from simulations.replay import demand, demand_score
 from tests.support.harness.nvml_racks import NvmlRack
 from tests.support.harness.trace_racks import TraceRack
@@ -55,19 +55,45 @@ def replay(case):
             name: [demand_score.work_percent(trace, limits, curve) for limits in methods]
             for name, curve in MEASURED.items()
         },
-        list(job_speeds(trace, methods)) if ratio == METERS_RATIO else [],
+        list(job_speeds(trace, methods)),
     )
 
 
 def job_speeds(trace, methods):
     """Yield each job's speed on the H100 curve, under the limits of each method."""
-    for job in dict.fromkeys(column.job for column in trace.columns):
-        own = [at for at, column in enumerate(trace.columns) if column.job == job]
-        rows, *limits = ([[row[at] for at in own] for row in one] for one in (trace.rows, *methods))
-        part = replace(trace, columns=[trace.columns[at] for at in own], rows=rows)
-        speeds = [demand_score.work_percent(part, one, H100_TRAINING) for one in limits]
-        if None not in speeds:
-            yield speeds
+    speeds = [demand_score._jobs_percent(trace, limits) for limits in methods]
+    for job in speeds[0]:
+        yield [by_job[job] for by_job in speeds]
+
+
+def replay_trade(case):
+    file, mode = case
+    trace = read_demand_trace(file)
+    budget = round(METERS_RATIO * NODE_WATTS * len(trace.nodes))
+    tuned_watts = next(iter(demand_score.tuned_static_limits(trace, budget)))[0]
+    peaks = {
+        "peak": int(PEAK_RATIO * budget),
+        "equal worst case": round(len(trace.nodes) * node_watts(8, tuned_watts) / 0.97),
+    }
+    has_reserve = mode != "strict, no reserve"
+    return demand.evaluate(
+        trace, budget, peaks.get(mode), sensors=REALISTIC, has_reserve=has_reserve
+    )[0]
+
+
+def compare_trades(files, jobs):
+    print("| Mode | Work | Gain | Jobs over 1 point slower | Worst job | Limit writes |")
+    for mode in ("strict", "strict, no reserve", "peak", "equal worst case"):
+        results = list(run_all(replay_trade, [(file, mode) for file in files], jobs))
+        work = fmean(result["work_percent"] for result in results)
+        static = fmean(result[f"{result['jobs_baseline']}_work_percent"] for result in results)
+        gains = [gain for result in results for gain in result["jobs_gain_points"].values()]
+        writes = sum(result["limit_writes"] for result in results)
+        print(
+            f"| {mode} | {work:.1f} | {work - static:+.1f} | {sum(gain < -1 for gain in gains)} of "
+            f"{len(gains)} | {min(gains):+.1f} | {writes:,} |",
+            flush=True,
+        )
 
 
 def compare_curves(results):
@@ -187,6 +213,7 @@ def main():
     parser.add_argument("--jobs", type=int, default=1, help="processes for the replays (1)")
     parser.add_argument("--agents", nargs="+", metavar="TRACE", help="play these on real agents")
     parser.add_argument("--meters", nargs="*", metavar="SPEC", help="compare these, or five usual")
+    parser.add_argument("--trades", action="store_true", help="the gain and who pays, by mode")
     parser.add_argument("--budget-ratio", type=float, default=0.7, help="for --agents (0.7)")
     parser.add_argument("--peak", action="store_true", help="for --agents: add a peak")
     parser.add_argument("--faults", action="store_true", help="kill an agent and lose a meter")
@@ -194,6 +221,9 @@ def main():
     files = {file.name.partition(".")[0]: file for file in sorted(options.folder.glob("*.csv*"))}
     if not files or set(options.agents or ()) - set(files):
         parser.error(f"{options.folder} has these traces: {', '.join(files) or 'none'}")
+    if options.trades:
+        compare_trades(list(files.values()), options.jobs)
+        return 0
     if options.meters is not None:
         compare_meters(list(files.values()), options.meters or METERS, options.jobs)
         return 0
