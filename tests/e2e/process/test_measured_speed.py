@@ -123,6 +123,11 @@ def test_energy_example_settles_and_its_measurements_survive_a_restart(folder):
         agent = run_energy_example(stack, folder, "5s")
         wait_for_status(agent, "settled at 630 W", seconds=900)
         wait_until(lambda: "is_speed_measured" in listed_job(agent), seconds=300, why="a curve")
+        assert "* marks a speed that was measured" in esnode(agent, "jobs")
+        (row,) = json.loads(esnode(agent, "report", "--job=train", "--json"))["rows"]
+        assert row["is_present_measured"]
+        agent.process.terminate()
+        agent.process.wait(60)
     with policy_agent(folder, "--hardware=simulated:h100x1") as agent:
         wait_for_figure(agent, "step")
         assert listed_job(agent)["is_speed_measured"]
