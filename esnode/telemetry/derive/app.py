@@ -63,7 +63,10 @@ class AppDeriver:
         return self._ratios(endpoints, price)
 
     def _ratios(self, endpoints: tuple[AppReading, ...], price: EnergyPrice) -> AppState:
-        if len(self._window) < 2:
+        counts_only_steps = all(
+            endpoint.progress_total is not None and not endpoint.tokens for endpoint in endpoints
+        )
+        if len(self._window) < 2 or counts_only_steps:
             return AppState(endpoints=endpoints)
         start, end = self._window[0], self._window[-1]
         seconds = end[0] - start[0]

@@ -165,3 +165,13 @@ def test_ticks_between_two_scrapes_change_nothing() -> None:
     states = [run(fold, (now, second, 600.0)) for now in (6.0, 7.0)]
 
     assert [state.tokens_per_second for state in states] == [10.0, 10.0]
+
+
+def test_progress_counter_leaves_the_token_rate_unknown() -> None:
+    def training(at: float) -> Reading:
+        app = AppReading(endpoint="a", engine="generic", progress_total=at)
+        return Reading(apps={"a": sample(app, at)})
+
+    state = run(AppDeriver(), (0.0, training(0.0), 0.0), (10.0, training(10.0), 3000.0))
+
+    assert (state.tokens_per_second, state.tokens_per_joule) == (None, None)
