@@ -122,7 +122,9 @@ def test_energy_example_settles_and_its_measurements_survive_a_restart(folder):
     with ExitStack() as stack:
         agent = run_energy_example(stack, folder, "5s")
         wait_for_status(agent, "settled at 630 W", seconds=900)
-        wait_until(lambda: "is_speed_measured" in listed_job(agent), seconds=300, why="a curve")
+        # These probes are too short for a stored level, which needs three windows of 5 s.
+        step = listed_job(agent)["training"]["step"] + 400
+        wait_until(lambda: listed_job(agent)["training"]["step"] > step, seconds=300, why="a level")
         assert "* marks a speed that was measured" in esnode(agent, "jobs")
         (row,) = json.loads(esnode(agent, "report", "--job=train", "--json"))["rows"]
         assert row["is_present_measured"]
