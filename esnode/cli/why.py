@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 _LIMIT_FIRST = "Wait for the temporary limit to end; see `esnode power limit list`."
 _NODE_SHORTFALL = (
-    "That demand is a forecast for the whole node. At their last reading, this job's GPUs had "
+    "That demand is the whole node's recent peak. At their last reading, this job's GPUs had "
     "nearly all the power that they could use."
 )
 _FEED_FIRST = "Restore the feed or its meter; see `esnode cluster alerts`."

@@ -386,7 +386,8 @@ class Config(WorkKeys):
         "auto",
         (RESERVE_FORM, parse_reserve),
         "Power that GPUs keep ready for bursts of requests. auto: the GPUs of scraped inference "
-        "servers, and of jobs that ask. on, or watts per GPU: all GPUs. off: none.",
+        "servers, and of jobs that ask. on, or watts per GPU: all GPUs. off: none, and a paused "
+        "job keeps its watts for 5 s instead of five minutes.",
         is_reloadable=True,
     )
     power_limit_watts: float | None = key(
