@@ -80,7 +80,7 @@ def count_power(
             for guarantee in Guarantee
         ),
         serving_reserve_watts=sum(
-            min(device.reserve.watts, device.enforced_watts or device.reserve.watts)
+            min(device.reserve.watts, device.limit_watts or device.reserve.watts)
             for device in status.devices
             if device.reserve
         )
