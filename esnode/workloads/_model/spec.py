@@ -358,7 +358,7 @@ class JobSpec:
         RESERVE_FORM,
         parse_reserve,
         "Power that each GPU keeps ready for bursts of requests. `auto`: if the job is a model "
-        "server.",
+        "server. `off`: none, and the job gives up its watts after a pause of 5 s.",
         "auto",
         since=(0, 4),
         stored_as="JOB_POWER_RESERVE_FOR_ESNODE",
