@@ -21,7 +21,7 @@ CONFIDENCE_MIN = 0.15
 UNKNOWN = Finding(
     cause=Cause.UNKNOWN,
     confidence=CONFIDENCE[Cause.UNKNOWN],
-    evidence="nothing that esnode measures on this node explains it",
+    evidence="no measurement on this node clearly explains the slowdown",
     next_step="Check the job's log and input pipeline, and its other nodes: "
     "`esnode aiops rca --cluster`.",
 )

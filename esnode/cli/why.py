@@ -41,14 +41,19 @@ _NODE_SHORTFALL = (
     "That demand is the whole node's recent peak. At their last reading, this job's GPUs had "
     "nearly all the power that they could use."
 )
+_KEPT_WATTS = (
+    "Model servers keep their watts while idle, and paused jobs for five minutes, also on other "
+    "nodes. To use those watts, give the budget a peak (`esnode power budget set --peak`), or set "
+    '`power_serving_reserve = "off"` on those nodes, which slows their bursts.'
+)
 _FEED_FIRST = "Restore the feed or its meter; see `esnode cluster alerts`."
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
 _CLOCK_CAUSES = {
-    "power": "its power limit holds it",
-    "heat": "heat holds it, so more power would not help; check its cooling",
-    "brake": "a power brake holds it, so more power would not help; check the power supplies",
-    "hardware": "a hardware slowdown holds it; check the node's cooling and power supplies",
-    "lock": "a clock setting holds it, so more power would not help",
+    "power": "throttled by its power limit",
+    "heat": "throttled by heat, so more power would not help; check its cooling",
+    "brake": "throttled by a power brake, so more power would not help; check the power supplies",
+    "hardware": "throttled by a hardware slowdown; check the node's cooling and power supplies",
+    "lock": "limited by a clock setting, so more power would not help",
 }
 _LATENCIES = {"first_token_seconds": "to the first token", "next_token_seconds": "per later token"}
 
@@ -160,6 +165,8 @@ def why(
             present = (row["present_slowdown_ratio"] for row in now.usage)
             if any(ratio is not None and ratio < 0.01 for ratio in present):
                 echo(fitted(_NODE_SHORTFALL))
+            elif not (now.power_cap.get("throttle_watts") or now.power_cap.get("limit")):
+                echo(fitted(_KEPT_WATTS))
         for refusal in now.move_refusals:
             echo(fitted(named_gpus(one_line(f"{what} is not moved: {refusal}"), now.gpu_indices)))
         if now.freeze:

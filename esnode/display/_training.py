@@ -67,7 +67,15 @@ def rate_text(job: Row) -> str:
     text = f"{figure(training['steps_per_second'])} steps/s"
     if training["joules_per_step"] is not None:
         text += f", {figure(training['joules_per_step'])} J per step"
+    if overdue := overdue_text(job):
+        text += f"; {overdue}"
     return text
+
+
+def overdue_text(job: Row) -> str:
+    """Give the age of the last step if the next step is overdue; otherwise empty."""
+    age_seconds = _field("last_step_age_seconds")(job)
+    return "" if age_seconds is None else f"last step {duration(age_seconds)} ago"
 
 
 def is_stalled(job: Row) -> bool:
@@ -80,6 +88,6 @@ def training_lines(job: Row) -> Iterator[str]:
     yield f"{job['name']} on {job['node_name']} is at {progress_text(job)}: {rate_text(job)}."
     if is_stalled(job):
         yield (
-            "The job may hang, for example while one rank waits for another, or be in a long "
+            "The job may be hung, for example while one rank waits for another, or be in a long "
             "evaluation. Check its log; esnode does not stop a job for this."
         )

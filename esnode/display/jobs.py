@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from cluster.base.structs import replace
 from esnode.display import fields
-from esnode.display._training import is_stalled, rate_text, training_columns
+from esnode.display._training import is_stalled, overdue_text, rate_text, training_columns
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.efficiency import joules_text
 from esnode.display.text import duration
@@ -78,6 +78,8 @@ def _speed_notes(jobs: Sequence[Row]) -> Iterator[str]:
         yield "* marks a speed that was measured on the job itself, not estimated"
     for job in filter(is_stalled, jobs):
         yield f"{job['name']} has made {rate_text(job)}"
+    for job in filter(overdue_text, jobs):
+        yield f"{job['name']}: {overdue_text(job)}; its rates are from before that"
 
 
 def job_reason(job: Row) -> str:

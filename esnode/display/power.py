@@ -16,7 +16,7 @@ STATE_WORDS = {
 _HEADROOM_PARTS = (
     ("usable", "usable_watts", "available to new load without slowing running jobs"),
     ("floors", "floors_watts", "reserved: slots that draw less than their floor"),
-    ("busy nodes", "busy_reserve_watts", "reserved: peaks of their GPUs, fans and CPUs"),
+    ("busy nodes", "busy_reserve_watts", "reserved: paused jobs, serving, bursts, fans, CPUs"),
     ("unreported", "unreported_watts", "may be in use: floors of nodes whose draw is unknown"),
     ("unreachable", "stranded_watts", "may be in use: shares held by unreachable nodes"),
     ("margin", "margin_watts", "reserved: meter error"),

@@ -53,7 +53,7 @@ def plan_reserves(
         for gpu in gpus
     }
     if setting != AUTO:
-        request = _request("`power_serving_reserve`", setting)
+        request = _request("the whole node, set by `power_serving_reserve`", setting)
         requests = dict.fromkeys((gpu.uuid for gpu in snapshot.gpus), request)
     for workload in workloads:
         choice = _choice_of(workload)

@@ -30,6 +30,11 @@ SHARED = {
 }
 HELD = ("queued", "running", "stopping")
 LIVE = ("running", "stopping")
+_SCORE_LEGEND = (
+    "POINTS is RATIO x WEIGHT. RATIO compares a value with the best node's, from 0 to 1.",
+    "This node is scored alone, so RATIO is 1, or 0 for an unknown value.",
+    "Fragmentation is the change in free GPUs of partly used NVLink islands; fewer is better.",
+)
 
 
 @click.command()
@@ -195,7 +200,7 @@ def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> lis
     as_if = f" if the job were scheduled now{_elsewhere(explained)}" if is_live or reasons else ""
     text = table(("TERM", "VALUE", "RATIO", "WEIGHT", "POINTS"), rows, right=(1, 2, 3, 4))
     head = f"  this node scores {total:.2f} points{as_if}:"
-    return [*lines, head, *(f"    {line}" for line in text.split("\n"))]
+    return [*lines, head, *(f"    {line}" for line in (*text.split("\n"), *_SCORE_LEGEND))]
 
 
 def _model_line(model: dict[str, Any]) -> str:
@@ -203,13 +208,13 @@ def _model_line(model: dict[str, Any]) -> str:
     name = model["model"]
     if unit := model["unit"]:
         rate = f"{figure(model['units_per_second'])} {unit}/s"
-        efficiency = f"{figure(1000 * model['units_per_joule'])} {unit}/kJ"
+        efficiency = f"{figure(1 / model['units_per_joule'])} J/{unit.removesuffix('s')}"
         return f"{name}: {rate}, {efficiency} (measured for this job)"
     if model["h100_ratio"] is None:
         return f"{name}: speed unknown, because the driver reports no power limit"
     source = "estimated from the driver's data" if model["source"] == "estimated" else "data sheet"
-    draw = f" at {model['draw_watts']:,.0f} W" if model["draw_watts"] else ""
-    return f"{name}: {figure(model['h100_ratio'])} x an H100{draw} ({source})"
+    draw = f"; assumed to draw {model['draw_watts']:,.0f} W" if model["draw_watts"] else ""
+    return f"{name}: {figure(model['h100_ratio'])} x the speed of an H100 ({source}){draw}"
 
 
 def _elsewhere(explained: dict[str, Any]) -> str:

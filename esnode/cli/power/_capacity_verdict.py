@@ -93,7 +93,15 @@ def _growth(outlook: Document) -> Iterator[str]:
         return
     speed = percent(outlook["growth_speed_ratio"])
     if not any(added.values()):
-        yield f"No more nodes fit at {speed} speed, with esnode or with tuned static caps."
+        present = (outlook["rows"][0][f"{method}_speed_ratio"] for method in NAMES)
+        best = max((ratio for ratio in present if ratio is not None), default=None)
+        if best is not None and round(best, 2) < outlook["growth_speed_ratio"]:
+            yield (
+                f"No more nodes fit: the present nodes reach at most {percent(best)} speed, "
+                f"below the target of {speed}."
+            )
+        else:
+            yield f"No more nodes fit at {speed} speed, with esnode or with tuned static caps."
         return
     strict = added["strict"]
     most = max(strict, added["peak"] or 0)

@@ -177,7 +177,10 @@ def _range_lines(document: Mapping[str, Any]) -> Iterator[str]:
         yield "Bursts between readings, as in LLM serving, are missed; such work would slow more."
         if chosen["method"] and round(gain["points"]):
             points = curves["H100 training"]
-            yield f"On the H100 training curve, the recommended set-up gains {points:.1f} points."
+            yield (
+                f"On the H100 training curve, the recommended set-up gains {points:.1f} points "
+                "over tuned static caps."
+            )
 
 
 def _subject(document: Mapping[str, Any]) -> str:

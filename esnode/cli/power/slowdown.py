@@ -34,6 +34,7 @@ from esnode.sdk._slowdown import (
 )
 
 _IDLE = ("idle", UNKNOWN)
+_FULL_LOAD_NOTE = "The last row assumes that every GPU demands its maximum; lighter jobs slow less."
 
 
 def genesis_slowdown(
@@ -159,6 +160,7 @@ def _describe(
     ]
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
     lines += compute_bound_note(after, present)
+    lines.append(_FULL_LOAD_NOTE)
     lines += breaker_note(after, present, rating_watts)
     if capped := [reading.name for reading in readings.values() if reading.capped_ratio]:
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")

@@ -160,13 +160,16 @@ class JobLister:
         )
         if any(clock_cause(reading) in ("brake", "heat", "hardware") for reading in readings):
             speed = None  # the estimate covers only power limits
+        training = workload.pace.training if workload and workload.pace else None
+        if training and training.stalled_seconds is not None:
+            speed = None
         return replace(
             row,
             power_watts=None if watts is None else round(watts),
             speed_percent=None if speed is None else round(100 * speed.ratio),
             is_demand_assumed=bool(speed and speed.is_capped and not is_known),
             is_speed_measured=is_measured and speed is not None,
-            training=workload.pace.training if workload and workload.pace else None,
+            training=training,
             slowest_gpu=slowest_gpu(readings),
         )
 

@@ -257,6 +257,7 @@ def _training_fields(training: Training | None) -> tuple[int | None, ...]:
         whole(training.remaining_seconds),
         whole(training.stalled_seconds),
         training.is_busy,
+        whole(training.last_step_age_seconds),
     )
 
 
@@ -266,7 +267,7 @@ def _read_training(values: Sequence[object]) -> Training | None:
         return None if millionths is None else millionths / _MILLIONTHS
 
     match values:
-        case (int() as step, last_step, rate, joules, remaining, stalled, bool() as is_busy, *_):
+        case (int() as step, last_step, rate, joules, remaining, stalled, bool() as is_busy, *more):
             return Training(
                 step=_read_number(step, _FIGURE_MAX) or 0,
                 last_step=_read_number(last_step, _FIGURE_MAX),
@@ -275,6 +276,7 @@ def _read_training(values: Sequence[object]) -> Training | None:
                 remaining_seconds=_read_number(remaining, _FIGURE_MAX),
                 stalled_seconds=_read_number(stalled, _FIGURE_MAX),
                 is_busy=is_busy,
+                last_step_age_seconds=_read_number(more[0], _FIGURE_MAX) if more else None,
             )
         case _:
             return None

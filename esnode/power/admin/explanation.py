@@ -71,7 +71,7 @@ def explain(document: Document, text: str) -> list[str]:
         if slot is not None:
             is_own = is_own or slot.get("node") == own
             name = slot.get("node") or text
-            is_paused = is_own and _is_paused(document.get("devices") or ())
+            is_paused = _is_paused(document.get("devices") or ()) if is_own else None
             sentences += _explain_domain(entry, slot, name, is_frozen, is_paused=is_paused)
     if not sentences and not is_own:
         known = sorted(
@@ -113,9 +113,9 @@ def _explain_domain(
     name: str,
     is_frozen: bool,
     *,
-    is_paused: bool,
+    is_paused: bool | None,
 ) -> list[str]:
-    """Explain the node's allocation in one power domain."""
+    """Explain the node's allocation in one power domain. `is_paused` is None for a peer."""
     domain_id, state = domain["currency"], str(slot["state"])
     floor, share = integer_of(slot, "floor_watts"), integer_of(slot, "share_watts")
     shared = integer_of(domain, "shared_watts")
@@ -132,7 +132,7 @@ def _explain_domain(
                 "ready for a model server, or for a job that is starting or has paused."
             )
         elif is_trading or demand > share:
-            sentences.append(_explain_demand(share, demand, priority))
+            sentences.append(_explain_demand(share, demand, priority, is_peer=is_paused is None))
     if slot.get("is_behind") is True:
         sentences.append(
             f"The node has not applied budget version {domain.get('version')} yet; until it does, "
@@ -169,10 +169,17 @@ def _explain_allocation(
     )
 
 
-def _explain_demand(share: int, demand: int, priority: int | None) -> str:
+def _explain_demand(share: int, demand: int, priority: int | None, *, is_peer: bool) -> str:
     """Compare the node's demand with its allocation."""
     is_known = priority is not None and 0 <= priority < len(CLASS_WORDS)
     words = f"Power priority {priority} (0 is highest)" if is_known else "Power priority unknown"
+    if demand > share and is_peer:
+        return (
+            f"Demand {watts_text(demand)}, allocation {watts_text(share)} "
+            f"({watts_text(demand - share)} short). {words}. The node is either power-capped, or "
+            "keeps power ready for a paused job or a model server; `esnode gpus` shows which GPUs "
+            "are capped."
+        )
     if demand > share:
         return (
             f"Power-capped: demand {watts_text(demand)}, allocation {watts_text(share)} "
@@ -287,7 +294,10 @@ def _is_capped_gpu(device: Mapping[str, Any]) -> bool:
 
 def _explain_reserve(reserve: Mapping[str, Any], limit_watts: int | None) -> str:
     if reserve["burst_watts"]:
-        return f"serving reserve of as much as a busy GPU gets, for {reserve['reason']}"
+        return (
+            f"serving reserve for {reserve['reason']}. "
+            "Even while idle, each keeps as much as a busy GPU gets"
+        )
     text = f"serving reserve of {watts_text(reserve['watts'])} each, for {reserve['reason']}"
     if limit_watts is not None and limit_watts < _RESERVE_MET_RATIO * reserve["watts"]:
         text += ". The limit is lower: a reserve gets no more than a busy GPU would"
@@ -295,7 +305,4 @@ def _explain_reserve(reserve: Mapping[str, Any], limit_watts: int | None) -> str
 
 
 def _remote_hint(asked: str) -> list[str]:
-    return [
-        f"Reported by {asked}. For hardware details, query the node itself with --agent URL. "
-        "Its demand includes jobs that have paused, and are not throttled at the moment."
-    ]
+    return [f"Reported by {asked}. For hardware details, query the node itself with --agent URL."]

@@ -34,6 +34,8 @@ class Training(NamedTuple):
     """The time since the last step, once that is too long for a pause."""
     is_busy: bool = False
     """At least one of the GPUs is busy."""
+    last_step_age_seconds: int | None = None
+    """Set while the next step is overdue, so that the rate is from before a pause."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

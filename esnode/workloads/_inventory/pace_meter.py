@@ -21,6 +21,7 @@ SAMPLED_MARKS_MIN = 31
 STALL_SECONDS_MIN = 120.0
 _STALL_PAUSES = 2
 """A stall lasts this many times as long as the longest pause or step so far."""
+_OVERDUE_SECONDS_MIN = 10.0
 _MARKS_MAX = 1000
 _PER_SECOND_MIN = 1e-6
 
@@ -141,6 +142,8 @@ class PaceMeter:
             return training._replace(steps_per_second=0.0, stalled_seconds=round(idle_seconds))
         if not self._is_long_enough(self._recent):
             return training
+        if idle_seconds > max(_OVERDUE_SECONDS_MIN, report.pause_from_seconds):
+            training = training._replace(last_step_age_seconds=round(idle_seconds))
         per_second = _per_second(self._recent)
         watts = _watts(self._recent)
         if training.last_step:

@@ -198,6 +198,8 @@ class LocalScheduler:
         if machine is not None and job.phase is Phase.QUEUED:
             for request in _reserved_ahead_of(job.id, *self._latest):
                 machine = reserve_free_resources(request, machine, now)
+        if machine is not None and snapshot is not None and job.is_live:
+            machine = _with_own_watts_free(job, machine, snapshot)
         return explain_job(job, self.curves.request_of(job), machine, now)
 
     def machine(self, book: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
@@ -420,6 +422,25 @@ def _explain_model(request: ResourceRequest, gpu: GpuCapacity) -> dict[str, Any]
         "units_per_second": speed.per_second if speed else None,
         "units_per_joule": speed.per_second / speed.watts if speed else None,
     }
+
+
+def _with_own_watts_free(job: Job, machine: NodeCapacity, snapshot: Snapshot) -> NodeCapacity:
+    """Count the power that a running job holds above its GPUs' lowest limits as spare."""
+    power = machine.power
+    if power.spare_watts is None:
+        return machine
+    drawn_watts = 0.0
+    allowed_watts = 0.0
+    for reading in (gpu.reading for gpu in snapshot.gpus if gpu.uuid in job.gpus):
+        if reading and (lowest := reading.power_limit_min_watts):
+            drawn_watts += max(0.0, (reading.power_watts or 0.0) - lowest)
+            allowed_watts += max(0.0, (reading.power_limit_enforced_watts or 0.0) - lowest)
+    # A limit can include spare watts, so the two are not added.
+    spare_watts = max(
+        power.spare_watts + drawn_watts / power.supply_efficiency_ratio,
+        allowed_watts / power.supply_efficiency_ratio,
+    )
+    return replace(machine, power=replace(power, spare_watts=spare_watts))
 
 
 def _without(job: Job, machine: NodeCapacity) -> NodeCapacity:

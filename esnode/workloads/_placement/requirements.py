@@ -5,6 +5,7 @@ from collections import Counter
 
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.launch import PATH
+from esnode.workloads.scheduler._model_choice import matches_model
 from esnode.workloads.scheduler.filters import GIB
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity
 
@@ -49,7 +50,7 @@ def missing_files(spec: JobSpec, paths: tuple[str, ...]) -> str:
 
 
 def _mismatch(spec: JobSpec, gpu: GpuCapacity, machine: NodeCapacity) -> str:
-    is_model = any(model.lower() in gpu.model.lower() for model in spec.gpu_models)
+    is_model = matches_model(spec.gpu_models, gpu.model)
     if spec.gpu_models and gpu.model and not is_model:
         counts = Counter(other.model for other in machine.gpus if other.model)
         mixed = " and ".join(f"{count} x {model}" for model, count in counts.items())

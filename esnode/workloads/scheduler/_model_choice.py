@@ -1,5 +1,6 @@
 """Rates the GPU models of a node for one job."""
 
+import re
 from collections.abc import Iterable, Sequence
 
 from esnode.workloads.scheduler._gpu_speed import ModelSpeed, measured_work, rated_work
@@ -10,6 +11,21 @@ from esnode.workloads.scheduler.request import ResourceRequest
 
 SPEED_WEIGHTS = {"low": 0.1, "medium": 0.3, "high": 1.0}
 """Weight of speed against work per watt, by the job's latency class."""
+
+
+def matches_model(wanted: Iterable[str], model: str) -> bool:
+    """Whether a wanted name is part of the model's name, ignoring case and separators."""
+    for name in wanted:
+        if name.lower() in model.lower():
+            return True
+        if name != name.strip(" _-"):  # `A10 ` must not match an A100
+            continue
+        # From the start of a word, so that `a2` does not match "RTX 4000 Ada 20GB".
+        parts = re.findall(r"\d+|[^\d\s_-]+", name)
+        pattern = r"\b" + r"[\s_-]*".join(map(re.escape, parts))
+        if re.search(pattern, model, re.IGNORECASE):
+            return True
+    return False
 
 
 def measured_speed(request: ResourceRequest, gpu: GpuCapacity) -> ModelSpeed | None:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.workloads.scheduler._model_choice import best_model_first
+from esnode.workloads.scheduler._model_choice import best_model_first, matches_model
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, RunningJob, occupy
 from esnode.workloads.scheduler.packing import Packing, packings
 from esnode.workloads.scheduler.request import ResourceRequest
@@ -161,9 +161,7 @@ def _unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
     """Return why the GPU would be rejected even if idle."""
     if not gpu.is_up:
         return "does not answer"
-    if request.gpu_models and not any(
-        model.lower() in gpu.model.lower() for model in request.gpu_models
-    ):
+    if request.gpu_models and not matches_model(request.gpu_models, gpu.model):
         return f"is the wrong model ({gpu.model})"
     if request.gpu_memory_bytes:
         if gpu.memory_total_bytes is None:

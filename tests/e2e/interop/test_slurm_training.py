@@ -32,7 +32,7 @@ def test_slurm_job_beside_a_slow_disk_outruns_static_caps_within_the_bound(tmp_p
 
         wait_until(lambda: gain_points() > 2, seconds=300, why="the slowest stage to get watts")
         wait_until(
-            lambda: " MHz: its power limit holds it." in " ".join(explain().stdout.split()),
+            lambda: " MHz: throttled by its power limit." in " ".join(explain().stdout.split()),
             seconds=120,
             why="`why` to name the slowest GPU",
         )

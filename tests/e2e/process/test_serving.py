@@ -39,7 +39,10 @@ def test_commands_show_a_servers_reserve_and_latency(tmp_path):
         submit(rack.agents[NAMES[0]], "sleep 600", f"devices: {{gpu: 1}}\nmetrics_url: {url}")
 
         wait_for(
-            f"a busy GPU gets, for the inference server at {url}", "power", "explain", NAMES[0]
+            f"serving reserve for the inference server at {url}. Even while idle",
+            "power",
+            "explain",
+            NAMES[0],
         )
         wait_for("work reports a mean of 250 ms to the first token. Its GPUs were", "why", "work")
         wait_for("CAPPED H TTFT MS TPOT MS", "report")

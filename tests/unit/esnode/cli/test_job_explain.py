@@ -109,3 +109,15 @@ def test_job_for_another_node_lists_no_local_gpus(agent: PretendedAgent) -> None
 
     assert lines[:2] == [f"train ({JOB}) is queued.", f"  waits: {line}"]
     assert not any("is free" in line or "scores" in line for line in lines)
+
+
+def test_model_lines_separate_the_rated_speed_from_the_assumed_draw(agent: PretendedAgent) -> None:
+    models = [
+        {"model": "A", "unit": None, "h100_ratio": 0.2, "source": "data sheet", "draw_watts": 450},
+        {"model": "B", "unit": "steps", "units_per_second": 2, "units_per_joule": 0.004},
+    ]
+
+    lines = explain(agent, job(), explained(36.0, 53.0, models=models))
+
+    assert "  A: 0.2 x the speed of an H100 (data sheet); assumed to draw 450 W" in lines
+    assert "  B: 2 steps/s, 250 J/step (measured for this job)" in lines

@@ -382,3 +382,13 @@ def test_status_of_a_standalone_node_suggests_a_cluster() -> None:
 
     assert "This node has no power budget.\nCreate or join a cluster" in shown
     assert "rack -" not in shown
+
+
+def test_peer_with_unmet_demand_is_called_neither_capped_nor_paused() -> None:
+    slots = [slot_document("u02", 2, demand_watts=9000)]
+
+    text = " ".join(explain(document(slots=slots), "a2a2a2"))
+
+    assert "either power-capped, or keeps power ready" in text
+    assert "Power-capped:" not in text
+    assert "not throttled" not in text

@@ -251,3 +251,21 @@ def test_why_says_that_steps_have_stopped_on_busy_gpus(agent: PretendedAgent) ->
 
     assert "step 412: no step for 3 min 20 s, although its GPUs are busy." in printed
     assert "esnode does not stop a job for this" in printed
+
+
+def test_why_gives_the_age_of_an_overdue_step(agent: PretendedAgent) -> None:
+    training = Training(step=412, steps_per_second=0.999, last_step_age_seconds=46)
+    list_job(agent, why="", node_name="n1", training=training._asdict())
+
+    assert "0.999 steps/s; last step 46 s ago." in run("why", "counter").stdout
+
+
+@pytest.mark.parametrize("cause", [{}, {"throttle_watts": 90}, {"limit": "temporary limit 3f"}])
+def test_why_mentions_kept_watts_only_if_the_budget_caps_the_job(
+    agent: PretendedAgent, cause: dict[str, object]
+) -> None:
+    cap = {"demand_watts": 2000, "cap_watts": 1500, "missing_watts": 500, **cause}
+    audit = {"schema": "esnode.job_audit/1", "entries": [], "power_cap": cap}
+    agent.answers[f"/v1/jobs/{JOB}/audit"] = (200, audit)
+
+    assert ('power_serving_reserve = "off"' in run("why", "counter").stdout) == (not cause)

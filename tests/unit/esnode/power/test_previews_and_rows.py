@@ -3,13 +3,15 @@
 import pytest
 
 from cluster.base.structs import replace
+from esnode.cli.power._capacity_verdict import NAMES, _growth
 from esnode.cli.power._preview_advice import breaker_note, compute_bound_note, site_limit_warnings
 from esnode.power.capacity._domain_part import Setting, rack_part
 from esnode.power.capacity.model import MeterLine
 from esnode.sdk._capacity_document import describe_capacity
 from esnode.sdk._demand import NodeReading, known_demands
 from esnode.sdk._predictions import _effect
-from esnode.sdk._slowdown import slowdown_ratio
+from esnode.sdk._slowdown import predict_setting, slowdown_ratio
+from esnode.workloads.scheduler._job_curve import job_curve
 from tests.support.builders.cluster_known import node_id
 from tests.unit.esnode.power.test_capacity import layout, node
 
@@ -116,3 +118,22 @@ def test_capacity_table_has_the_limits_of_an_uncalibrated_agent():
     assert row["gpu_watts"] == 400
     assert calibrated["case"] == "calibrated"
     assert calibrated["strict_speed_ratio"] > row["strict_speed_ratio"]
+
+
+@pytest.mark.parametrize(
+    ("speed", "text"), [(0.8, "at most 80% speed"), (0.99, "fit at 98% speed")]
+)
+def test_full_rack_says_whether_its_present_nodes_reach_the_target(speed, text):
+    row = {f"{method}_speed_ratio": speed for method in NAMES} | {"peak_speed_ratio": None}
+    outlook = {"added_nodes": {"strict": 0}, "growth_speed_ratio": 0.98, "rows": [row]}
+
+    assert text in next(_growth(outlook))
+
+
+@pytest.mark.parametrize(("is_full", "draw_ratio"), [(False, None), (True, 1.0)])
+def test_preview_and_job_views_agree_at_the_same_demand(is_full, draw_ratio):
+    preview = predict_setting(Setting(layout(OWN), 1226), {OWN: node(630)}, is_full)
+
+    job_speed = job_curve("mixed", draw_ratio).work_ratio(preview.gpu_watts / 700)
+
+    assert preview.speed_ratio == pytest.approx(job_speed, abs=0.005)

@@ -10,7 +10,9 @@ from esnode._instrument.esnode_hook.step_clock import StepClock
 from esnode._instrument.step_reports import StepReport
 from esnode.accounting.report import build_report
 from esnode.accounting.usage import UsagePage, UsageQuery, UsageRow
+from esnode.display.jobs import _speed_notes
 from esnode.migration._queries.gpu_listing import _state
+from esnode.migration._queries.listing_wire import _read_training, _training_fields
 from esnode.policy.model import OptimizePower
 from esnode.policy.throughput import sample_of
 from esnode.policy.tuner import Tuner
@@ -167,6 +169,21 @@ def test_fall_in_steps_starts_an_incident_that_ends_with_it():
     node.run(60)
 
     assert incident.ended_ms is not None
+
+
+def test_overdue_step_shows_its_age_and_a_stall_hides_the_speed():
+    node = PacedNode()
+    node.run(100)
+    assert node.row.training.last_step_age_seconds is None
+
+    node.run(46, is_hanging=True)
+    fields = _training_fields(node.row.training)
+    (note,) = _speed_notes([{"name": "train", "training": _read_training(fields)._asdict()}])
+    assert note.startswith("train: last step 46 s ago")
+    assert _read_training(fields[:-1]).last_step_age_seconds is None
+
+    node.run(100, is_hanging=True)
+    assert node.row.speed_percent is None
 
 
 def test_stall_is_shown_until_a_pause_of_that_length_has_ended():

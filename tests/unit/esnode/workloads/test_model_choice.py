@@ -1,5 +1,7 @@
 """A job gets the GPU model that does most of its work per joule."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.base.structs import replace
@@ -9,8 +11,9 @@ from esnode.migration._transfer.machine_wire import decode_machine, encode_machi
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads._model.job import Owner, Phase
 from esnode.workloads._placement.learned_curves import LearnedCurves
-from esnode.workloads._placement.local_scheduler import explain_job
+from esnode.workloads._placement.local_scheduler import LocalScheduler, explain_job
 from esnode.workloads._placement.machine import NodeName, PowerHeadroom, machine_of
+from esnode.workloads.scheduler._model_choice import matches_model
 from esnode.workloads.scheduler.curves import peak_work
 from esnode.workloads.scheduler.filters import fit
 from tests.support.builders.gpu_data_sheets import LISTED, UNLISTED, right_pairs
@@ -83,3 +86,36 @@ def test_gpu_model_option_takes_lists():
     _apply_gpu_models(document, ["h100, b200", "5090"])
 
     assert document["devices"]["gpu_model"] == ["h100", "b200", "5090"]
+
+
+@pytest.mark.parametrize("name", ["rtx4090", "RTX-4090", "rtx_4090", "rtx 4090", "4090"])
+def test_model_name_matches_with_any_separator(name):
+    assert chosen(need(gpu_models=(name,)), node_with("5090", "4090")) == ["4090"]
+
+
+@pytest.mark.parametrize(
+    ("name", "model"),
+    [("a2", "RTX 4000 Ada 20GB"), ("A10 ", "A100"), ("-", "A100"), ("a.", "A100")],
+)
+def test_model_name_does_not_match_another_model(name, model):
+    assert not matches_model([name], model)
+
+
+@pytest.mark.parametrize("draw_watts", [440, 60])
+def test_running_job_is_scored_with_its_own_watts_free(draw_watts):
+    reading = replace(
+        SHEETS["4090"].reading(),
+        power_average_watts=draw_watts,
+        power_limit_min_watts=150,
+        power_limit_enforced_watts=440,
+    )
+    gpu = GpuState(uuid=JOB.gpus[0], is_up=True, reading=reading)
+    snapshot = Snapshot(taken_at_seconds=0, sequence=0, gpus=(gpu,))
+    power = PowerHeadroom(cap_watts=1000, lowest_watts=680, spare_watts=0)
+    scheduler = LocalScheduler(node=NodeName, power=lambda: power, boot_id=str)
+
+    explained = scheduler.explain(JOB, SimpleNamespace(held=lambda *_: [JOB]), snapshot, 0)
+
+    terms = {term["term"]: term["raw"] for term in explained["terms"]}
+    assert terms["free watts"] >= 440 - 150
+    assert terms["speed"] == pytest.approx(explained["models"][0]["h100_ratio"], rel=0.03)
