@@ -248,6 +248,9 @@ class DrawTracker:
         for device, load in loads.items():
             if not self._is_polled(device):
                 self._record_demand(device, load, now)
+            elif load.is_capped:  # polls can fall into the pauses of several steps in a row
+                read_seconds = now - (load.age_seconds or 0.0)
+                self._throttled_seconds = max(self._throttled_seconds, read_seconds)
         self._update_revision(now)
         lines, self._lines = tuple(self._lines), []
         return lines
