@@ -280,7 +280,7 @@ class ConditionMonitor:
     def power_shortfall(self) -> tuple[int, int] | None:
         """Return the node's demand and cap in watts, if a cap well below that throttles it."""
         governor = self.power.governor
-        writer = self.power.limits.writer
+        writer = self.power.limits.writer if governor else None
         if governor is None or writer is None or not writer.devices.draws.is_throttled:
             return None
         view = governor.power.view(self.power.deps.clock())
