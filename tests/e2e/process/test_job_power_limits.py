@@ -85,6 +85,8 @@ def test_freed_watts_go_to_the_rack_peer(tmp_path):
             why="the job's usage",
         )
         job.unlink()
+        wait_for_show(agent, "frugal", "succeeded")
+        stack.callback(submit(agent, "unlimited", "700W", gpus=2).unlink)
         wait_until(
             lambda: min(limits(agent)) > 400 and max(limits(rack.agents[peer])) < 600,
             seconds=90,
