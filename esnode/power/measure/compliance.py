@@ -19,6 +19,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from itertools import pairwise, takewhile
 from math import ceil, inf, sqrt
+from statistics import median_high
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.settling import ERROR_RATIO
@@ -28,6 +29,7 @@ WAIT_SECONDS = 2.0
 ALARM_READINGS = 2
 AVERAGE_SECONDS = 1.0
 _RIPPLE_READINGS_MIN, _RIPPLE_READINGS_MAX = 4, 100
+_NEW_RIPPLE_STEPS = 5
 _STANDARD_ERRORS = 3.5
 _DEVIATION_MAX = 0.12
 _BUSY_RATIO = 0.7
@@ -85,9 +87,10 @@ class _DeviceState:
         ratios = list(takewhile(lambda ratio: ratio > _BUSY_RATIO, self.ratios))
         if len(ratios) < _RIPPLE_READINGS_MIN:
             return False
-        steps = sorted(abs(one - other) for one, other in pairwise(ratios))
-        # The median ignores changes of load and limit.
-        deviation = min(steps[len(steps) // 2], _DEVIATION_MAX)
+        steps = [abs(ratio - other) for ratio, other in pairwise(ratios)]
+        # The median ignores changes of load and limit. The latest steps show a new ripple.
+        typical_step = max(median_high(steps), median_high(steps[:_NEW_RIPPLE_STEPS]))
+        deviation = min(typical_step, _DEVIATION_MAX)
         periods = ratios[: len(self.recent)], ratios[: _RIPPLE_READINGS_MAX // 4], ratios
         return deviation > ERROR_RATIO / 2 and all(
             _allows(1.0, sum(one) / len(one) - _STANDARD_ERRORS * deviation / sqrt(len(one)))
