@@ -132,7 +132,7 @@ def test_steady_nodes_of_other_racks_stay_fresh_despite_loss_and_a_dead_sender()
 
 
 def write_site(folder: Path, text: str) -> list[str]:
-    trace = trace_of(20, 690, 690, 130, 130)
+    trace = trace_of(20, 690, 690, 70, 70)
     write_demand_trace(folder / "demand.csv", trace, trace.rows)
     (folder / "site.toml").write_text(text)
     return ["site", str(folder / "demand.csv"), "--site", str(folder / "site.toml"), "--json"]
