@@ -65,7 +65,9 @@ def start_rack(folder, stack, seconds, older_nodes):
         "ESNODE_ENABLE_APP": "true",
         "ESNODE_APP_METRICS_URL": f"http://127.0.0.1:{server.server_port}/metrics",
     }
-    release = install(folder, "0.5.0") if older_nodes else None
+    # Not in the agents' working directory, from which all of them would import it.
+    release_folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    release = install(release_folder, "0.5.0") if older_nodes else None
     for node in older_nodes:
         rack.machines[node].environment |= release.environment
     rack.form()
