@@ -159,7 +159,10 @@ def test_peak_does_more_work_and_holds_every_minute():
 def test_recorded_demand_beats_static_caps_behind_a_late_meter(peak_watts):
     trace = read_demand_trace(SHARED / "fixtures/demand/llm-and-training.csv.gz")
 
-    result, _ = demand.evaluate(trace, 24_960, peak_watts, sensors=REALISTIC)
+    # Under a strict budget, the servers' pauses are free for training only without a reserve.
+    result, _ = demand.evaluate(
+        trace, 24_960, peak_watts, sensors=REALISTIC, has_reserve=peak_watts is not None
+    )
 
     assert result["work_percent"] > result["static_work_percent"]
 
