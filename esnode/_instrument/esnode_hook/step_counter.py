@@ -21,7 +21,7 @@ def patch(module: Any) -> None:
         log("steps are not counted: that needs PyTorch 2.0 or later")
         return
     counter = _StepCounter()
-    # `torch.compile` would compile the counter anew at every step. The public decorator cannot be
+    # `torch.compile` would compile the counter again at every step. The public decorator cannot be
     # imported while `torch` itself is being imported.
     uncompiled = getattr(sys.modules["torch"], "_disable_dynamo", lambda function: function)
     module.register_optimizer_step_pre_hook(uncompiled(lambda *_: counter.before_step()))

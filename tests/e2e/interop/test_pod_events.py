@@ -19,6 +19,7 @@ from esnode.kubernetes.pods import PodWatch
 from esnode.kubernetes.settings import KubernetesSettings
 from esnode.runtime.clock import unix_seconds
 from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.hosts import until
 from tests.support.harness.kubernetes import control_plane
 from tests.support.harness.policy_agents import esnode
 
@@ -116,7 +117,7 @@ class ObservedClient(KubernetesClient):
         self.watching = set()
 
     async def request(self, method, path, **options):
-        await until(lambda: ("list", path) not in self.paused)
+        await until(lambda: ("list", path) not in self.paused, seconds=60)
         return await super().request(method, path, **options)
 
     async def watch(self, path, params, handle, on_accepted):
@@ -125,7 +126,7 @@ class ObservedClient(KubernetesClient):
             on_accepted()
 
         self.attempted.add(path)
-        await until(lambda: ("watch", path) not in self.paused)
+        await until(lambda: ("watch", path) not in self.paused, seconds=60)
         try:
             await super().watch(path, params, handle, accept)
         except KubernetesError as error:
@@ -133,12 +134,6 @@ class ObservedClient(KubernetesClient):
             raise
         finally:
             self.watching.discard(path)
-
-
-async def until(condition):
-    with trio.fail_after(60):
-        while not condition():  # noqa: ASYNC110
-            await trio.sleep(0.02)
 
 
 async def reasons_through(watch, *expected):
@@ -149,7 +144,7 @@ async def reasons_through(watch, *expected):
         reasons.extend(event.reason for event in watch.drain_events())
         return set(expected) <= set(reasons)
 
-    await until(have_arrived)
+    await until(have_arrived, seconds=60)
     return reasons
 
 
@@ -201,16 +196,16 @@ async def watch(api, monkeypatch):
 async def test_a_403_is_logged_once_and_ends_when_the_role_is_granted(node, api, watch, nursery):
     pod = node.add_pod()
     nursery.start_soon(watch.run)
-    await until(lambda: "HTTP 403" in watch.error)
+    await until(lambda: "HTTP 403" in watch.error, seconds=60)
     assert "RBAC" in watch.error
 
     with capture_logs() as logs:
         node.grant("list")
-        await until(lambda: api.failures[PODS].count(403) >= 3)
+        await until(lambda: api.failures[PODS].count(403) >= 3, seconds=60)
     assert sum('cannot watch resource "pods"' in line["detail"] for line in logs) == 1
 
     node.grant("watch")
-    await until(lambda: not watch.error)
+    await until(lambda: not watch.error, seconds=60)
     node.warn(pod, "Unhealthy")
     assert await reasons_through(watch, "Unhealthy") == ["Unhealthy"]
 
@@ -220,7 +215,7 @@ async def test_only_disruptions_of_this_nodes_pods_are_reported(node, watch, nur
     pod = node.add_pod()
     node.warn(pod, "Old", lastTimestamp=LONG_AGO)
     nursery.start_soon(watch.run)
-    await until(lambda: not watch.error)
+    await until(lambda: not watch.error, seconds=60)
 
     node.warn(node.add_pod("n1"), "OtherNode")
     node.warn(pod | {"uid": "other"}, "SameName")
@@ -233,7 +228,7 @@ async def test_only_disruptions_of_this_nodes_pods_are_reported(node, watch, nur
     assert await reasons_through(watch, "OOMKilled") == ["OOMKilled"]
     node.cluster.kubectl("drain", node.name, "--force", "--grace-period=0")
     assert await reasons_through(watch, "EvictionByEvictionAPI") == ["EvictionByEvictionAPI"]
-    await until(lambda: not watch.pods)
+    await until(lambda: not watch.pods, seconds=60)
 
 
 async def test_an_event_that_arrives_before_its_pod_is_reported(node, api, watch, nursery):
@@ -241,10 +236,10 @@ async def test_an_event_that_arrives_before_its_pod_is_reported(node, api, watch
     node.warn(node.add_pod(), "Unhealthy")
     api.paused.add(("list", PODS))
     nursery.start_soon(watch.run)
-    await until(lambda: EVENTS in api.attempted)
+    await until(lambda: EVENTS in api.attempted, seconds=60)
 
     api.paused.clear()
-    await until(lambda: watch.pods and not watch.error)
+    await until(lambda: watch.pods and not watch.error, seconds=60)
     assert [event.reason for event in watch.drain_events()] == ["Unhealthy"]
 
 
@@ -253,17 +248,17 @@ async def test_a_rotated_token_replaces_a_revoked_one(node, api, watch, nursery,
     node.grant()
     pod = node.add_pod()
     nursery.start_soon(watch.run)
-    await until(lambda: not watch.error)
+    await until(lambda: not watch.error, seconds=60)
 
     node.cluster.kubectl("delete", "serviceaccount", node.name)
-    await until(lambda: 401 in api.failures[PODS] and 401 in api.failures[EVENTS])
+    await until(lambda: 401 in api.failures[PODS] and 401 in api.failures[EVENTS], seconds=60)
     assert watch.error == "HTTP 401: Unauthorized; check kubernetes_token_path"
 
     # No reconnects at the test's end: httpcore leaves a cancelled handshake's socket to the GC.
     monkeypatch.setattr(client, "WATCH_SECONDS", 120)
     node.cluster.kubectl("create", "serviceaccount", node.name)
     node.issue_token()
-    await until(lambda: not watch.error)
+    await until(lambda: not watch.error, seconds=60)
     node.warn(pod, "Unhealthy")
     assert await reasons_through(watch, "Unhealthy") == ["Unhealthy"]
 
@@ -273,7 +268,7 @@ async def test_a_410_leads_to_a_new_list_without_a_warning(node, api, watch, nur
     kept, deleted = node.add_pod(), node.add_pod()
     api.paused |= {("watch", PODS), ("watch", EVENTS)}
     nursery.start_soon(watch.run)
-    await until(lambda: api.attempted == {PODS, EVENTS})
+    await until(lambda: api.attempted == {PODS, EVENTS}, seconds=60)
     node.cluster.kubectl("delete", "pod", deleted["name"], "--force")
     node.warn(kept, "Unhealthy")
     compact_etcd(node.cluster)
@@ -281,8 +276,8 @@ async def test_a_410_leads_to_a_new_list_without_a_warning(node, api, watch, nur
     with capture_logs() as logs:
         api.paused.clear()
         assert await reasons_through(watch, "Unhealthy") == ["Unhealthy"]
-        await until(lambda: set(watch.pods) == {kept["uid"]})
-        await until(lambda: api.watching == {PODS, EVENTS})
+        await until(lambda: set(watch.pods) == {kept["uid"]}, seconds=60)
+        await until(lambda: api.watching == {PODS, EVENTS}, seconds=60)
     assert api.failures == {PODS: [410], EVENTS: [410]}
     assert logs == []
 
@@ -295,16 +290,16 @@ async def test_after_an_outage_only_recent_missed_events_are_reported(
     node.warn(first, "Before")
     nursery.start_soon(watch.run)
     await reasons_through(watch, "Before")
-    await until(lambda: not watch.error)
+    await until(lambda: not watch.error, seconds=60)
     monkeypatch.delattr(reflector.Reflector, "_list")  # the watch must resume without a list
 
     relay.fail()
-    await until(lambda: "unreachable" in watch.error)
+    await until(lambda: "unreachable" in watch.error, seconds=60)
     node.warn(first, "During")
     node.crash(first, "OldCrash", LONG_AGO)
     node.crash(second, "OOMKilled", now())
     relay.is_up = True
-    await until(lambda: not watch.error)
+    await until(lambda: not watch.error, seconds=60)
 
     assert sorted(await reasons_through(watch, "During", "OOMKilled")) == ["During", "OOMKilled"]
 

@@ -62,28 +62,40 @@ class FedRack(PowerRack):
         return [self.power(name)["currencies"][0]["fallback"] for name in NAMES]
 
 
-def until(condition, why):
-    wait_until(condition, seconds=120, why=why)
-
-
 def test_limits_follow_a_feed_that_fails_flaps_and_returns(tmp_path):
     with ExitStack() as stack:
         rack = FedRack(tmp_path, stack)
         budget, fallback = rack.budget_watts, round(0.8 * rack.budget_watts)
         command = f"power budget set r01 {budget} --fallback {fallback} --feeds pdu-a,pdu-b --yes"
         rack.run(*command.split())
-        until(lambda: rack.limits_watts() > 1.1 * fallback, "the budget is in use")
+        wait_until(
+            lambda: rack.limits_watts() > 1.1 * fallback, seconds=120, why="the budget is in use"
+        )
 
         rack.part_a = 0.0
-        until(lambda: all(one["is_met"] for one in rack.fallbacks()), "the fallback is met")
+        wait_until(
+            lambda: all(one["is_met"] for one in rack.fallbacks()),
+            seconds=120,
+            why="the fallback is met",
+        )
         rack.budget_watts, rack.since_seconds = fallback, boottime_seconds()
-        until(lambda: 0.85 * fallback < rack.limits_watts() <= fallback, "the fallback is in use")
+        wait_until(
+            lambda: 0.85 * fallback < rack.limits_watts() <= fallback,
+            seconds=120,
+            why="the fallback is in use",
+        )
         assert "feed pdu-a" in " ".join(rack.run("cluster", "alerts", code=1).split())
         for part, word in ((0.5, "waiting"), (0.0, "feed pdu-a")):
             rack.part_a = part
-            until(lambda w=word: all(f["reason"].startswith(w) for f in rack.fallbacks()), word)
+            wait_until(
+                lambda w=word: all(f["reason"].startswith(w) for f in rack.fallbacks()),
+                seconds=120,
+                why=word,
+            )
         assert rack.check_budget().over == 0
 
         rack.part_a = 0.5
-        until(lambda: rack.limits_watts() > 1.1 * fallback, "the budget is back")
+        wait_until(
+            lambda: rack.limits_watts() > 1.1 * fallback, seconds=120, why="the budget is back"
+        )
         assert rack.limits_watts() <= budget

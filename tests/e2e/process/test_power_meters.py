@@ -73,17 +73,25 @@ class MeteredRack(PowerRack):
 
     def wait_for(self, state, names=NAMES):
         for name in names:
-            until(lambda name=name: self.total(name).get("state") == state, f"{state} on {name}")
+            wait_until(
+                lambda name=name: self.total(name).get("state") == state,
+                seconds=60,
+                why=f"{state} on {name}",
+            )
 
     def overload(self):
         self.undeclared_watts = UNDECLARED_WATTS
-        until(lambda: self.true_watts > self.budget_watts, "the rack exceeds its budget")
-        until(lambda: all(map(self.throttle, NAMES)), "every node throttles")
-        until(lambda: self.true_watts < self.budget_watts, "the rack is back under budget")
-
-
-def until(condition, why, seconds=60):
-    wait_until(condition, seconds=seconds, why=why)
+        wait_until(
+            lambda: self.true_watts > self.budget_watts,
+            seconds=60,
+            why="the rack exceeds its budget",
+        )
+        wait_until(lambda: all(map(self.throttle, NAMES)), seconds=60, why="every node throttles")
+        wait_until(
+            lambda: self.true_watts < self.budget_watts,
+            seconds=60,
+            why="the rack is back under budget",
+        )
 
 
 @pytest.fixture
@@ -98,9 +106,19 @@ def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
         rack.configure(name)
     rack.wait_for("ok")
     last = rack.by_id[-1]
-    until(lambda: {m["state"] for m in rack.power(last)["meters"]} == {"standby"}, "two readers")
-    until(lambda: abs(rack.total(last)["unaccounted_watts"] or 0) < 50, "each PDU counts once")
-    until(lambda: rack.caps() > rack.allowed_watts - 50, "the whole budget is in use")
+    wait_until(
+        lambda: {m["state"] for m in rack.power(last)["meters"]} == {"standby"},
+        seconds=60,
+        why="two readers",
+    )
+    wait_until(
+        lambda: abs(rack.total(last)["unaccounted_watts"] or 0) < 50,
+        seconds=60,
+        why="each PDU counts once",
+    )
+    wait_until(
+        lambda: rack.caps() > rack.allowed_watts - 50, seconds=60, why="the whole budget is in use"
+    )
 
     rack.overload()
 
@@ -109,7 +127,7 @@ def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
         found = re.search(r"unaccounted +(\d+) W", screen.stdout)
         return found and abs(int(found[1]) - UNDECLARED_WATTS) < 50
 
-    until(is_named, "status names the unaccounted watts")
+    wait_until(is_named, seconds=60, why="status names the unaccounted watts")
     wait_until(
         lambda: rack.agents[last].samples("esnode_rack_meter_up") == {'{currency="rack:r01"}': 1},
         seconds=30,
@@ -118,8 +136,14 @@ def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
     lowered, cut = rack.caps(), sum(map(rack.throttle, NAMES))
     assert lowered < rack.allowed_watts - 300
     rack.undeclared_watts = 0
-    until(lambda: sum(map(rack.throttle, NAMES)) <= (1 - recovered) * cut, "the cut ends", 300)
-    until(lambda: rack.caps() > lowered + recovered * cut - 50, "the caps recover")
+    wait_until(
+        lambda: sum(map(rack.throttle, NAMES)) <= (1 - recovered) * cut,
+        seconds=300,
+        why="the cut ends",
+    )
+    wait_until(
+        lambda: rack.caps() > lowered + recovered * cut - 50, seconds=60, why="the caps recover"
+    )
     assert rack.check_budget().over == 0
 
 
@@ -144,7 +168,7 @@ def test_killing_a_pdu_or_its_only_reader_is_survived_and_shown(rack):
     audited = len(rack.audit(reader))
     rack.start(reader)
     rack.wait_for("ok")
-    until(lambda: rack.throttle(reader), "the restarted node throttles again")
+    wait_until(lambda: rack.throttle(reader), seconds=60, why="the restarted node throttles again")
     caps = [entry for entry in rack.audit(reader)[audited:] if entry["kind"] == "cap"]
     assert [cap for cap in caps if cap["asked_watts"] > cap["before_watts"] + 50] == []
 
@@ -171,7 +195,7 @@ def test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack(rack, release):
         assert gpu_limits() <= held + 18
 
     rack.configure(new, enabled=False)
-    until(lambda: gpu_limits() > held + 100, "disabling releases the cut", 150)
+    wait_until(lambda: gpu_limits() > held + 100, seconds=150, why="disabling releases the cut")
 
 
 def test_silent_devices_block_neither_scrapes_nor_shutdown(tmp_path):
@@ -213,8 +237,12 @@ def test_a_standalone_node_exports_its_bmc_and_pue_and_no_secret(tmp_path):
             )
         )
         with running_agent(tmp_path, "--log-level=debug", "--enable-gpu=false") as agent:
-            until(lambda: agent.value("esnode_pue_ratio") == 1.25, "PUE")
-            until(lambda: sorted(agent.samples("esnode_meter_up").values()) == [0, 0, 1, 1], "up")
+            wait_until(lambda: agent.value("esnode_pue_ratio") == 1.25, seconds=60, why="PUE")
+            wait_until(
+                lambda: sorted(agent.samples("esnode_meter_up").values()) == [0, 0, 1, 1],
+                seconds=60,
+                why="up",
+            )
             wait_until(
                 lambda: agent.samples("esnode_node_power_watts") == {'{source="meter"}': 800},
                 seconds=30,

@@ -45,9 +45,6 @@ def test_every_budget_holds_while_load_moves_a_node_joins_one_dies_and_a_row_is_
             site.start(name)
             run(f"cluster join --name {name} --token-file {tmp_path}/token", on=name)
 
-        def until(condition, why):
-            wait_until(condition, seconds=90, why=why)
-
         def watch(names, watts):
             paths = [site.machine_path(name) for name in names.split()]
             allowed = watts * (1 - MARGIN_RATIO)
@@ -60,9 +57,10 @@ def test_every_budget_holds_while_load_moves_a_node_joins_one_dies_and_a_row_is_
         run("cluster init lab --name n1")
         for name, rack in list(RACKS.items())[1:]:
             add(name, rack)
-        until(
+        wait_until(
             lambda: sum(bool(one["power"]["lowest_watts"]["value"]) for one in nodes()) == 6,
-            "every node reports its range",
+            seconds=90,
+            why="every node reports its range",
         )
         file.write_text(SITE)
         run(f"power site apply {file} --yes")
@@ -78,13 +76,27 @@ def test_every_budget_holds_while_load_moves_a_node_joins_one_dies_and_a_row_is_
         for busy, idle in ((("n1", "n2"), ("n3", "n4")), (("n3", "n4"), ("n1", "n2"))):
             for name in (*busy, *idle):
                 site.load(name, float(name in busy))
-            until(lambda busy=busy: sum(map(site.cap, busy)) > 3700, "watts cross racks")
+            wait_until(
+                lambda busy=busy: sum(map(site.cap, busy)) > 3700,
+                seconds=90,
+                why="watts cross racks",
+            )
 
         add("n7", "r03")
-        until(lambda: site.power("n7")["state"] == "parked", "the new node waits for its slots")
-        until(lambda: all(one["power"]["lowest_watts"]["value"] for one in nodes()), "n7 reports")
+        wait_until(
+            lambda: site.power("n7")["state"] == "parked",
+            seconds=90,
+            why="the new node waits for its slots",
+        )
+        wait_until(
+            lambda: all(one["power"]["lowest_watts"]["value"] for one in nodes()),
+            seconds=90,
+            why="n7 reports",
+        )
         run("power join n7 --slot u03 --yes")
-        until(lambda: site.power("n7")["gate"]["is_open"], "the new node may work")
+        wait_until(
+            lambda: site.power("n7")["gate"]["is_open"], seconds=90, why="the new node may work"
+        )
         checkers += [watch("n1 n2 n3 n4 n5 n6 n7", 10_000), watch("n5 n6 n7", 4600)]
         for name in site.agents:
             site.load(name, 1.0)

@@ -20,7 +20,7 @@ from cluster.transport.connection_limiter import PeerConnectionLimits
 from cluster.transport.stream import StreamLimits
 from cluster.transport.stream_frames import End as EndFrame
 from cluster.transport.stream_frames import Part, Request, encode_frame
-from tests.support.fakes.udp_cores import until
+from tests.support.harness.hosts import until
 from tests.support.harness.stream_ends import (
     QUICK,
     End,
@@ -139,7 +139,7 @@ async def test_non_tls_input_closes_only_that_connection(tmp_path: Path) -> None
             stream = await trio.open_tcp_stream(*served.where)
             await stream.send_all(rng.randbytes(rng.randrange(1, 5000)))
             await trio.aclose_forcefully(stream)
-        await until(lambda: served.server.connections_count == 0)
+        await until(lambda: served.server.connections_count == 0, seconds=20)
         assert await still_serves(served, end)
 
     assert served.server.connections_total["failed"] == 20
@@ -200,7 +200,7 @@ async def test_client_that_never_reads_is_dropped_and_its_response_cancelled(
         await wrapped.send_all(
             encode_frame(end.introduce(ADDRESS)) + encode_frame(Request(kind="endless"))
         )
-        await until(lambda: served.server.connections_count == 0)
+        await until(lambda: served.server.connections_count == 0, seconds=20)
         await trio.aclose_forcefully(wrapped)
         assert await still_serves(served, end)
 
@@ -216,7 +216,7 @@ async def test_unidentified_connection_is_evicted_for_a_new_one(tmp_path: Path) 
 
     async with serving(end, limits=limits) as served:
         streams = [await trio.open_tcp_stream(*served.where) for _ in range(8)]
-        await until(lambda: served.server.connections_count == 8)
+        await until(lambda: served.server.connections_count == 8, seconds=20)
         await trio.sleep(0.2)
         answer = await end.client().ask(served.address, "echo", b"x")
         for stream in streams:
@@ -235,7 +235,7 @@ async def test_hundreds_of_connections_from_one_place_leave_room_for_others(
 
     async with serving(end, limits=limits) as served:
         streams = [await trio.open_tcp_stream(*served.where) for _ in range(300)]
-        await until(lambda: served.server.connections_total["full"] == 44)
+        await until(lambda: served.server.connections_total["full"] == 44, seconds=20)
         assert served.server.connections_count == 256
         with pytest.raises(StreamFailed):
             await end.client().ask(served.address, "echo")
@@ -278,12 +278,12 @@ async def test_total_connections_are_bounded(tmp_path: Path) -> None:
             for number in range(300)
         ]
         # Those of networks that have many make room for a new one.
-        await until(lambda: served.server.connections_total.total() == 44)
+        await until(lambda: served.server.connections_total.total() == 44, seconds=20)
         assert set(served.server.connections_total) <= {"full", "too-slow"}
         assert served.server.connections_count == 256
         for stream in streams:
             await trio.aclose_forcefully(stream)
-        await until(lambda: served.server.connections_count == 0)
+        await until(lambda: served.server.connections_count == 0, seconds=20)
         assert await still_serves(served, end)
 
 
@@ -301,8 +301,8 @@ async def test_a_member_that_calls_from_many_addresses_leaves_room_for_others(
             stack.push_async_callback(trio.aclose_forcefully, stream)
             wrapped = trio.SSLStream(stream, thief.client_context(), https_compatible=True)
             await wrapped.send_all(hello)
-        await until(lambda: served.server.connections_total["met"] == 64)
-        await until(lambda: served.server.connections_count == 8)
+        await until(lambda: served.server.connections_total["met"] == 64, seconds=20)
+        await until(lambda: served.server.connections_count == 8, seconds=20)
         assert await still_serves(served, end)
 
 
@@ -366,7 +366,7 @@ async def test_slow_response_times_out_on_both_sides(tmp_path: Path) -> None:
     async with serving(end, limits=QUICK) as served:
         with pytest.raises(StreamFailed):
             await end.client(QUICK).ask(served.address, "slow")
-        await until(lambda: served.server.connections_count == 0)
+        await until(lambda: served.server.connections_count == 0, seconds=20)
 
     assert served.server.requests_total == {"too-slow": 1}
 
@@ -381,7 +381,7 @@ async def test_thousand_unknown_peers_leak_no_memory(tmp_path: Path) -> None:
                 await stream.send_all(b"\x16\x03\x01")
                 await trio.aclose_forcefully(stream)
             # Neither a backlog nor garbage that awaits collection is a leak.
-            await until(lambda: served.server.connections_count == 0)
+            await until(lambda: served.server.connections_count == 0, seconds=20)
             gc.collect()
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
 

@@ -10,7 +10,8 @@ from cluster.gossip.messages import Address
 from cluster.transport.connection import StreamFailed, StreamRefused
 from cluster.transport.stream import StreamLimits
 from tests.support.builders.identities import Lab
-from tests.support.fakes.udp_cores import until, unused_port
+from tests.support.fakes.udp_cores import unused_port
+from tests.support.harness.hosts import until
 from tests.support.harness.stream_ends import LAB, QUICK, End, serving
 
 
@@ -109,7 +110,7 @@ async def test_idle_pooled_connection_is_closed(tmp_path: Path) -> None:
 
     async with serving(end) as served, end.keeping_client(limits) as client:
         await client.ask(served.address, "echo")
-        await until(lambda: served.server.connections_count == 0)
+        await until(lambda: served.server.connections_count == 0, seconds=20)
         await client.ask(served.address, "echo")
 
     assert served.server.connections_total["met"] == 2
@@ -127,7 +128,7 @@ async def test_connection_pool_is_bounded(tmp_path: Path) -> None:
     ):
         for served in (one, two, three):
             await client.ask(served.address, "echo")
-        await until(lambda: one.server.connections_count == 0)
+        await until(lambda: one.server.connections_count == 0, seconds=20)
 
         assert two.server.connections_count == three.server.connections_count == 1
 
@@ -138,7 +139,7 @@ async def test_a_restarted_peer_is_asked_again_over_a_new_connection(tmp_path: P
 
     async with serving(end, limits=limits) as served, end.keeping_client() as client:
         await client.ask(served.address, "echo", b"1")
-        await until(lambda: served.server.connections_count == 0)
+        await until(lambda: served.server.connections_count == 0, seconds=20)
         answer = await client.ask(served.address, "echo", b"2")
 
     assert answer.parts == (b"2",)
@@ -167,7 +168,7 @@ async def test_foreign_certificate_is_rejected_by_either_side(tmp_path: Path) ->
     async with serving(ours) as served:
         with pytest.raises(StreamFailed) as as_caller:
             await theirs.client().ask(served.address, "echo")
-        await until(lambda: served.server.connections_total.total() == 1)
+        await until(lambda: served.server.connections_total.total() == 1, seconds=20)
     async with serving(theirs) as served_by_theirs:
         with pytest.raises(StreamFailed) as as_called:
             await ours.client().ask(served_by_theirs.address, "echo")

@@ -20,8 +20,9 @@ from cluster.transport.binding import (
 )
 from cluster.transport.udp import BATCH_COUNT, FRESH_SECONDS, STALE_SECONDS, UdpDriver
 from esnode.runtime.clock import unix_seconds
-from tests.support.fakes.udp_cores import Driven, Noted, ScriptedCore, driven, until, unused_port
+from tests.support.fakes.udp_cores import Driven, Noted, ScriptedCore, driven, unused_port
 from tests.support.harness.agents import wait_until
+from tests.support.harness.hosts import until
 
 HOSTS = [pytest.param("127.0.0.1", id="ipv4"), pytest.param("::1", id="ipv6")]
 
@@ -36,7 +37,7 @@ async def test_datagram_arrives_with_the_senders_address(host: str) -> None:
 
     async with driven(one, two):
         one.send(two.driver.address, b"hello")
-        await until(lambda: two.core.came)
+        await until(lambda: two.core.came, seconds=20)
 
     assert two.core.came == [Datagram(source=one.driver.address, data=b"hello")]
     assert one.driver.address == written(host, one.port)
@@ -49,7 +50,7 @@ async def test_refused_port_is_reported_with_its_address(host: str) -> None:
 
     async with driven(one):
         one.send(nobody)
-        await until(lambda: one.core.refused)
+        await until(lambda: one.core.refused, seconds=20)
 
     assert one.core.refused == [nobody]
     assert one.driver.errors_total["icmp-econnrefused"] == 1
@@ -65,10 +66,10 @@ async def test_a_wildcard_of_ipv6_serves_both_families_under_their_plain_address
     async with driven(both, four, six):
         four.send(f"127.0.0.1:{both.port}", b"4")
         six.send(f"[::1]:{both.port}", b"6")
-        await until(lambda: len(both.core.came) == 2)
+        await until(lambda: len(both.core.came) == 2, seconds=20)
         both.send(four.driver.address, b"to 4")
         both.send(six.driver.address, b"to 6")
-        await until(lambda: four.core.came and six.core.came)
+        await until(lambda: four.core.came and six.core.came, seconds=20)
 
     sources = {one.data: one.source for one in both.core.came if isinstance(one, Datagram)}
     assert sources == {b"4": four.driver.address, b"6": six.driver.address}
@@ -83,7 +84,7 @@ async def test_ipv6_wildcard_socket_reports_refusals_of_both_families(host: str)
 
     async with driven(both):
         both.send(nobody)
-        await until(lambda: both.core.refused)
+        await until(lambda: both.core.refused, seconds=20)
 
     assert both.core.refused == [nobody]
 
@@ -96,8 +97,8 @@ async def test_refusal_does_not_drop_datagrams_to_other_peers() -> None:
         for number in range(100):
             one.send(nobody)
             one.send(two.driver.address, str(number).encode())
-        await until(lambda: len(two.core.came) == 100)
-        await until(lambda: one.core.refused)
+        await until(lambda: len(two.core.came) == 100, seconds=20)
+        await until(lambda: one.core.refused, seconds=20)
 
     assert two.core.datagrams == [str(number).encode() for number in range(100)]
     assert set(one.core.refused) == {nobody}
@@ -112,7 +113,7 @@ async def test_timer_fires_without_traffic_and_is_rescheduled_on_submit() -> Non
         await trio.sleep(0.05)
         core.due_seconds = trio.current_time() + 0.05
         one.driver.submit([])
-        await until(lambda: core.advanced)
+        await until(lambda: core.advanced, seconds=20)
 
     assert len(core.advanced) == 1
     assert 0 <= one.driver.lag_seconds < 1
@@ -128,7 +129,7 @@ async def test_deadline_set_in_the_past_is_not_counted_as_lag() -> None:
         await trio.sleep(0.01)
         core.due_seconds = trio.current_time() - 60
         one.driver.submit([])
-        await until(lambda: core.advanced)
+        await until(lambda: core.advanced, seconds=20)
 
     assert one.driver.take_lag_max_seconds() < 1
 
@@ -151,7 +152,7 @@ async def test_event_loop_lag_is_measured() -> None:
         core.due_seconds = trio.current_time() + 0.02
         one.driver.submit([])
         time.sleep(0.15)  # noqa: ASYNC251  # nothing else runs meanwhile, which is the point
-        await until(lambda: core.advanced)
+        await until(lambda: core.advanced, seconds=20)
 
     assert 0.1 < one.driver.take_lag_max_seconds() < 2
 
@@ -189,7 +190,7 @@ async def test_oversized_datagram_is_truncated_and_still_detectable() -> None:
             sender.send(bytes(60_000))
             sender.send(b"")
             sender.send(b"after")
-            await until(lambda: len(one.core.came) == 3)
+            await until(lambda: len(one.core.came) == 3, seconds=20)
 
     assert [len(data) for data in one.core.datagrams] == [1401, 0, 5]
 
@@ -205,7 +206,7 @@ async def test_send_failures_are_counted_and_other_datagrams_are_sent() -> None:
         one.send(two.driver.address, bytes(70_000))
         one.send("255.255.255.255:7947")
         one.send(two.driver.address, b"still here")
-        await until(lambda: two.core.came)
+        await until(lambda: two.core.came, seconds=20)
 
     assert two.core.datagrams == [b"still here"]
     assert one.driver.errors_total == {
@@ -247,7 +248,7 @@ async def test_reply_is_sent_immediately() -> None:
 
     async with driven(one, two):
         one.send(two.driver.address, b"there?")
-        await until(lambda: one.core.came)
+        await until(lambda: one.core.came, seconds=20)
 
     assert one.core.datagrams == [b"re: there?"]
     assert two.carried_out == [Noted("heard")]
@@ -331,9 +332,9 @@ async def test_queued_datagram_delay_signals_a_receive_backlog() -> None:
     await trio.sleep(1.5 * FRESH_SECONDS)
 
     async with driven(late, other):
-        await until(lambda: len(late.core.datagrams) == 2)
+        await until(lambda: len(late.core.datagrams) == 2, seconds=20)
         other.send(late.driver.address, b"3")
-        await until(lambda: len(late.core.datagrams) == 3)
+        await until(lambda: len(late.core.datagrams) == 3, seconds=20)
 
     told, *rest = late.core.came
     assert isinstance(told, Backlog)
@@ -349,7 +350,7 @@ async def test_datagrams_older_than_a_second_are_dropped() -> None:
     other.send(late.driver.address, b"new")
 
     async with driven(late, other):
-        await until(lambda: b"new" in late.core.datagrams)
+        await until(lambda: b"new" in late.core.datagrams, seconds=20)
 
     assert isinstance(late.core.came[0], Backlog)
     assert late.core.datagrams == [b"0", b"new"]
@@ -368,7 +369,7 @@ async def test_datagrams_received_during_a_pause_are_dropped() -> None:
     other.send(sleeper.driver.address, b"awake as well")
 
     async with driven(sleeper, other):
-        await until(lambda: len(sleeper.core.came) > 1)
+        await until(lambda: len(sleeper.core.came) > 1, seconds=20)
 
     assert sleeper.core.datagrams == [b"0", b"awake as well"]
     assert sleeper.driver.errors_total["slept-through"] == 99

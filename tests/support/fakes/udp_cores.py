@@ -88,12 +88,6 @@ async def driven(*all_driven: Driven) -> AsyncIterator[None]:
         one.socket.close()
 
 
-async def until(what: Callable[[], object], seconds: float = 20.0) -> None:
-    with trio.fail_after(seconds):
-        while not what():  # noqa: ASYNC110  # it becomes true in a task that knows nothing of us
-            await trio.sleep(0.005)
-
-
 def unused_port(host: str) -> int:
     with open_udp_socket(host, 0) as one:
         return int(one.getsockname()[1])

@@ -1,7 +1,6 @@
 """All sources together: one that hangs delays nobody, targets come and go."""
 
 import time
-from collections.abc import Callable
 
 import pytest
 import trio
@@ -14,6 +13,7 @@ from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.scheduler import CollectionPlan, CollectorScheduler
 from esnode.telemetry.worker import WorkerPool
 from tests.support.fakes.sources import Fan, Hang, Single, collect_for, plan_of, virtual
+from tests.support.harness.hosts import until
 
 
 def real() -> CollectorScheduler:
@@ -196,12 +196,6 @@ async def test_stateful_collector_is_closed_at_shutdown(
     await collect_for(virtual(), plan_of(keeper), 1.0)
 
     assert keeper.is_closed
-
-
-async def until(is_so: Callable[[], bool]) -> None:
-    with trio.fail_after(10):
-        while not is_so():  # noqa: ASYNC110  # nothing to wait on: threads change it
-            await trio.sleep(0.005)
 
 
 async def test_a_source_that_hangs_in_its_thread_leaves_the_others_on_time() -> None:

@@ -11,6 +11,7 @@ from esnode.runtime.clock import monotonic_seconds
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 from esnode.telemetry.worker import Call, InlineWorkerPool, PollTiming, Worker, WorkerPool
 from tests.support.fakes.sources import Hang
+from tests.support.harness.hosts import until
 
 TERMS = PollTiming(interval_seconds=5.0, deadline_seconds=2.0, stale_after_seconds=17.0)
 
@@ -191,12 +192,6 @@ def test_unstarted_call_is_no_stall_and_frees_its_slot_when_dropped(
 
 def calls_of(*reads: Callable[[], object]) -> list[Call]:
     return [Call(read, monotonic_seconds) for read in reads]
-
-
-async def until(is_so: Callable[[], bool]) -> None:
-    with trio.fail_after(10):
-        while not is_so():  # noqa: ASYNC110  # nothing to wait on: threads change it
-            await trio.sleep(0.002)
 
 
 async def test_calls_of_a_round_run_in_order() -> None:
