@@ -161,7 +161,9 @@ def submit(
     if as_json:
         echo(json.dumps(document))
     elif is_waiting:
-        outcome = one_line(f"{job_state(document)}, {document['reason']}")
+        state = job_state(document)
+        reason = str(document["reason"])
+        outcome = one_line(reason if reason.startswith(state) else f"{state}, {reason}")
         echo(f"{document['name']} ({job_id}): {outcome}")
     else:
         echo(f"job {job_id} ({document['name']}) is {document['state']}")

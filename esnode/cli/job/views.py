@@ -282,4 +282,6 @@ def _state_with_reason(job: dict[str, Any]) -> str:
     state, reason = job_state(job), job["reason"]
     if not reason:
         return state
+    if reason.startswith(state):
+        return str(reason)
     return f"{state}: {reason}" if "(" in reason else f"{state} ({reason})"

@@ -130,6 +130,19 @@ def test_a_cancel_does_not_wait_for_a_drain_or_a_save(place):
         wait_for(agent, job, "stopped", seconds=30)
 
 
+def test_job_show_names_a_cancellation_once(place):
+    with running_agent(place, HARDWARE) as agent:
+        job = submit(agent, "sleep 600")
+        wait_for(agent, job, "running")
+        order(agent, "cancel", job)
+        wait_for(agent, job, "stopped", seconds=30)
+
+        shown = order(agent, "show", job)
+
+    (state,) = (line for line in shown.splitlines() if line.strip().lower().startswith("state"))
+    assert state.count("cancelled") == 1, shown
+
+
 def test_stop_interrupted_by_agent_crash_is_finished_after_restart(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, "trap '' TERM; sleep 600; sleep 600", "stop: {grace: 3s}")
