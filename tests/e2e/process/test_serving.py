@@ -44,6 +44,12 @@ def test_commands_show_a_servers_reserve_and_latency(tmp_path):
             "explain",
             NAMES[0],
         )
+        agent = rack.agents[NAMES[0]]
+        wait_until(
+            lambda: 200 <= (agent.value("esnode_power_serving_reserve_watts") or 0) <= 700,
+            seconds=90,
+            why="the exported reserve is within the GPU's range of limits",
+        )
         wait_for("work reports a mean of 250 ms to the first token. Its GPUs were", "why", "work")
         wait_for("CAPPED H TTFT MS TPOT MS", "report")
         wait_for(f"serving reserve of 1 GPU on {NAMES[0]}", "power", "capacity", "--add=0")
