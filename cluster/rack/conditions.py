@@ -187,7 +187,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
         _INFO, "Power demand exceeds the node's cap", has_flag=False, migration_cause=Cause.SHORTAGE
     ),
     _K.CONTROL_PAUSED: KindTraits(_INFO, "Automatic actions are paused", True),
-    _K.SITE_LIMITED: KindTraits(_INFO, "Only the site's own GPU limits hold work back", True),
+    _K.SITE_LIMITED: KindTraits(_INFO, "Only GPU limits set outside esnode slow the work", True),
     _K.OVER_ENVELOPE: KindTraits(_INFO, "The node draws more than its power envelope"),
     _K.AGENT_STOPPED: KindTraits(_INFO, "The agent was stopped cleanly"),
     _K.DRAINING: KindTraits(_INFO, "The node is being drained"),

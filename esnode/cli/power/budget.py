@@ -106,8 +106,8 @@ def set_(
 
     Previews node caps, GPU watts and the expected slowdown, and asks for confirmation. If the rack
     has no budget yet, creates one with a slot for each node. A budget below the floors is refused.
-    Of two budgets that are set at once, the lower applies until this command is run again. Exits
-    with 1 if the budget does not hold when --wait ends; the budget stays signed.
+    If two operators set a budget at the same time, the lower budget applies until the next change.
+    Exits with 1 if the budget does not hold when --wait ends; the budget stays signed.
 
     With --peak, WATTS is a continuous rating, as for a breaker. Nodes with a power meter then do
     more work. Without it, any earlier peak is removed.

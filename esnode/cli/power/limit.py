@@ -32,7 +32,9 @@ def limit() -> None:
 
 @limit.command()
 @click.argument("racks", nargs=-1, metavar="[RACK]...")
-@click.option("--all", "is_all", is_flag=True, help="Limit the total of all racks of this key.")
+@click.option(
+    "--all", "is_all", is_flag=True, help="Limit the total of all racks that your key may limit."
+)
 @click.option("--to", metavar="WATTS", help="The limit of each RACK, or the total with --all.")
 @click.option("--reduce", metavar="PERCENT", help="Instead of --to: this much below the budget.")
 @click.option(

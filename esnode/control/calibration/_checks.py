@@ -23,7 +23,7 @@ MODULE_FALL_RATIO_MAX = 3.0
 """A module has at most two GPUs."""
 CLOCK_DEMAND_RATIO_MIN = 0.85
 CLOCK_DEMAND_RATIO_MAX = 2.5
-"""The agent overestimates on purpose: by a factor of two for a B300 at 43% of its draw."""
+"""The model overestimates at low limits: by a factor of two for a B300 at 43% of its draw."""
 BUDGET_RATIO_MIN = 0.5
 """Budgets rarely leave a busy GPU less than this part of its uncapped draw."""
 SENSOR_SECONDS = 0.1
@@ -239,7 +239,7 @@ def _speed(readings: Readings, result: Result | None) -> Finding:
 
 
 def _clocks(readings: Readings, result: Result | None) -> Finding:
-    """The agent infers a throttled GPU's demand from its clock. Too little would starve the GPU."""
+    """Check the clock model by which the agent balances the GPUs of a synchronous job."""
     if result is None or not (curve := readings.named("curve", "steady")):
         return STOPPED
     ratios: list[float] = []
@@ -395,7 +395,8 @@ CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]]
     "clocks": (
         _clocks,
         "Clocks fall with the limit, and reveal a throttled GPU's demand",
-        "Remove clock locks (`nvidia-smi -rgc`). Otherwise, give serving reserves a fixed size.",
+        "Remove clock locks (`nvidia-smi -rgc`). Otherwise, the GPUs of a synchronous job may be "
+        "balanced poorly; the budget still holds.",
     ),
     "module": (
         _module,
