@@ -51,10 +51,11 @@ def explain_floor(
         f"{subject} a floor of {watts_text(floor)}: {' + '.join(filter(None, terms))}. "
         "To change the reserve, set `power_rest_watts` on the node and restart its agent."
     )
-    if slot and slot[2] > _SPARE_RATIO * floor + ROUND_WATTS:
+    if slot and not floor <= slot[2] <= _SPARE_RATIO * floor + ROUND_WATTS:
         rack, name, slot_watts = slot
+        verb = "raise" if slot_watts < floor else "lower"
         text += (
-            f" Its slot keeps a floor of {watts_text(slot_watts)}; lower that with "
+            f" Its slot keeps a floor of {watts_text(slot_watts)}; {verb} that with "
             f"`esnode power slot set {rack} {name} --floor {floor}W`."
         )
     return text

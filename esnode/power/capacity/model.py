@@ -7,7 +7,7 @@ from math import inf
 from statistics import fmean
 from typing import NamedTuple
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.readings._speed_curves import DEFAULT, MEASURED, Points
 from esnode.readings.interpolation import interpolate
 
@@ -100,6 +100,7 @@ def predict(
     Under a peak, `metered_watts` also bounds the total of the nodes' meters. With `is_static`,
     the limits never move from the values that a fully busy rack would have.
     """
+    nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
     gpus = [gpu for node in nodes for gpu in node.gpus]
     bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
     if all(node.highest_watts <= node.lowest_watts for node in nodes if node.gpus):
@@ -156,6 +157,7 @@ def predict_caps(
     metered_watts: float = inf,
 ) -> list[float]:
     """Return each node's cap at the last step of the demand, as `predict` allocates."""
+    nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
     gpus = [gpu for node in nodes for gpu in node.gpus]
     bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
     if not (ratio := _gpu_watts_ratio(nodes)):
@@ -169,6 +171,15 @@ def predict_caps(
     limits = _allocate(gpus, bases, [gpu.steps[-1] for gpu in gpus], pool, tuned)
     raises = (limit - base for limit, base in zip(limits, bases, strict=True))
     return [node.floor_watts + sum(islice(raises, len(node.gpus))) / ratio for node in nodes]
+
+
+def _with_reachable_floors(
+    nodes: Sequence[NodeDemand], shared_watts: float
+) -> tuple[Sequence[NodeDemand], float]:
+    """Raise each floor to its node's lowest cap, and take the difference from the shared watts."""
+    missing_watts = sum(max(0.0, node.lowest_watts - node.floor_watts) for node in nodes)
+    raised = [replace(node, floor_watts=max(node.floor_watts, node.lowest_watts)) for node in nodes]
+    return raised, max(0.0, shared_watts - missing_watts)
 
 
 def _gpu_watts_ratio(nodes: Sequence[NodeDemand]) -> float:

@@ -13,7 +13,7 @@ from esnode.cli.power.capacity_screen import render_capacity
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity.demand import GpuSample, estimate_demand, fit_meter
 from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand, predict
-from esnode.power.capacity.rack import predict_rack, thinned, with_room_for
+from esnode.power.capacity.rack import predict_rack, predict_rack_caps, thinned, with_room_for
 from esnode.power.capacity.sampling import WINDOW_MS, choose_instants, choose_windows, resample
 from esnode.power.report._held_demand import demand_steps
 from esnode.sdk._capacity_document import describe_capacity
@@ -30,6 +30,16 @@ def node(*demand, floor_watts=1000):
 def layout(*node_ids):
     slots = (Slot(name=f"u{at}", floor_watts=1000, node_id=one) for at, one in enumerate(node_ids))
     return Layout(margin_ppm=0, slots=tuple(slots))
+
+
+@pytest.mark.parametrize("floor_watts", [800, 1000, 1100])
+def test_prediction_for_a_busy_node_does_not_depend_on_its_slot_floor(floor_watts):
+    slot = Slot(name="u1", floor_watts=floor_watts, node_id=node_id(1))
+    rack = Layout(margin_ppm=0, slots=(slot,))
+    demands = {slot.node_id: node(700)}
+
+    assert predict_rack(rack, 1250, demands).gpu_watts == pytest.approx(400)
+    assert predict_rack_caps(rack, 1250, demands) == {"u1": 1250}
 
 
 def test_uncapped_draw_is_demand():

@@ -149,6 +149,9 @@ def test_floor_is_explained_with_the_setting_and_the_command_that_change_it():
     assert "`power_rest_watts`" in text
     assert "`esnode power slot set r01 u01 --floor 870W`" in text
     assert "slot set" not in explain_floor(["desk"], parts, ("r01", "u01", 880))
+    assert "raise that with `esnode power slot set r01 u01 --floor 870W`" in explain_floor(
+        ["desk"], parts, ("r01", "u01", 700)
+    )
 
 
 @pytest.mark.parametrize(
