@@ -272,7 +272,7 @@ def test_lending_keeps_each_minute_within_the_budget_when_the_server_wakes():
     text = transcript(TWO_NODES, f"{steps}; explain n2; load n1 1.0; wait 70")
 
     assert "serving reserve for the whole node" in text
-    assert "is on loan from model servers" in text
+    assert "is on loan from nodes with paused work" in text
 
 
 def test_restart_of_a_racks_only_node_keeps_a_temporary_limit():

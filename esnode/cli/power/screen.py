@@ -87,7 +87,8 @@ def _own(document: NodePowerStatus, style: TableStyle) -> str:
         bound = "at most " if cap.get("draw_source") == "bound" else ""
         is_uncapped = in_force == UNKNOWN and state != "enforcing"
         against = ", no confirmed cap" if is_uncapped else f" of {in_force}"
-        against = ", uncapped" if state == "observing" and gate["is_open"] else against
+        if state == "observing" and gate["is_open"]:
+            against = ", not capped by esnode"
         parts.append(f"draws {bound}{draw}{against}{reason}")
         parts.append(
             "jobs may start"
@@ -209,16 +210,21 @@ def _prediction(domain: Mapping[str, Any]) -> list[tuple[str, str, str]]:
     predicted = domain.get("prediction") or {}
     if (slowdown := predicted.get("slowdown_ratio")) is None:
         return []
-    static = percent(predicted["static_slowdown_ratio"])
-    text = f"predicted; {static}% with static caps"
+    assumption = ""
     if assumed := predicted.get("assumed_nodes"):
-        text += f"; average demand is assumed for {cell_text(shortened_list(assumed))}"
-    rows = [("slowdown", f"{percent(slowdown)}%", text)]
+        assumption = f"; average demand is assumed for {cell_text(shortened_list(assumed))}"
     if limits := predicted.get("site_limits"):
-        kept, lifted = (percent(limits[f"{key}_slowdown_ratio"]) for key in ("kept", "lifted"))
-        text = f"with the site's own GPU limits; {lifted}% with power_raise_limits = true"
-        rows.append(("in total", f"{kept}%", text))
-    return rows
+        present = percent(limits["present_slowdown_ratio"])
+        kept = percent(limits["kept_slowdown_ratio"])
+        lifted = percent(limits["lifted_slowdown_ratio"])
+        return [
+            ("slowdown", f"{present}%", f"today, under your own GPU limits{assumption}"),
+            ("", f"{kept}%", "predicted, if those limits stay"),
+            ("", f"{lifted}%", "predicted, with power_raise_limits = true"),
+        ]
+    static = percent(predicted["static_slowdown_ratio"])
+    text = f"predicted; {static}% with static caps{assumption}"
+    return [("slowdown", f"{percent(slowdown)}%", text)]
 
 
 def _draw(draw: float | None, budget: float | None, style: TableStyle, *, is_part: bool) -> str:

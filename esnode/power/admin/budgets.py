@@ -258,8 +258,9 @@ def _notes(
         name, needed = lowest.get(change.node_id, ("", 0))
         if needed > change.floor_watts:
             notes.append(
-                f"{name} cannot be capped below {watts_text(needed)}, more than its slot's floor, "
-                "so a tight budget parks it and is not enforced; run `esnode power slot set "
+                f"{name} cannot be capped below {watts_text(needed)}, more than its slot's floor. "
+                "With a lower cap it starts no jobs and the budget is not enforced; "
+                "run `esnode power slot set "
                 f"{domain_argument(config.domain_id)} {change.slot} --floor {needed}`"
             )
     if config.is_removed:

@@ -136,7 +136,7 @@ def _explain_domain(
     if slot.get("is_behind") is True:
         sentences.append(
             f"The node has not applied budget version {domain.get('version')} yet; until it does, "
-            "the other nodes lower their caps to compensate."
+            "any other nodes lower their caps to compensate."
         )
     if domain.get("closing"):
         absent = ", ".join(str(absent) for absent in find(domain, "closing", "absent") or ())
@@ -225,7 +225,7 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
     for key, words in (
         ("cover_watts", "is withheld until all nodes confirm the lower budget"),
         ("throttle_watts", "is withheld by the rack's emergency throttle"),
-        ("borrowed_watts", "above the node's allowance is on loan from model servers"),
+        ("borrowed_watts", "above the node's allowance is on loan from nodes with paused work"),
     ):
         if watts := integer_of(cap, key):
             sentences.append(f"{watts_text(watts)} {words}.")

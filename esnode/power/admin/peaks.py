@@ -69,8 +69,8 @@ def check_peak(
         margins = [config.layout.margin_ppm, *(ppm for ppm in pending if ppm is not None)]
         check_peak_margin(rack, min(margins))
     notes = [
-        f"caps may total {watts_text(peak_watts)}: the breaker and feed must carry that for "
-        "seconds, and for as long as too many agents are down"
+        f"caps may total {watts_text(peak_watts)}: the breaker and feed must be rated for "
+        "that, because the draw can stay there while agents are down"
     ]
     if peak_watts > _USUAL_RATIO_MAX * budget_watts:
         notes.append(f"the peak is {peak_watts / budget_watts:.1f} times the budget; 1.25 is usual")

@@ -400,7 +400,7 @@ def grade_reason(graded: EnforcementStatus, noun: str = "rack") -> str:
         reasons.append("the budget minus its margin is below the sum of the slot floors")
     elif graded.excess_watts:
         late = (
-            f" (still on an older budget: {shortened_list(graded.late, _NAMES_MAX)})"
+            f" (not within the present budget: {shortened_list(graded.late, _NAMES_MAX)})"
             if graded.late
             else ""
         )

@@ -53,6 +53,25 @@ def test_power_status_matches_expected_screen() -> None:
     )
 
 
+def test_shadow_status_does_not_call_existing_static_caps_free():
+    status = document()
+    status["currencies"][0]["prediction"] = {
+        "slowdown_ratio": 0.03,
+        "static_slowdown_ratio": 0.0,
+        "site_limits": {
+            "present_slowdown_ratio": 0.38,
+            "kept_slowdown_ratio": 0.4,
+            "lifted_slowdown_ratio": 0.05,
+        },
+    }
+
+    shown = " ".join(render(status, WIDE).split())
+
+    assert "slowdown 38% today, under your own GPU limits 40% predicted, if those" in shown
+    assert "5% predicted, with power_raise_limits = true" in shown
+    assert "0% with static caps" not in shown
+
+
 def test_status_without_budget_suggests_budget_set() -> None:
     shown = render(power_document(), WIDE)
 
