@@ -175,7 +175,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.uuid }} on {{ $labels.instance }} is overheating."
-          runbook: Check fans and inlet temperature with `esnode status`. Move jobs with `esnode cluster drain NODE`.
+          runbook: Check fans and inlet temperature with `esnode status`. In a cluster, move jobs with `esnode cluster drain NODE`.
 
       - alert: EsnodeGpuFatalXid
         # The agent classifies Xids, and keeps this flag raised until the GPU recovers.
@@ -322,7 +322,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.subject }} collector of {{ $labels.instance }} gives no readings."
+          summary: "The {{ $labels.subject }} collector of {{ $labels.instance }} cannot read some or all of its targets."
           runbook: Run `esnode diagnostics` on the node.
 
       - alert: EsnodeGpuMemoryErrors

@@ -43,13 +43,26 @@ def telemetry_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     for flag in snapshot.health.flags:
         yield Condition.of(flag.kind, flag.detail, flag.subject)
     yield from hardware_conditions(snapshot)
-    kinds = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
-    for source in snapshot.sources:
-        if source.state in kinds:  # omit the target and the error: a URL may hold a secret
-            message = f"The {source.collector} collector has {source.state}"
-            yield Condition.of(kinds[source.state], message, source.collector)
+    yield from _source_conditions(snapshot)
     if snapshot.power.is_envelope_exceeded:
         yield Condition.of(ConditionKind.OVER_ENVELOPE)
+
+
+def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
+    """Failing collectors. Errors and targets other than GPUs are omitted: they may hold secrets."""
+    kinds = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
+    failing: dict[tuple[str, str], list[str]] = {}
+    for source in snapshot.sources:
+        if source.state in kinds:
+            failing.setdefault((source.collector, source.state), []).append(source.target)
+    names = gpu_names(snapshot)
+    for (collector, state), targets in failing.items():
+        message = f"The {collector} collector has {state}"
+        if all(target in names for target in targets):
+            message += f" for GPU {', '.join(sorted(names[target] for target in targets))}"
+        elif all(targets):
+            message += f" for {len(targets)} of its targets"
+        yield Condition.of(kinds[state], message, collector)
 
 
 def gpu_conditions(

@@ -61,6 +61,11 @@ SUMMARY_SECONDS = CHECK_SECONDS
 PERSIST_TIMEOUT_SECONDS = 3.0
 """Timeout for persisting an operator record."""
 
+_NO_CLUSTER = (
+    "this agent is in no cluster; run `esnode cluster join TOKEN` on this machine, or create a "
+    "cluster with `esnode cluster init`"
+)
+
 
 class NotInCluster(Exception):
     """The agent is not an active cluster member; `code` is the machine-readable reason."""
@@ -98,7 +103,7 @@ class ClusterService:
         self.host: ClusterHost | None = None
         self.removed_host: ClusterHost | None = None
         """The stopped host of a removed node, whose operator log may reclaim its jobs."""
-        self.error = "this agent is in no cluster; run `esnode cluster join TOKEN` on this machine"
+        self.error = _NO_CLUSTER
         """Reason why no host is running; empty while one is."""
         self.trouble_code = "no-cluster"
         self._make_state: Callable[[], NodeState] | None = None
@@ -131,9 +136,7 @@ class ClusterService:
         folder = node_folder(self._folder)
         try:
             if not is_node(folder):
-                self._explain(
-                    "this agent is in no cluster; run `esnode cluster join TOKEN` on this machine"
-                )
+                self._explain(_NO_CLUSTER)
                 return float("inf")
             keys = await trio.to_thread.run_sync(load_node, folder)
             if has_left(folder):

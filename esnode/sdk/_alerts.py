@@ -119,6 +119,16 @@ _NEXT_STEPS = {
     ),
 }
 """By code. The other alerts either need no action or have the remedy in their message."""
+_STANDALONE_STEPS = {
+    "gpu-fault": "Stop the jobs on that GPU. `esnode status` on the node names the remedy.",
+    "driver-mismatch": "Stop the node's jobs, then reboot it. Until then keep its agent running: "
+    "a new one could not set power limits.",
+    "hardware-fault": "Stop the node's jobs, then replace the named part.",
+    "gpu-ecc": "Stop the jobs on that GPU, then reset it.",
+    "gpu-overheating": "Check the fans and inlet temperature.",
+    "power-cap-ignored": "Stop the node's jobs, or power it off. Then repair its driver.",
+}
+"""These replace the steps that drain a node, which needs a cluster."""
 
 
 def read_alerts(status: ClusterStatus, socket: AgentEndpoint | None) -> dict[str, Any]:
@@ -197,7 +207,9 @@ def standalone_alerts(
     for one in conditions:
         since, code = one.get("since_unix_seconds"), warning_code_of(one["kind"])
         age = None if since is None else max(0.0, now - since)
-        alerts.append(_alert(one["severity"], code, name, None, one["subject"], one["text"], age))
+        alert = _alert(one["severity"], code, name, None, one["subject"], one["text"], age)
+        alert["next_step"] = _STANDALONE_STEPS.get(code, alert["next_step"])
+        alerts.append(alert)
     return sorted(alerts, key=_importance)
 
 

@@ -21,6 +21,13 @@ Caption = Callable[[str], None]
 """Shows one line of narration in the console."""
 
 
+class _TerminalBuffer(io.StringIO):
+    """Holds output for the terminal, so writers must wrap it to the terminal's width."""
+
+    def isatty(self) -> bool:
+        return True
+
+
 @contextmanager
 def demo_console(
     state_dir: Path, screen: str, operator_dir: Path | None = None
@@ -44,7 +51,7 @@ def demo_console(
         name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")
     }
     process = subprocess.Popen(command, env=inherited_env, cwd=state_dir)
-    closing, output, main_thread = threading.Event(), io.StringIO(), threading.get_ident()
+    closing, output, main_thread = threading.Event(), _TerminalBuffer(), threading.get_ident()
 
     def interrupt_on_exit() -> None:
         process.wait()

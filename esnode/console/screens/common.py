@@ -2,6 +2,7 @@
 
 from rich.segment import Segment
 
+from cluster.rack.conditions import KIND_TRAITS
 from esnode.console.graphics import Graphic, gauge
 from esnode.console.store import Store
 from esnode.console.theme import MUTED, Line, level_of, marked, span
@@ -61,8 +62,9 @@ def degradation(status: NodeStatus) -> Segment:
     conditions = status.get("conditions") or ()
     problems = [condition for condition in conditions if condition["severity"] != "info"]
     kinds = [flag["kind"] for flag in status["degradation_flags"]]
-    flags = ", ".join(dict.fromkeys([*(condition["flag"] for condition in problems), *kinds]))
-    text = f"score {number(status['degradation_score'])}, {flags or 'no flags'}"
+    flags = dict.fromkeys([*(condition["flag"] for condition in problems), *kinds])
+    summaries = (KIND_TRAITS[flag].summary if flag in KIND_TRAITS else flag for flag in flags)
+    text = f"{'. '.join(summaries) or 'no flags'} (score {number(status['degradation_score'])})"
     return marked(text, problems[0]["severity"] if problems else "warning" if flags else "ok")
 
 

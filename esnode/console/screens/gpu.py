@@ -14,8 +14,10 @@ from esnode.display.cluster_text import cell_text, count, find
 from esnode.display.columns import ALWAYS, Row
 from esnode.display.text import number
 from esnode.readings.gpu import ProcessOwner
+from esnode.readings.schemas.status import NodeStatus
 
 HOT_CELSIUS = 80
+_CONTROL_STATES = {"ungoverned": "no power budget"}
 
 
 def _ecc(gpu: Row, error: str) -> int | None:
@@ -84,6 +86,19 @@ def _draw_bar(gpu: Row) -> Graphic:
     return bar(gpu.get("power_watts"), limit.get("enforced_watts"), limit.get("max_watts"))
 
 
+def _down_notes(status: NodeStatus) -> list[str]:
+    """Return one line for each GPU that is down or that the driver has lost."""
+    lost = find(status, "gpu_driver", "lost") or ()
+    reasons = {gpu["what"].replace("gpu:", "GPU "): gpu["reason"] for gpu in lost}
+    for gpu in status["gpus"]:
+        if not gpu["up"]:
+            reasons[f"GPU {gpu['gpu'] or gpu['uuid']}"] = gpu["reason"]
+    return [
+        reason if str(reason).startswith(f"{name} ") else f"{name}: {reason}"
+        for name, reason in reasons.items()
+    ]
+
+
 def gpu_table(view: View) -> Table:
     """One row for each GPU."""
     status, query = view.status, view.of_node(STATUS)
@@ -91,8 +106,6 @@ def gpu_table(view: View) -> Table:
     def trend(gpu: Row) -> Graphic:
         return sparkline(view.store.sample(query, gpu["uuid"], gpu.get("util_percent")), 100)
 
-    down = [f"GPU {gpu['gpu']}: {gpu['reason']}" for gpu in status["gpus"] if not gpu["up"]]
-    down += [f"{gpu['what']}: {gpu['reason']}" for gpu in find(status, "gpu_driver", "lost") or ()]
     reasons = [row["reason"] for row in status["sources"] if row["collector"] == "gpu"]
     version = find(status, "gpu_driver", "driver_version")
     columns = list(_GPUS)
@@ -110,7 +123,7 @@ def gpu_table(view: View) -> Table:
         status["gpus"],
         caption=caption,
         empty=" ".join(["No GPUs detected.", *reasons[:1]]),
-        notes=few(down, "critical"),
+        notes=few(_down_notes(status), "critical"),
         identity="uuid",
         level=gpu_level,
         graphics={"■ DRAW □ CAP": _draw_bar, "UTIL TREND": trend},
@@ -132,7 +145,8 @@ def node_power(view: View) -> list[Fact]:
     if envelope:
         limits += f", alert above {number(envelope, ' W')}"
     source = cell_text(find(status, "node_power", "source"))
-    control = span(f"{cell_text(power.get('state'))}, meter: {source}")
+    state = cell_text(power.get("state"))
+    control = span(f"{_CONTROL_STATES.get(state, state)}, meter: {source}")
     if is_over or "power_gate_closed" in kinds:
         control = marked(f"cap NOT in force, meter: {source}", "critical" if is_over else "warning")
     return [

@@ -312,7 +312,8 @@ def _summary(view: View, rack: str) -> Facts:
     ]
     caption = f"caps {number(budget['caps_watts'], ' W')}, margin {budget['margin_ratio']:.0%}"
     if view.is_narrow:
-        caption += "".join(f", {name} {watts:,} W" for name, watts, _ in headroom_parts(budget)[:1])
+        for _, watts, _ in headroom_parts(budget)[:1]:
+            caption += f", {watts:,} W unreserved"
     return Facts(title, facts, caption=caption)
 
 

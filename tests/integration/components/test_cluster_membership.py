@@ -28,7 +28,7 @@ from tests.support.harness.peerings import agent, token_of
 async def test_running_agent_joins_and_serves_cluster_status(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
-        with pytest.raises(NotInCluster, match="in no cluster"):
+        with pytest.raises(NotInCluster, match=r"in no cluster.*cluster init"):
             await ClusterView(first).document()
 
         _, is_in = await first.join(token_of(cluster, may_found=True), "n1")

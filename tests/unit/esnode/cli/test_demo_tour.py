@@ -1,9 +1,13 @@
 """The demo passes only if the job really resumed from its checkpoint."""
 
+from contextlib import redirect_stdout
+
 import pytest
 
 from esnode.cli.demo.cluster import DemoFailed
+from esnode.cli.demo.console import _TerminalBuffer
 from esnode.cli.demo.tour import resumed_step
+from esnode.cli.shared.text import fitted
 
 SAVED = [("start", 0), ("step", 1), ("checkpoint", 1), ("step", 2)]
 
@@ -24,3 +28,11 @@ def test_a_job_that_continues_from_its_checkpoint_passes():
 def test_job_that_does_not_resume_from_its_checkpoint_fails_the_demo(after):
     with pytest.raises(DemoFailed):
         resumed_step([*SAVED, *after])
+
+
+def test_output_held_behind_the_console_wraps_between_words(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    with redirect_stdout(_TerminalBuffer()):
+        lines = fitted("cooling " * 20).splitlines()
+
+    assert max(map(len, lines)) <= 80

@@ -487,3 +487,21 @@ async def test_small_terminal_shows_model_fan_temperature_and_job(backend):
 
 def test_power_screen_of_a_large_cluster_requests_no_gpu_list(backend):
     assert "/v1/cluster/gpus" not in {query.path for query in opened(backend, "power").used}
+
+
+@pytest.mark.costly
+def test_overview_lists_a_lost_gpu_once(backend):
+    status = backend.documents["/status"]
+    reason = "GPU 1 has fallen off the bus"
+    status["gpus"][1] |= {"up": False, "reason": reason}
+    status["gpu_driver"]["lost"] = [{"what": "gpu:1", "reason": reason}]
+
+    (line,) = (line for line in drawn(backend, "overview") if reason in line)
+
+    assert line.count("GPU 1") == 1
+
+
+@pytest.mark.costly
+def test_overview_says_that_a_node_has_no_budget(backend):
+    backend.documents["/v1/power"]["state"] = "ungoverned"
+    assert "no power budget" in line_of(drawn(backend, "overview"), "Control")

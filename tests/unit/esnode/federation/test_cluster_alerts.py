@@ -11,7 +11,7 @@ from cluster.rack.model import RackBudgetSummary
 from esnode.cli.cluster.alerts import _render
 from esnode.display.cluster_text import plain
 from esnode.federation.status import ReportedNodeState, describe_cluster
-from esnode.sdk._alerts import _NEXT_STEPS, _alert, _importance, list_alerts
+from esnode.sdk._alerts import _NEXT_STEPS, _alert, _importance, list_alerts, standalone_alerts
 from tests.support.builders.cluster_known import STATE, known, member
 from tests.support.builders.identities import NOW
 from tests.support.harness.agents import REPOSITORY
@@ -126,3 +126,9 @@ def test_every_command_in_a_next_step_exists():
 
     assert len(commands) > 10
     assert commands - headings == set()
+
+
+def test_standalone_node_is_never_told_to_drain():
+    alerts = standalone_alerts("vm", [Condition.of(kind).describe() for kind in KIND_TRAITS], NOW)
+
+    assert not [alert for alert in alerts if "cluster drain" in (alert["next_step"] or "")]
