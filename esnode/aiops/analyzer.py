@@ -24,7 +24,11 @@ EVIDENCE_SECONDS = 45.0
 REPEAT_SECONDS = 600.0
 """Unexplained dips that recur within this time are phases of the workload."""
 INCIDENTS_MAX = 100
-_SUCCESSORS = {"rack": ("job", "policy"), "emergency": ("rack", "job", "policy")}
+_BUDGETS = ("rack", "temporary", "fallback")
+_SUCCESSORS: dict[str, tuple[str, ...]] = {
+    **dict.fromkeys(_BUDGETS, ("job", "policy")),
+    "emergency": (*_BUDGETS, "job", "policy"),
+}
 """The limit sources that end an incident by taking over from the source that it blames."""
 
 

@@ -58,7 +58,7 @@ class GpuSample:
     draw_watts: float | None = None
     limit_watts: float | None = None
     limit_source: str = "unknown"
-    """See `PowerDevices.limit_source`. The rack's emergency throttle is ``emergency``."""
+    """See `PowerDevices.limit_source`; also ``emergency``, ``temporary`` or ``fallback``."""
     jobs: tuple[str, ...] = ()
     """Names and IDs of the workloads on the GPU."""
     pids: frozenset[int] = frozenset()

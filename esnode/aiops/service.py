@@ -19,6 +19,7 @@ from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN
 from esnode.federation.events import ClusterEvents
 from esnode.metrics.model import AiopsStats
+from esnode.power._held_back import recent_limit_source
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.view import throttle_watts_of
@@ -170,7 +171,11 @@ class AiopsService:
         if isinstance(hardware, NoPowerHardware):
             return "other"
         source = hardware.devices.limit_source(uuid)
-        return "emergency" if source == "rack" and throttle_watts_of(self._deps.power) else source
+        if source != "rack":
+            return source
+        if throttle_watts_of(self._deps.power):
+            return "emergency"
+        return recent_limit_source(self._deps.power, unix_seconds())
 
     def _rack_temperatures(self) -> dict[str, Temperature]:
         host = self._deps.power.host

@@ -21,6 +21,16 @@ _LIMIT_SOURCES = {
         "the rack's power budget",
         "Run `esnode power explain`; raise the budget or power priority, or migrate the job.",
     ),
+    "temporary": (
+        ReasonCode.LIMITED_BY_BUDGET,
+        "a temporary power limit",
+        "Run `esnode power limit list`; if the limit has ended, run `esnode power explain`.",
+    ),
+    "fallback": (
+        ReasonCode.LIMITED_BY_BUDGET,
+        "the fallback budget for a lost feed",
+        "Check the feed and its meter; see `esnode cluster alerts`.",
+    ),
     "emergency": (
         ReasonCode.LIMITED_BY_THROTTLE,
         "the rack's emergency throttle",

@@ -6,6 +6,7 @@ from math import inf
 from cluster.base.structs import replace
 from cluster.rack._feeds import FALLBACK_ID
 from cluster.rack.conditions import Condition, ConditionKind, Severity
+from cluster.rack.limit_schedule import levels
 from cluster.rack.rebalancing import DEADBAND_WATTS_MIN, ROW_ALIVE_SECONDS
 from esnode.inputs.errors import shortened_list
 from esnode.power.controller import PowerController
@@ -18,6 +19,8 @@ from esnode.runtime.times import utc_text
 CHECK_SECONDS = 5.0
 SPARE_RATIO = 0.03
 """Less unclaimed power than this part of a budget is not worth lifting a limit for."""
+_RECOVERY_SECONDS = 15.0
+"""GPU limits stay low for a while after a temporary limit ends."""
 
 
 def temporary_limit_of(power: PowerController) -> str:
@@ -37,6 +40,19 @@ def temporary_limit_of(power: PowerController) -> str:
             text += f" ({one['reason']})" if one["reason"] else ""
             text += f" until {utc_text(end)}" if (end := one["end_unix_seconds"]) else ""
     return text
+
+
+def recent_limit_source(power: PowerController, now_unix_seconds: float) -> str:
+    """Return what bounds the node's cap: ``temporary``, ``fallback`` or, for a budget, ``rack``."""
+    state = power.deps.rack_state
+    key = power.governor.power.binding_domain(power.deps.clock()) if power.governor else None
+    if (config := state.domain_configs.get(key) if key else state.rack_config) is None:
+        return "rack"
+    limits = state.domain_limits.get(config.domain_id, ())
+    since = now_unix_seconds - _RECOVERY_SECONDS
+    if not (by_id := levels(limits, config.budget_watts, since, now_unix_seconds)):
+        return "rack"
+    return "fallback" if min(by_id, key=by_id.__getitem__) == FALLBACK_ID else "temporary"
 
 
 def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:

@@ -299,7 +299,8 @@ class RecordedRack:
         return [
             Assumption(
                 "nodes",
-                f"{shortened_list(names)} {'share' if len(names) > 1 else 'has'} the budget",
+                f"{shortened_list(names)} "
+                f"{'share' if len(names) > 1 else 'is the only node under'} the budget",
                 "--select, --node-label",
             ),
             *(Assumption("GPUs", text, "--gpus") for text in ordered),
@@ -330,7 +331,10 @@ class RecordedRack:
         if self._interval_ms > _SLOW_INTERVAL_MS:
             yield f"Samples are {self._interval_ms / 1000:.0f} s apart, which hides bursts."
         if len(self._instants) < _INSTANTS_MIN:
-            yield f"Each GPU has only {len(self._instants)} reading(s); record a typical day."
+            yield (
+                f"The estimate uses only {len(self._instants)} reading(s) of each GPU; "
+                "record a typical day."
+            )
         if unread := self._series.unread_nodes():
             yield (
                 f"Left out, for lack of a usable reading: {shortened_list(unread)}. Nodes that "

@@ -142,11 +142,12 @@ def _describe_sizes(
     added: int | None,
     method: Method,
 ) -> dict[str, Any]:
-    counts = range((len(_fitting(layout, budget_watts)) if added is None else added) + 1)
+    fitting = _fitting(layout, budget_watts)
+    counts = range((len(fitting) if added is None else added) + 1)
+    shown = {*spread(counts, _ROWS_MAX), *(count for count in fitting[-1:] if count in counts)}
     return {
         "rows": [
-            _row(layout, budget_watts, expected, busy, count, method)
-            for count in spread(counts, _ROWS_MAX)
+            _row(layout, budget_watts, expected, busy, count, method) for count in sorted(shown)
         ],
         "nodes_that_fit": {name: expected.nodes_at_full_speed(name) for name in get_args(Method)},
     }

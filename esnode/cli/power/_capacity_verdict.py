@@ -23,7 +23,7 @@ _CASES = {
     "uncalibrated": "Without calibration",
     "calibrated": "If calibration confirms the meters",
     "limits_kept": "With the present GPU limits kept",
-    "never_capped": "If the flat draw was no cap",
+    "never_capped": "If the GPUs with a flat draw were not capped",
 }
 
 
@@ -207,7 +207,10 @@ def comparisons(document: Document) -> Iterator[str]:
         speed = percent(document["fit_speed_ratio"])
         yield f"Nodes that fit at {speed} speed: {', '.join(counts[:2])}.{metered}"
         if fits["strict"] and not fits["static"]:
-            yield "Static caps slow even one node more than that: its idle GPUs keep their watts."
+            yield (
+                f"With static caps, even a single node runs below {speed} speed, because its busy "
+                "GPUs cannot use the watts of its idle GPUs."
+            )
     for other in outlook.get("alternatives", ()):
         speeds = ((other[f"{key}_speed_ratio"], name) for key, name in NAMES.items())
         text = ", ".join(f"{percent(one)} with {name}" for one, name in speeds if one is not None)

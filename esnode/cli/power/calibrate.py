@@ -383,6 +383,8 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
         )
     ]
     yield "\n" + table(["FIGURE", "MEASURED", f"WITH {margin_ratio * 100:g}% MARGIN"], figures)
+    if result["measured"]["floor_watts"] is not None:
+        yield "In the floor, the margin applies only to the non-GPU draw."
     if meter := result.get("node_meter"):
         gain = describe_peak_gain(meter)
         if not meter["problem"] and meter["unused_reserve_watts"] is None:

@@ -217,6 +217,7 @@ def _describe(
         draw=recorded.draw(),
         fallback_watts=fallback_watts,
     )
+    _add_rollout_steps(document["outlook"])
     margin_text = f"{margin_ppm / 10_000:g}% of the budget, and no other load on it"
     assumptions = [*recorded.assumptions(), Assumption("margin", margin_text, "--margin")]
     if options["files"]:  # the other options need Prometheus
@@ -226,6 +227,22 @@ def _describe(
         "assumptions": [one._asdict() for one in assumptions],
         "warnings": list(recorded.warnings()),
     }
+
+
+def _add_rollout_steps(outlook: dict[str, Any]) -> None:
+    """Extend a recommendation for a site that may have no agents yet."""
+    if not (steps := outlook["recommendation"]["steps"]):
+        return
+    if not outlook["are_limits_lifted"]:  # otherwise, the last step already enforces
+        steps.append('On every node, set `power_control = "enforce"`.')
+    steps.insert(
+        -1, "Observe a typical week, and check the prediction in `esnode report --since 7d`."
+    )
+    steps.insert(
+        0,
+        'Install esnode on every node in shadow mode (`power_control = "observe"`), and form a '
+        "cluster. Keep any present GPU limits.",
+    )
 
 
 def _open(

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 _WITNESSES_MAX = 5
 _CLOCK_ERROR_SECONDS_MAX = 3.0
 _THREADS = 8
+_FINAL_SECONDS = 5
+"""The time for every node to learn of a cancellation, and to take its last sample."""
 
 
 @click.command()
@@ -69,6 +71,7 @@ def report(
     from esnode.display.limit_report import limit_page, render_limit_report
     from esnode.power.admin.inventory import read_machines
     from esnode.power.report.status_limits import OVER
+    from esnode.runtime.clock import unix_seconds
     from esnode.runtime.times import utc_text
     from esnode.sdk._limit_status import fetch_limits, find_limit
 
@@ -112,8 +115,15 @@ def report(
         echo(json.dumps(document, indent=2))
     else:
         echo(render_limit_report(document, terminal_width()))
+        if _is_provisional(limit, records, unix_seconds()):
+            echo(f"These figures are provisional until {_FINAL_SECONDS} s after the limit ends.")
     write_html(ctx, lambda: limit_page(document))
     ctx.exit(0 if all(rack["is_met"] for rack in racks) else EXIT_DEGRADED)
+
+
+def _is_provisional(limit: "LimitDocument", records: "Sequence[LimitRecord]", now: float) -> bool:
+    end = max((record["end_unix_seconds"] for record in records), default=0)
+    return now < min(end, limit["end_unix_seconds"]) + _FINAL_SECONDS
 
 
 def _describe_discarded(records: "Sequence[LimitRecord]") -> "LimitDocument":
@@ -149,7 +159,7 @@ def _read_rack(
     if ":" in rack:
         domains = read_domains(read_rack_power(endpoint, rack, ""))
         nodes = [node for node in machines if any(one.slot_of(node.node_id) for one in domains)]
-    for node in sorted(nodes, key=lambda node: not node.is_reporting)[:_WITNESSES_MAX]:
+    for node in sorted(nodes, key=lambda node: (not node.is_reporting, node.name))[:_WITNESSES_MAX]:
         try:
             asked = unix_seconds() - _CLOCK_ERROR_SECONDS_MAX
             answer = node_reader(endpoint, endpoint, node)(path, schema="esnode.power_limit/")

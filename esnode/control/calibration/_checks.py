@@ -135,7 +135,7 @@ def _settling(readings: Readings, result: Result | None) -> Finding:
                 down = max(down, next(s.at_seconds for s in samples if s.draw_watts <= allowed))
             elif phase.level_ratio > before.level_ratio:
                 up.append(next(s.at_seconds for s in samples if s.draw_watts >= 0.95 * draw))
-    text = f"down in {down:.2f} s" + (f", up in {max(up):.2f} s" if up else "")
+    text = f"down in {down:.2f} s" + (f", up in {max(up):.2f} s (not judged)" if up else "")
     return down <= readings.settle_seconds, f"{text}; power_settle is {readings.settle_seconds:g} s"
 
 
@@ -348,17 +348,17 @@ CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]]
     ),
     "calls": (
         _calls,
-        "A poll of all GPUs takes under 100 ms",
+        "The median poll of all GPUs takes under 100 ms",
         "Enable persistence mode, and stop other programs that poll the GPUs.",
     ),
     "gpu_calls": (
         _gpu_calls,
-        "A poll of one GPU takes under 50 ms",
+        "The median poll of one GPU takes under 50 ms",
         "Enable persistence mode. If only one GPU is slow, check `esnode events` and reset it.",
     ),
     "bmc_calls": (
         _bmc_calls,
-        "The BMC reports the node's draw within 2 s",
+        "The median read of the BMC takes under 2 s",
         "Stop other programs that poll the BMC, or add a node meter. A peak may gain less.",
     ),
     "stalls": (

@@ -59,8 +59,8 @@ class Occurrence(msgspec.Struct, kw_only=True):
 
     @property
     def completeness(self) -> tuple[int, float]:
-        """Orders the records of several nodes, the best last."""
-        return round(self.metered_seconds), self.sampled_unix_seconds
+        """Orders the records of several nodes, the best last. The order is fixed at the end."""
+        return round(self.metered_seconds), min(self.sampled_unix_seconds, self.end_unix_seconds)
 
     def add(
         self,

@@ -28,7 +28,9 @@ expect() {    # EXIT_CODES PATTERN COMMAND
 }
 """
 PREDICTED = r"(?s)PREDICTED for rack r01.*?\s(3[5-9])\s+points\s+faster"
-REPORTED = r"work ran (3[5-9]) points faster"
+REPORTED = r"work ran (3[5-9]|4[0-5]) points faster"
+HIDDEN_DEMAND_POINTS = 6
+"""The report rises by this much once the agent has seen the job draw 690 W, not the assumed 630."""
 TUTORIAL = (
     ("power capacity", "0", r"esnode is 3\d points faster than static caps"),
     ("cluster status", "0", r"shadow mode: nothing is enforced; predicted node caps are 1,6\d\d"),
@@ -80,7 +82,7 @@ def test_tutorial_and_migration_example_give_the_documented_results(tmp_path, ca
     print(output)  # for the failure report
     assert code == 0
     predicted, reported = (int(re.search(one, output)[1]) for one in (PREDICTED, REPORTED))
-    assert abs(predicted - reported) <= 4
+    assert -4 <= reported - predicted <= 4 + HIDDEN_DEMAND_POINTS
     assert "The site's own GPU limits stay in force on n1, n2 and n3" in output
     assert "is 5,000 W with a peak of 6,000 W" in output
     assert "Stored power_settle" in output

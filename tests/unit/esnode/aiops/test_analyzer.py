@@ -84,6 +84,8 @@ def test_benign_changes_raise_no_incident(seconds, changes):
     ("source", "cause", "text"),
     [
         ("rack", Cause.POWER, "from 700 to 300 W by the rack's power budget"),
+        ("temporary", Cause.POWER, "by a temporary power limit"),
+        ("fallback", Cause.POWER, "by the fallback budget"),
         ("emergency", Cause.POWER, "by the rack's emergency throttle"),
         ("other", Cause.POWER, "other than esnode"),
         ("thermal", Cause.THERMAL, "by thermal management"),
@@ -98,7 +100,10 @@ def test_a_cap_costs_tokens_at_full_utilization(source, cause, text, step):
     assert (incident.timestamp_ms, incident.ended_ms) == (120_000, 1_020_000)
 
 
-@pytest.mark.parametrize(("first", "then"), [("rack", "job"), ("emergency", "rack")])
+@pytest.mark.parametrize(
+    ("first", "then"),
+    [("rack", "job"), ("temporary", "job"), ("emergency", "rack"), ("emergency", "temporary")],
+)
 def test_incident_ends_when_another_source_sets_the_limit(first, then):
     low = {"tokens_per_second": 400, "limit_watts": 203, "draw_watts": 203, "limit_source": first}
     own = {"tokens_per_second": 460, "limit_watts": 250, "draw_watts": 250, "limit_source": then}

@@ -5,6 +5,7 @@ import zoneinfo
 from datetime import datetime
 from fractions import Fraction
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import tzdata
@@ -12,7 +13,9 @@ import tzdata
 from cluster.base.ids import NodeId, OperatorId
 from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
 from cluster.rack.limit_schedule import RackLimit, levels
+from esnode.cli.power.limit_report import _is_provisional
 from esnode.display.limit_report import limit_page, render_limit_report
+from esnode.power._held_back import recent_limit_source
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.curtailment.occurrence import Occurrence, report_rack
 from esnode.power.curtailment.periods import cut_periods, plan_periods
@@ -293,3 +296,35 @@ def test_zone_names_work_on_a_python_without_its_own_zones(monkeypatch, tmp_path
     assert period.start_unix_seconds == at(
         "2027-03-21T08:00Z" if has_host_zones else "2027-03-21T16:00Z"
     )
+
+
+def test_samples_after_the_end_do_not_change_which_record_is_reported():
+    record = record_of([500] * 20, is_announced=False)
+    record.add(NOW + 20.5, 1000, 900, "")
+    at_end = record.completeness
+
+    record.add(NOW + 21.5, 1000, 900, "")
+
+    assert record.completeness == at_end
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(10, True), (21, True), (26, False)])
+def test_report_is_provisional_until_shortly_after_the_end(seconds, expected):
+    limit = describe_limit(rack_limit((Period(NOW, 20),)).limit, NOW + seconds)
+    record = report_rack("r01", record_of([500] * 20, is_announced=False), "n1")["record"]
+    assert _is_provisional(limit, [record], NOW + seconds) == expected
+
+
+@pytest.mark.parametrize(
+    ("seconds", "source"), [(10, "temporary"), (21, "temporary"), (60, "rack")]
+)
+def test_cancelled_limit_is_blamed_until_the_caps_can_recover(seconds, source):
+    state = SimpleNamespace(
+        domain_configs={"rack:r01": SimpleNamespace(domain_id="rack:r01", budget_watts=1000)},
+        domain_limits={"rack:r01": [rack_limit((Period(NOW, 3600),), cancelled=NOW + 20)]},
+    )
+    power = SimpleNamespace(
+        deps=SimpleNamespace(rack_state=state, clock=lambda: 0.0),
+        governor=SimpleNamespace(power=SimpleNamespace(binding_domain=lambda now: "rack:r01")),
+    )
+    assert recent_limit_source(power, NOW + seconds) == source

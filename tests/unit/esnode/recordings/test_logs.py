@@ -197,3 +197,23 @@ def test_long_track_doubles_its_step_and_keeps_its_means():
 
     assert track.step_ms == 60_000
     assert [mean for _, mean in track.means(60_000)] == [200] * (3 * STEPS_MAX // 64)
+
+
+@pytest.mark.parametrize("busy_watts", [340, 680])
+def test_steps_lead_from_installation_through_shadow_mode(tmp_path, busy_watts):
+    document = estimate_of(tmp_path, log(lambda _: busy_watts), "--budget=3.7kW")
+
+    install, *_, budget, observe, enforce = document["outlook"]["recommendation"]["steps"]
+
+    assert "shadow mode" in install
+    assert "power budget set" in budget
+    assert "esnode report" in observe
+    assert '"enforce"' in enforce
+
+
+def test_long_table_has_the_last_node_count_that_fits(tmp_path):
+    document = estimate_of(tmp_path, log(lambda _: 680), "--budget=40kW", "--add=32")
+
+    fitting = [row for row in document["outlook"]["rows"] if not row["missing_watts"]]
+
+    assert fitting[-1]["added_nodes"] == document["added_nodes_max"]
