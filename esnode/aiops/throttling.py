@@ -95,7 +95,7 @@ def clock_findings(
             next_step=next_step,
         )
     if is_lowered and not is_cooled:
-        code, who, next_step = _LIMIT_SOURCES.get(now.limit_source, _UNKNOWN_SOURCE)
+        code, who, next_step = _LIMIT_SOURCES.get(_lowered_by(uuid, history), _UNKNOWN_SOURCE)
         change = f"from {before.limit_watts:.0f} to {now.limit_watts:.0f} W"
         yield _power(code, f"the power limit of {gpu} was lowered {change} by {who}", next_step)
     if "hw_power_brake_slowdown" in reasons:
@@ -111,6 +111,18 @@ def clock_findings(
             "Run `esnode policy status`; `nvidia-smi -rgc` removes a manual lock.",
             0.8,
         )
+
+
+def _lowered_by(uuid: str, history: Sequence[Observation]) -> str:
+    """Return the source of a GPU's limit. A calibration's last limit briefly outlives its claim."""
+    now = history[-1].gpus[uuid]
+    for observation in reversed(history):
+        sample = observation.gpus.get(uuid)
+        if sample is None or sample.limit_watts != now.limit_watts:
+            break
+        if (sample.limit_source, now.limit_source) == ("calibration", "rack"):
+            return sample.limit_source
+    return now.limit_source
 
 
 def _power(

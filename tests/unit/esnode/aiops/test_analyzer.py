@@ -203,3 +203,10 @@ def test_further_drop_with_the_same_cause_ends_the_earlier_incident():
     first, second = analyse((200, capped(450, 1.5e9)), (200, capped(250, 0.8e9)))
     assert first.causes[0].cause is second.causes[0].cause is Cause.POWER
     assert (first.ended_ms, second.ended_ms) == (second.timestamp_ms, None)
+
+
+def test_limit_left_by_a_finished_calibration_is_not_blamed_on_the_budget():
+    low = {"tokens_per_second": 400, "clock_hertz": 8e8, "limit_watts": 200, "draw_watts": 200}
+    during, after = (low | {"limit_source": source} for source in ("calibration", "rack"))
+    (incident,) = analyse((6, during), (60, after), step=2)
+    assert "by `esnode power calibrate`" in incident.causes[0].evidence
