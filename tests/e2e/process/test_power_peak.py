@@ -16,7 +16,7 @@ from tests.support.harness.trace_racks import TraceRack
 
 pytestmark = pytest.mark.process
 
-TRACE = Path(__file__).resolve().parents[4] / "shared/fixtures/demand/llm-and-training.csv.gz"
+TRACES = Path(__file__).resolve().parents[4] / "shared/fixtures/demand"
 
 
 def domain(rack, name=NAMES[0]):
@@ -106,11 +106,13 @@ def test_trace_sets_each_gpus_demand_and_leaves_it_idle(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not TRACE.exists(), reason="the recorded traces are not beside this checkout")
-@pytest.mark.parametrize("peak_watts", [None, 31_200])
-def test_agents_beat_static_caps_through_a_kill_and_a_lost_meter(tmp_path, peak_watts):
+@pytest.mark.skipif(not TRACES.exists(), reason="the recorded traces are not beside this checkout")
+@pytest.mark.parametrize(
+    ("trace", "peak_watts"), [("training-and-idle", None), ("llm-and-training", 31_200)]
+)
+def test_agents_beat_static_caps_through_a_kill_and_a_lost_meter(tmp_path, trace, peak_watts):
     with ExitStack() as stack:
-        rack = TraceRack(tmp_path, stack, TRACE)
+        rack = TraceRack(tmp_path, stack, TRACES / f"{trace}.csv.gz")
         rack.form()
         rack.set_budget(24_960, peak_watts)
         rack.start_trace()
