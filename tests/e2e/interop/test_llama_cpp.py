@@ -59,7 +59,7 @@ def test_only_the_servers_gpu_keeps_a_reserve_and_its_latency_is_reported(tmp_pa
 
         def is_reserved():
             training, server = rack.power(NAMES[0])["devices"]
-            is_kept = 270 <= server["limit_watts"] < training["limit_watts"] - 50
+            is_kept = server["limit_watts"] >= max(270, training["limit_watts"] - 20)
             return is_kept and server["serving_reserve"] and not training["serving_reserve"]
 
         def has_latency():
