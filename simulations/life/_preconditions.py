@@ -124,8 +124,13 @@ def _fallback(life: Cluster, arguments: _Arguments) -> _Steps:
 
 
 def _site(life: Cluster, arguments: _Arguments) -> _Steps:
+    apply = f"apply-site {arguments['node']} together 0.6 0.7 15"
     if not life.domains:
-        yield f"apply-site {arguments['node']} together 0.6 0.7 15"
+        yield apply
+    if not life.domains:  # `site apply` refuses to remove a fallback that is in force
+        for name in {server.rack: name for name, server in life.servers.items()}.values():
+            yield f"remove-fallback {name}"
+        yield apply
     if arguments.get("domain") == "row:b" and "row:b" not in life.domains:
         arguments["domain"] = "row:a"
 
