@@ -102,7 +102,9 @@ def test_limit_with_yes_says_that_the_slowdown_is_not_predicted(machine, server)
 
 def test_slowdown_is_unknown_without_readings_and_needs_a_budget_plan(operator, server):
     plan = operator.plan_budget("r01", 9000)
-    assert operator.predict_slowdown(plan) == 0
+    # A cap of 2,500 W is 100 W above the node's lowest, so GPUs that demand 350 W get 211 W.
+    assert operator.predict_slowdown(plan) == pytest.approx(0.28, abs=0.01)
+    assert operator.predict_slowdown(operator.plan_budget("r01", 16_000)) == 0
     with pytest.raises(InvalidRequest, match="plan_budget"):
         operator.predict_slowdown(operator.plan_margin("r01", 0.05))
 
