@@ -28,7 +28,7 @@ expect() {    # EXIT_CODES PATTERN COMMAND
 }
 """
 PREDICTED = r"(?s)PREDICTED for rack r01.*?\s(3[5-9])\s+points\s+faster"
-REPORTED = r"work ran (3[5-9]|4[0-5]) points faster"
+REPORTED = r"work ran (4[1-5]) points faster"
 HIDDEN_DEMAND_POINTS = 6
 """The report rises by this much once the agent has seen the job draw 690 W, not the assumed 630."""
 TUTORIAL = (
@@ -82,7 +82,7 @@ def test_tutorial_and_migration_example_give_the_documented_results(tmp_path, ca
     print(output)  # for the failure report
     assert code == 0
     predicted, reported = (int(re.search(one, output)[1]) for one in (PREDICTED, REPORTED))
-    assert -4 <= reported - predicted <= 4 + HIDDEN_DEMAND_POINTS
+    assert abs(predicted + HIDDEN_DEMAND_POINTS - reported) <= 4
     assert "The site's own GPU limits stay in force on n1, n2 and n3" in output
     assert "is 5,000 W with a peak of 6,000 W" in output
     assert "Stored power_settle" in output
