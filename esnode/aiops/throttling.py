@@ -114,13 +114,16 @@ def clock_findings(
 
 
 def _lowered_by(uuid: str, history: Sequence[Observation]) -> str:
-    """Return the source of a GPU's limit. A calibration's last limit briefly outlives its claim."""
+    """Return what set a GPU's limit. After a claim ends, its limit stays until the next write."""
     now = history[-1].gpus[uuid]
+    if now.limit_source != "rack":
+        return now.limit_source
     for observation in reversed(history):
         sample = observation.gpus.get(uuid)
         if sample is None or sample.limit_watts != now.limit_watts:
             break
-        if (sample.limit_source, now.limit_source) == ("calibration", "rack"):
+        # A restarted agent reports its own limit as "other" until it has written one.
+        if sample.limit_source in _LIMIT_SOURCES.keys() - {"rack", "other"}:
             return sample.limit_source
     return now.limit_source
 

@@ -205,8 +205,18 @@ def test_further_drop_with_the_same_cause_ends_the_earlier_incident():
     assert (first.ended_ms, second.ended_ms) == (second.timestamp_ms, None)
 
 
-def test_limit_left_by_a_finished_calibration_is_not_blamed_on_the_budget():
+@pytest.mark.parametrize(
+    ("claim", "expected"),
+    [
+        ("calibration", "by `esnode power calibrate`"),
+        ("policy", "by an efficiency policy"),
+        ("job", "by the job's own request"),
+        ("emergency", "by the rack's emergency throttle"),
+        ("other", "by the rack's power budget"),
+    ],
+)
+def test_limit_that_outlives_its_cause_is_not_blamed_on_the_budget(claim, expected):
     low = {"tokens_per_second": 400, "clock_hertz": 8e8, "limit_watts": 200, "draw_watts": 200}
-    during, after = (low | {"limit_source": source} for source in ("calibration", "rack"))
+    during, after = (low | {"limit_source": source} for source in (claim, "rack"))
     (incident,) = analyse((6, during), (60, after), step=2)
-    assert "by `esnode power calibrate`" in incident.causes[0].evidence
+    assert expected in incident.causes[0].evidence
