@@ -21,6 +21,13 @@ def job_state(job: Row) -> str:
     )
 
 
+def _state_with_reason(job: Row, template: str) -> str:
+    """Fill `template` with a job's state and reason, unless one of them says it all."""
+    state = job_state(job)
+    reason = str(job["reason"] or state)
+    return reason if reason.startswith(state) else template.format(state, reason)
+
+
 JOB_COLUMNS = (
     fields.text(
         "JOB", lambda job: job["id"] if job.get("scheduler") else job["id"][-SHORT:], keeps=4

@@ -6,6 +6,7 @@ from math import inf
 from cluster.base.structs import replace
 from cluster.rack._feeds import FALLBACK_ID
 from cluster.rack.conditions import Condition, ConditionKind, Severity
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_schedule import levels
 from cluster.rack.rebalancing import DEADBAND_WATTS_MIN, ROW_ALIVE_SECONDS
 from esnode.inputs.errors import shortened_list
@@ -23,11 +24,18 @@ _RECOVERY_SECONDS = 15.0
 """GPU limits stay low for a while after a temporary limit ends."""
 
 
+def _capping_domain(power: PowerController) -> DomainConfig | None:
+    """Return the domain that sets the node's cap, which by default is its rack."""
+    state = power.deps.rack_state
+    key = power.governor.power.binding_domain(power.deps.clock()) if power.governor else None
+    return state.domain_configs.get(key) if key else state.rack_config
+
+
 def temporary_limit_of(power: PowerController) -> str:
     """Describe the limit on the domain that sets the node's cap; empty without one."""
-    rack, status = power.deps.rack_state.rack_config, power_status_of(power)
-    key = power.governor.power.binding_domain(power.deps.clock()) if power.governor else None
-    if not (key := key or (rack.domain_id if rack else None)) or key not in status.charters:
+    config = _capping_domain(power)
+    status = power_status_of(power)
+    if config is None or (key := config.domain_id) not in status.charters:
         return ""
     domain = describe_domain(status, key)
     if not (in_force := domain.get("limit")):
@@ -44,11 +52,9 @@ def temporary_limit_of(power: PowerController) -> str:
 
 def recent_limit_source(power: PowerController, now_unix_seconds: float) -> str:
     """Return what bounds the node's cap: ``temporary``, ``fallback`` or, for a budget, ``rack``."""
-    state = power.deps.rack_state
-    key = power.governor.power.binding_domain(power.deps.clock()) if power.governor else None
-    if (config := state.domain_configs.get(key) if key else state.rack_config) is None:
+    if (config := _capping_domain(power)) is None:
         return "rack"
-    limits = state.domain_limits.get(config.domain_id, ())
+    limits = power.deps.rack_state.domain_limits.get(config.domain_id, ())
     since = now_unix_seconds - _RECOVERY_SECONDS
     if not (by_id := levels(limits, config.budget_watts, since, now_unix_seconds)):
         return "rack"
