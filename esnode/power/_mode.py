@@ -20,7 +20,7 @@ CAP_NOT_ENFORCED = (
 )
 _FLOOR_TOO_LOW = (
     "this node cannot be capped below {lowest} W, but its slot's floor is {floor} W; raise it with "
-    "`esnode power slot set RACK SLOT --floor {lowest}W`"
+    "`esnode power slot set {slot} --floor {lowest}W`"
 )
 
 
@@ -71,6 +71,8 @@ class NodeFacts:
     device_fault: str = ""
     disk_error: str = ""
     floor_watts: int = 0
+    slot_arguments: str = "RACK SLOT"
+    """Names the node's slot in a command."""
     lowest_watts: int = 0
     """The lowest enforceable cap, if the wanted cap is below it; otherwise 0."""
 
@@ -126,7 +128,9 @@ def governed_fault(facts: NodeFacts) -> str:
     if not facts.cap_problem:
         return ""
     if facts.lowest_watts and facts.floor_watts and not facts.device_fault:
-        return _FLOOR_TOO_LOW.format(lowest=facts.lowest_watts, floor=facts.floor_watts)
+        return _FLOOR_TOO_LOW.format(
+            lowest=facts.lowest_watts, floor=facts.floor_watts, slot=facts.slot_arguments
+        )
     return facts.device_fault
 
 

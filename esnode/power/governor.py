@@ -44,6 +44,7 @@ from cluster.rack.power_effects import (
 from cluster.rack.units import PowerDomainId
 from esnode.power._handover import Handover
 from esnode.power._mode import NOT_SET, Budget
+from esnode.power.admin._floors import slot_of
 from esnode.power.dependencies import PowerDependencies, log
 from esnode.power.enforce.cap_link import REBALANCE_SECONDS, CapLink
 from esnode.power.enforce.cap_writer import CapWriter
@@ -153,6 +154,9 @@ class PowerGovernor:
         """Run until cancelled or a restart is needed."""
         deps, now = self._deps, self._deps.clock()
         deps.record(budget=Budget.GOVERNED, cap_problem=NOT_SET, floor_watts=self._slot_floor or 0)
+        if place := slot_of(deps.rack_state.rack_config, self._node_id):
+            rack, slot, _ = place
+            deps.record(slot_arguments=f"{rack} {slot}")
         log.info("power_governed", rack=self._domain_id, floor_watts=self.floor_watts)
         with self._scope:
             async with trio.open_nursery() as nursery:

@@ -92,6 +92,21 @@ def lowest_budget_watts(charter: DomainConfig) -> int:
     return charter.layout.lowest_budget_watts
 
 
+def _lowest_enforceable_watts(config: DomainConfig, machines: Sequence[InventoryNode]) -> int:
+    """Return the lowest budget once every floor has been raised to its node's lowest cap."""
+    lowest = {node.node_id: ceil(node.lowest_watts or 0) for node in machines}
+    needed = {
+        slot.name: lowest.get(slot.node_id, 0)
+        for slot in config.slots
+        if slot.node_id and not slot.is_static
+    }
+    slots = tuple(
+        replace(slot, floor_watts=max(slot.floor_watts, needed.get(slot.name, 0)))
+        for slot in config.layout.slots
+    )
+    return replace(config.layout, slots=slots).lowest_budget_watts
+
+
 def oversized_notes(
     watts: int, slots: Sequence[Slot], machines: Sequence[InventoryNode], noun: str = "rack"
 ) -> list[str]:
@@ -136,6 +151,11 @@ def plan_budget(
         if replace(charter.layout, pending={}).lowest_budget_watts < lowest:
             cancel = f"esnode power slot cancel {domain_argument(charter.domain_id)}"
             advice = f". That includes a pending change; `{cancel}` drops it"
+        if (enforceable := _lowest_enforceable_watts(charter, machines)) > lowest:
+            advice += (
+                ". Some nodes cannot be capped as low as their floors, so you need at least "
+                f"{watts_text(enforceable)}"
+            )
         raise _FloorsDoNotFit(
             f"a budget of {watts_text(watts)} is too low: floors and static loads of "
             f"{charter.domain_id} total {watts_text(floors)}; with {margin} margin the minimum is "

@@ -29,6 +29,10 @@ BOOT_STATES = {
     "floor too low": (
         BOOTING | {"floor_watts": 1310, "lowest_watts": 3700}, Mode.GOVERNED, "--floor 3700W",
     ),
+    "floor of a named slot too low": (
+        BOOTING | {"floor_watts": 1310, "lowest_watts": 3700, "slot_arguments": "r01 u02"},
+        Mode.GOVERNED, "`esnode power slot set r01 u02 --floor 3700W`",
+    ),
     "no network yet": (EXPECTED, Mode.GOVERNED, "not connected"),
     "no network or a wrong clock": (CAPPED, Mode.GOVERNED, OPEN),
     "cap settling": (BOOTING, Mode.GOVERNED, NOT_SET),
