@@ -27,6 +27,7 @@ def render_limit_report(report: LimitReport, width: int | None) -> str:
         table(_HEADER, _rows(report), right=_NUMBERS),
         "\n".join(f"! {cause}" for cause in _causes(report)),
         _legend(report),
+        *_caveats(report),
     ]
     return "\n\n".join(filter(None, blocks))
 
@@ -37,7 +38,8 @@ def limit_page(report: LimitReport) -> "Page":
 
     racks, (title, terms) = report["racks"], _head(report)
     verdict = f"{sum(rack['is_met'] is True for rack in racks)} of {len(racks)} racks met the limit"
-    page = html.Page(f"Power limit {title}", [f"{verdict} of {terms}.", *_causes(report)])
+    summary = [f"{verdict} of {terms}.", *_causes(report), *_caveats(report)]
+    page = html.Page(f"Power limit {title}", summary)
     for record in _records(report):
         draws: list[tuple[float, float | None]] = []
         for at, _, watts in record["points"]:
@@ -81,6 +83,12 @@ def _rows(report: LimitReport) -> list[list[str]]:
 def _causes(report: LimitReport) -> list[str]:
     racks = report["racks"]
     return [f"{rack['rack']}: {cell_text(cause)}" for rack in racks for cause in rack["causes"]]
+
+
+def _caveats(report: LimitReport) -> list[str]:
+    if report.get("is_provisional"):
+        return ["These figures are provisional until a few seconds after the limit ends."]
+    return []
 
 
 def _legend(report: LimitReport) -> str:

@@ -110,13 +110,12 @@ def report(
         "schema": "esnode.power_limit_report/1",
         "limit": limit,
         "racks": racks,
+        "is_provisional": _is_provisional(limit, records, unix_seconds()),
     }
     if as_json:
         echo(json.dumps(document, indent=2))
     else:
         echo(render_limit_report(document, terminal_width()))
-        if _is_provisional(limit, records, unix_seconds()):
-            echo(f"These figures are provisional until {_FINAL_SECONDS} s after the limit ends.")
     write_html(ctx, lambda: limit_page(document))
     ctx.exit(0 if all(rack["is_met"] for rack in racks) else EXIT_DEGRADED)
 

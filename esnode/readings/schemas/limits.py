@@ -87,3 +87,5 @@ class LimitReport(TypedDict):
     schema: str
     limit: LimitDocument
     racks: list[RackLimitReport]
+    is_provisional: NotRequired[bool]
+    """The figures can still change, because the limit is active or has only just ended."""

@@ -315,6 +315,18 @@ def test_report_is_provisional_until_shortly_after_the_end(seconds, expected):
     assert _is_provisional(limit, [record], NOW + seconds) == expected
 
 
+@pytest.mark.parametrize("is_provisional", [True, False])
+def test_text_and_page_both_mark_provisional_figures(is_provisional):
+    report = {
+        "limit": describe_limit(rack_limit((Period(NOW, 20),)).limit, NOW + 10),
+        "racks": [report_rack("r01", record_of([500] * 20, is_announced=False), "n1")],
+        "is_provisional": is_provisional,
+    }
+
+    assert ("provisional" in render_limit_report(report, 80)) == is_provisional
+    assert ("provisional" in limit_page(report).render(NOW)) == is_provisional
+
+
 @pytest.mark.parametrize(
     ("seconds", "source"), [(10, "temporary"), (21, "temporary"), (60, "rack")]
 )
