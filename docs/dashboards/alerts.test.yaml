@@ -190,6 +190,17 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuOverheating",severity="warning",uuid="slowed"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuFailureRisk",severity="warning",uuid="worn"}'}
 
+  - name: a controller that stopped at its hourly limit alerts, and one that only observes does not
+    interval: 1m
+    input_series:
+      - {series: 'esnode_node_condition{kind="rate_limited",severity="info",instance="a"}', values: 1x10}
+      - {series: 'esnode_node_condition{kind="observe",severity="info",instance="b"}', values: 1x10}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeControllerRateLimited",severity="warning",kind="rate_limited",instance="a"}'}
+
   - name: a freeze alerts once when it lasts, and for each node that cannot complete it
     interval: 1m
     input_series:

@@ -210,6 +210,14 @@ groups:
           summary: "{{ $labels.instance }} is held at its floor, because its power ledger is lost or outdated."
           runbook: Run `esnode power reset RACK`.
 
+      - alert: EsnodeControllerRateLimited
+        expr: esnode_node_condition{kind="rate_limited"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A controller on {{ $labels.instance }} would act, but stopped at its hourly limit."
+          runbook: "`esnode control status` names the controller. Fix the cause, then run `esnode control resume`."
+
       - alert: EsnodeFrozen
         expr: count by (job) (esnode_node_condition{kind="frozen"}) > 0
         for: 12h
