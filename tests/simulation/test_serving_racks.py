@@ -142,3 +142,16 @@ def test_every_minute_stays_within_the_budget_when_servers_wake_repeatedly(perio
     load, fault = pulsing(period), "loans late and repeated"
     ratio = run_under_a_peak(load, 2, fault, METERS[1], 160, peak_ratio)[1]
     assert ratio <= 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("meter", METERS)
+@pytest.mark.parametrize("peak_ratio", [1.25, 2.0])
+def test_every_minute_stays_within_the_budget_when_the_first_load_ends(peak_ratio, meter):
+    """An agent that has seen only one load can underestimate a lower one, and lend too much."""
+
+    def ending(at, gpu):
+        return 700 if at < 40 else 120
+
+    ratio = run_under_a_peak(ending, 1, "none", meter, peak_ratio=peak_ratio)[1]
+    assert ratio <= 1
