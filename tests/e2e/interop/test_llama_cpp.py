@@ -59,7 +59,8 @@ def test_only_the_servers_gpu_keeps_a_reserve_and_its_latency_is_reported(tmp_pa
 
         def is_reserved():
             training, server = rack.power(NAMES[0])["devices"]
-            is_kept = server["limit_watts"] >= max(270, training["limit_watts"] - 20)
+            busy_watts = training["limit_watts"]
+            is_kept = max(270, busy_watts - 20) <= server["limit_watts"] <= busy_watts + 20
             return is_kept and server["serving_reserve"] and not training["serving_reserve"]
 
         def has_latency():
