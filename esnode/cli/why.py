@@ -42,9 +42,10 @@ _NODE_SHORTFALL = (
     "nearly all the power that they could use."
 )
 _KEPT_WATTS = (
-    "Model servers keep their watts while idle, and paused jobs for five minutes, also on other "
-    "nodes. To use those watts, give the budget a peak (`esnode power budget set --peak`), or set "
-    '`power_serving_reserve = "off"` on those nodes, which slows their bursts.'
+    "Any model server under this budget keeps its watts while idle, and a paused job for five "
+    'minutes. To use those watts, set `power_serving_reserve = "off"` where they run, which slows '
+    "their bursts. Nodes with a power meter can instead use a peak "
+    "(`esnode power budget set --peak`)."
 )
 _FEED_FIRST = "Restore the feed or its meter; see `esnode cluster alerts`."
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."

@@ -13,7 +13,7 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, note, now_unix_seconds, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator, print_result
-from esnode.cli.shared.text import echo
+from esnode.cli.shared.text import echo, fitted
 from esnode.sdk._errors import TimedOut
 
 
@@ -126,9 +126,8 @@ def add(
         predicts=dry_run or not is_sure,
         remarks=plan.notes,
     )
-    echo(
-        "\n".join((preview, *(f"! {line}" for line in plan.shortfalls))), err=as_json or not dry_run
-    )
+    lines = (preview, *(f"! {line}" for line in plan.shortfalls))
+    echo(fitted("\n".join(lines), indent=2), err=as_json or not dry_run)
     if not dry_run:
         confirm("Add this limit?", is_sure=is_sure)
         seconds = 0.0 if plan.shortfalls else seconds_of("--wait", wait)

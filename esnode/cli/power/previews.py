@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from cluster.rack.ledger.commands import MILLION, JoinCommand
 from cluster.rack.ledger.layout import change_text
 from esnode.cli.power.text import change_of, figures, name_or, sentence_list, whole_watts
-from esnode.cli.shared.text import UNKNOWN, table
+from esnode.cli.shared.text import UNKNOWN, fitted, table
 from esnode.power.admin.quantities import percent_text, watts_text
 from esnode.sdk._text import parked_warnings
 
@@ -206,4 +206,4 @@ def _notes(notes: tuple[str, ...]) -> str:
 
 
 def _page(*blocks: str) -> str:
-    return "\n\n".join(block for block in blocks if block)
+    return fitted("\n\n".join(block for block in blocks if block), indent=2)

@@ -75,8 +75,9 @@ def _own(document: NodePowerStatus, style: TableStyle) -> str:
         # The grade counts a cap once it is read back; the gate also waits for the draw to settle.
         is_counted = all(domain["grade"] != "C" for domain in document["currencies"])
         state = "settling" if is_counted and gate["reason"] == NOT_SET else "not enforcing"
+    label = "no budget" if state == "ungoverned" else state
     parts = [
-        f"NODE {cell_text(document['node'])}  {style.paint(state, STATE_WORDS.get(state, state))}",
+        f"NODE {cell_text(document['node'])}  {style.paint(label, STATE_WORDS.get(state, state))}",
     ]
     if is_governed:
         draw, in_force = (

@@ -231,6 +231,18 @@ def test_budget_preview_lists_nodes_that_would_be_parked(
     assert "not enough power: u01 would be parked" in result.stdout
 
 
+def test_budget_preview_fits_the_terminal(machine, agent, monkeypatch):
+    found(machine, agent)
+    command = "budget", "set", "r01", "6500", "--dry-run"
+    piped = machine.power(*command).stdout
+    monkeypatch.setattr("esnode.cli.shared.text.terminal_width", lambda: 80)
+
+    shown = machine.power(*command).stdout
+
+    assert max(map(len, shown.splitlines())) <= 80 < max(map(len, piped.splitlines()))
+    assert shown.split() == piped.split()
+
+
 def test_a_fork_is_settled_by_the_next_budget_and_stays_settled(
     machine: Machine, agent: PretendedAgent
 ) -> None:

@@ -75,7 +75,7 @@ def test_shadow_status_does_not_call_existing_static_caps_free():
 def test_status_without_budget_suggests_budget_set() -> None:
     shown = render(power_document(), WIDE)
 
-    assert shown.startswith("NODE gpu-01  ungoverned\n")
+    assert shown.startswith("NODE gpu-01  no budget\n")
     assert "rack r01 has no power budget" in shown
     assert "esnode power budget set" in shown
 
