@@ -186,6 +186,7 @@ def _init_summary(
             "  esnode cluster join < token",
         ]
         return "\n".join(lines)
+    keys_again = keys_again or f" --cluster {cluster['name']}"
     lines += [
         f"  {machine} is its node {node['name']} ({node['id'][:8]}) in rack {node['rack']}",
         *([f"  {document['detail']}"] if document["detail"] else []),

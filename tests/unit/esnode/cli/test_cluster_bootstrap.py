@@ -38,7 +38,7 @@ def test_init_creates_keys_and_the_first_node(machine: Machine) -> None:
     assert (own.identity.name, own.identity.rack) == ("gpu-01", "r07")
     assert own.identity.rights.terms.may_found
     assert f"cluster lab ({operator.authority.cluster_id.short}) created" in result.output
-    assert "  esnode cluster invite --rack r07 --ttl 24h" in result.output
+    assert "  esnode cluster invite --rack r07 --ttl 24h --cluster lab\n" in result.output
 
 
 def test_init_prints_next_steps_with_the_given_directories(
