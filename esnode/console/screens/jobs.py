@@ -148,6 +148,8 @@ def _migrations(view: View) -> Table:
                     "state": step_text(step, row.get("cause", "")),
                 }
                 rows.append(row | shown)
+    if len(cluster.get("nodes", ())) == 1:
+        rows = [row for row in rows if not _stays_capped(row)]
     rows.sort(key=lambda row: ("began_at" not in row, row.get("began_at") or ""), reverse=True)
     return Table(
         "Migrations",
@@ -160,10 +162,13 @@ def _migrations(view: View) -> Table:
     )
 
 
+def _stays_capped(row: Row) -> bool:
+    """Whether a job merely stays on a power-capped node, which is no problem."""
+    return bool(row["state"] == "blocked" and row.get("cause") == Cause.SHORTAGE.word)
+
+
 def _migration_level(row: Row) -> str:
-    """A job that stays on a power-capped node is no problem."""
-    is_capped = row["state"] == "blocked" and row.get("cause") == Cause.SHORTAGE.word
-    return "info" if is_capped else level_of(row["state"])
+    return "info" if _stays_capped(row) else level_of(row["state"])
 
 
 def _without_repeats(rows: list[Document]) -> list[Document]:

@@ -401,6 +401,15 @@ def test_processes_show_the_name_and_user_of_their_job(backend):
     assert {"ada", "train"} <= set(line_of(drawn(backend, "gpu"), "4242").split())
 
 
+@pytest.mark.parametrize(("cause", "is_listed"), [("power", False), ("drain", True)])
+def test_lone_node_lists_no_blocked_migration_for_a_power_cap(backend, cause, is_listed):
+    cluster = backend.documents["/v1/cluster"]
+    cluster["nodes"] = [node for node in cluster["nodes"] if node["is_asked"]]
+    backend.documents["/v1/migrations"] = {"held": [{"job": "job1", "cause": cause}]}
+
+    assert any("blocked" in line for line in drawn(backend, "jobs")) == is_listed
+
+
 def test_migrations_are_named_and_aborted_ones_do_not_pile_up(backend):
     cancelled = {"id": "job2", "state": "stopped", "is_cancelled": True, "submitted_at": None}
     backend.documents["/v1/cluster/jobs"]["jobs"] = [JOB | {"name": "train"}, JOB | cancelled]
