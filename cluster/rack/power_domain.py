@@ -593,12 +593,20 @@ class PowerDomain:
         if watts == 0 or watts > self.cover_watts or self.cover_watts - watts > COVER_WATTS_MIN:
             self.cover_watts = watts
 
-    def _coverage(self, known_for_seconds: float, now: float) -> int:
+    def _coverage(
+        self, known_for_seconds: float, now: float, awaited: Container[NodeId] = ()
+    ) -> int:
         row, state = self.ledger.row(now), self.ledger.state
         if self.config is None or row is None or self.limits.is_covering:
             return 0
         return self.rebalancer.coverage(
-            row, state.members, self.config.budgets, known_for_seconds, now, last_in=state.last_in
+            row,
+            state.members,
+            self.config.budgets,
+            known_for_seconds,
+            now,
+            last_in=state.last_in,
+            awaited=awaited,
         )
 
     def acknowledge_covered(self, bound_watts: int | None, now: float) -> None:
@@ -609,7 +617,11 @@ class PowerDomain:
         ledger = self.ledger
         if self.covered_changes == ledger.acknowledged or bound_watts is None:
             return
-        cover_watts = self._coverage(math.inf, now)
+        if ledger._is_within_pending_floor:
+            bound_watts = 0
+        # A change is never committed without the nodes whose floors it raises.
+        awaited = self.config._floor_raises() if self.config else ()
+        cover_watts = self._coverage(math.inf, now, awaited)
         if cover_watts <= self.cover_watts and bound_watts <= ledger.allowance_watts - cover_watts:
             self.covered_changes = ledger.acknowledged
 

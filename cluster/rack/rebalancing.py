@@ -337,13 +337,14 @@ class Rebalancer:
         now: float,
         *,
         last_in: Mapping[NodeId, int],
+        awaited: Container[NodeId] = (),
     ) -> int:
         """Return the local cap reduction that compensates for nodes on an older, larger budget.
 
         Until a node confirms the newest of `versions`, its shares may be valued at any version
         since the last it confirmed. Confirmed nodes absorb the excess in proportion to their
         shares. Live nodes get `GRACE_SECONDS` from when the local node learned of the newest
-        version.
+        version. That grace does not end for `awaited` nodes.
         """
         newest = _newest(versions)
         if newest is None:
@@ -355,7 +356,7 @@ class Rebalancer:
             if node_id == own_row.node_id or node_id in self._observers:
                 continue
             row = self._rows.get(node_id)
-            has_grace = waits and self.is_alive(node_id, now)
+            has_grace = (waits or node_id in awaited) and self.is_alive(node_id, now)
             if (
                 row is not None
                 and row.epoch == own_row.epoch

@@ -15,6 +15,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import change_text
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import shortened_list
+from esnode.power.admin._floors import needed_floors
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.admin.errors import raise_if_any
 from esnode.power.admin.inventory import InventoryDomain, find_domain, read_domains
@@ -95,9 +96,35 @@ def plan_slot(
         raise InvalidRequest(f"slot {name} exists, and only a new static slot can name a node")
     else:
         slot = _resized_slot(context, config, name, watts, is_static=is_static)
-    return _plan_everywhere(
-        session, context, ChangePrepared(currency=config.domain_id, slots=(slot,))
+    others = _floors_to_raise_with(context, config, slot)
+    change = ChangePrepared(currency=config.domain_id, slots=(slot, *others))
+    plan = _plan_everywhere(session, context, change)
+    if not others:
+        return plan
+    note = (
+        f"the floors of {shortened_list([other.name for other in others])} are also too low and "
+        "rise too, because the budget has no room to raise one floor at a time"
     )
+    effect = replace_fields(plan.effect, notes=(*plan.effect.notes, note))
+    return replace(plan, warnings=(*plan.warnings, note), effect=effect)
+
+
+def _floors_to_raise_with(
+    context: PowerContext, config: DomainConfig, slot: Slot
+) -> tuple[Slot, ...]:
+    """Return the other floors that must rise, so that their nodes can acknowledge this raise."""
+    needed = needed_floors(config, context.machines)
+    others = tuple(other for other in needed if other.name != slot.name)
+    if others == needed:
+        return ()
+    floors = {present.name: present.floor_watts for present in config.slots}
+    # Until the commit, the slot is charged its new floor while its node still asks for shares.
+    watts = sum(raised.floor_watts - floors[raised.name] for raised in (slot, *needed))
+    has_room = all(
+        watts <= replace_fields(domain.layout, pending={}).shared_watts(domain.limit_watts)
+        for domain in (config, *configs_above(context, config))
+    )
+    return () if has_room else others
 
 
 def _static_node(

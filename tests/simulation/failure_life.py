@@ -1,6 +1,7 @@
 """One ordinary failure in a busy rack, with whole agents in virtual time. Run like `feed_life`."""
 
 import os
+import re
 import sys
 import tempfile
 import traceback
@@ -293,6 +294,34 @@ def way_back():
     rack.hold(1600)
     restart(is_observing=True)
     assert not any(open_gates())
+
+
+def raised_reserve(count, raised, domain="r01"):
+    """The first `raised` nodes outgrow their floors. The printed advice repairs the rack."""
+    rack = BusyRack(int(count))
+    budget_watts = 800 * int(count)
+    rack.signed(f"power budget set r01 {budget_watts}")
+    if domain != "r01":
+        rack.signed(f"power budget set {domain} {budget_watts} --racks r01")
+    rack.wait(5)
+    for server in list(rack.servers.values())[: int(raised)]:
+        server.stop()
+        server.settings = (server.settings() | {"power_rest_watts": "1200"}).copy
+        rack.life.start(server)
+    rack.wait(15)
+    advice = re.search(r"`esnode (power slot set r01 u01 [^`]+)`", rack.text("power status"))[1]
+    refusal = rack.signed("power budget set r01 100", exit_code=1)
+    budget_watts = int(re.search(r"minimum is ([\d,]+) W", refusal)[1].replace(",", ""))
+    for name in sorted({"r01", domain}):
+        rack.signed(f"power budget set {name} {budget_watts} --wait 0s")
+    rack.wait(15)
+
+    rack.signed(advice)
+
+    rack.hold(budget_watts)
+    rack.wait(15)
+    assert not rack.life.config("r01").layout.pending
+    assert all("jobs may start" in rack.text("power status", name) for name in rack.servers)
 
 
 def main(scenario, *arguments):

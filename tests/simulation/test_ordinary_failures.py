@@ -53,3 +53,10 @@ def test_plan_lifts_a_bound_only_on_request(scenario):
 
 def test_shadow_mode_works_again_after_a_removal():
     run("way_back")
+
+
+@pytest.mark.parametrize(
+    "case", ["1 1", "3 2", *slow_cases(["3 1", "3 3", "3 1 row:a", "3 3 row:a"])]
+)
+def test_floors_can_be_raised_under_the_lowest_budget(case):
+    run("raised_reserve", *case.split())

@@ -132,6 +132,21 @@ class DomainConfig:
         resets = (record for record in self.retired if record.reset_tokens is not None)
         return max(resets, key=lambda record: record.epoch, default=None)
 
+    def _floor_raises(self) -> dict[NodeId, int]:
+        """Return the watts that the pending change adds to each node's floor.
+
+        Empty if several are pending, because one could be committed and another cancelled.
+        """
+        if len(self.layout.pending) != 1:
+            return {}
+        (change,) = self.layout.pending.values()
+        floors = {slot.name: slot.floor_watts for slot in change.slots}
+        return {
+            slot.node_id: floors[slot.name] - slot.floor_watts
+            for slot in self.slots
+            if slot.node_id is not None and floors.get(slot.name, 0) > slot.floor_watts
+        }
+
     def waiting_for(
         self, change_id: str, acknowledged: Mapping[NodeId, Container[str]]
     ) -> tuple[NodeId, ...]:

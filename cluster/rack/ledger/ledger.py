@@ -17,6 +17,8 @@ Guarantee: the enforced caps above the floors, summed over the domain, never exc
   powered node may still be using.
 * I5, layout changes. A prepared change is acknowledged only when its record and its lower budget
   are durable and the hardware has settled under them, so no restart restores the higher cap.
+  A node that cannot go that low acknowledges a change that raises its floor to at least its cap.
+  It does not report that it complies, so peers still cover for it if the change is cancelled.
 * An unreachable node keeps its shares until an operator confirms that it is off (`closing`).
 * A disk rollback breaks I1 and is locally undetectable. A restarted node therefore raises no cap
   and transfers nothing until live peers report their records (`rollback_detection`). This is not a
@@ -353,18 +355,28 @@ class Ledger:
             version = account.state.version
             if account.pending_state.complied != version and account.decreed == version:
                 account.persist(Complied(version=version))
+        if account.state.is_open and (is_low or self._is_within_pending_floor):
             self._acknowledge_changes()
         self._is_known_low = self._is_known_low or is_low
         if self._is_known_low and account.state.epoch is not None:
             self._transfers.send_due(partial(self._row, now), now)
         return account.drain()
 
+    @property
+    def _is_within_pending_floor(self) -> bool:
+        """Whether the cap cannot be lowered, but a pending raise of the floor covers all of it."""
+        if not self._transfers.is_refusing or self._config is None or self._bound_watts is None:
+            return False
+        raise_watts = self._config._floor_raises().get(self._account.state.node_id)
+        return raise_watts is not None and self._bound_watts <= raise_watts
+
     def _acknowledge_changes(self) -> None:
         """Acknowledge pending layout changes. Called only while the hardware is low enough."""
         config, state = self._config, self._account.state
         if config is None or config.changed_layout is None or not self._is_config_persisted:
             return
-        is_persisted = state.complied == state.version == self._account.decreed
+        has_room = state.complied == state.version or self._is_within_pending_floor
+        is_persisted = has_room and state.version == self._account.decreed
         if is_persisted and state.version.watts <= config.version.watts:
             self.acknowledged = tuple(config.layout.pending)
 

@@ -1,11 +1,13 @@
 """Explains a node's floor, and names the settings that change it."""
 
 from collections.abc import Sequence
+from math import ceil
 
 from cluster.base.ids import NodeId
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.domain_config import DomainConfig
-from esnode.power.admin.inventory import Document
+from esnode.power.admin.inventory import Document, InventoryNode
 from esnode.power.admin.proposal import ROUND_WATTS
 from esnode.power.admin.quantities import watts_text
 
@@ -27,6 +29,17 @@ def slot_of(config: DomainConfig | None, node_id: NodeId) -> tuple[str, str, int
             if slot.node_id == node_id:
                 return domain_argument(config.domain_id), slot.name, slot.floor_watts
     return None
+
+
+def needed_floors(config: DomainConfig, machines: Sequence[InventoryNode]) -> tuple[Slot, ...]:
+    """Return the slots whose nodes cannot be capped to their floors, at the floors they need."""
+    lowest = {node.node_id: ceil(node.lowest_watts or 0) for node in machines}
+    holders = set(config.holders)
+    return tuple(
+        Slot(name=slot.name, floor_watts=lowest[slot.node_id])
+        for slot in config.slots
+        if slot.node_id in holders and lowest.get(slot.node_id, 0) > slot.floor_watts
+    )
 
 
 def explain_floor(

@@ -14,10 +14,11 @@ from cluster.rack.domain_ids import (
     rack_domain_id,
 )
 from cluster.rack.fair_share import parked
-from cluster.rack.ledger.commands import MILLION, BudgetSet, Slot
+from cluster.rack.ledger.commands import MILLION, BudgetSet, ChangePrepared, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rows import PowerDemand
 from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, PowerDomainId
+from esnode.power.admin._floors import needed_floors
 from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.node_lookup import rack_of
@@ -92,21 +93,6 @@ def lowest_budget_watts(charter: DomainConfig) -> int:
     return charter.layout.lowest_budget_watts
 
 
-def _lowest_enforceable_watts(config: DomainConfig, machines: Sequence[InventoryNode]) -> int:
-    """Return the lowest budget once every floor has been raised to its node's lowest cap."""
-    lowest = {node.node_id: ceil(node.lowest_watts or 0) for node in machines}
-    needed = {
-        slot.name: lowest.get(slot.node_id, 0)
-        for slot in config.slots
-        if slot.node_id and not slot.is_static
-    }
-    slots = tuple(
-        replace(slot, floor_watts=max(slot.floor_watts, needed.get(slot.name, 0)))
-        for slot in config.layout.slots
-    )
-    return replace(config.layout, slots=slots).lowest_budget_watts
-
-
 def oversized_notes(
     watts: int, slots: Sequence[Slot], machines: Sequence[InventoryNode], noun: str = "rack"
 ) -> list[str]:
@@ -151,15 +137,14 @@ def plan_budget(
         if replace(charter.layout, pending={}).lowest_budget_watts < lowest:
             cancel = f"esnode power slot cancel {domain_argument(charter.domain_id)}"
             advice = f". That includes a pending change; `{cancel}` drops it"
-        if (enforceable := _lowest_enforceable_watts(charter, machines)) > lowest:
-            advice += (
-                ". Some nodes cannot be capped as low as their floors, so you need at least "
-                f"{watts_text(enforceable)}"
-            )
+        raised = ChangePrepared(currency=charter.domain_id, slots=needed_floors(charter, machines))
+        needed = charter.layout.applying(raised)
+        more_watts = needed.charged_watts - floors
+        more = f", and its nodes need {watts_text(more_watts)} more" if more_watts else ""
         raise _FloorsDoNotFit(
             f"a budget of {watts_text(watts)} is too low: floors and static loads of "
-            f"{charter.domain_id} total {watts_text(floors)}; with {margin} margin the minimum is "
-            f"{watts_text(lowest)}{advice}",
+            f"{charter.domain_id} total {watts_text(floors)}{more}; with {margin} margin the "
+            f"minimum is {watts_text(needed.lowest_budget_watts)}{advice}",
             node_ids=charter.holders,
         )
     support = {} if known is None else known.layout_support or {}
@@ -281,7 +266,7 @@ def _notes(
                 f"{name} cannot be capped below {watts_text(needed)}, more than its slot's floor. "
                 "With a lower cap it starts no jobs and the budget is not enforced; "
                 "run `esnode power slot set "
-                f"{domain_argument(config.domain_id)} {change.slot} --floor {needed}`"
+                f"{domain_argument(config.domain_id)} {change.slot} --floor {needed}W`"
             )
     if config.is_removed:
         return notes + _outsider_notes(config, machines)

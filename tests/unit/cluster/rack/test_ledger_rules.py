@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.rack.ledger.commands import ChangePrepared, Slot
 from cluster.rack.ledger.messages import AccountUpdate, Grant, Receipt, RollbackQuery
 from cluster.rack.ledger.state import (
     BudgetTaken,
@@ -389,3 +390,32 @@ def test_an_opened_account_is_written_with_members_and_budget() -> None:
 
     [entry] = [one for one in node.disk if isinstance(one, Opened)]
     assert (entry.members, entry.version.watts) == ((A, B, C), 1000)
+
+
+@pytest.mark.parametrize(
+    ("raises", "is_acknowledged"),
+    [
+        pytest.param({A: 600}, True, id="covers the cap"),
+        pytest.param({A: 599}, False, id="one watt short"),
+        pytest.param({B: 600}, False, id="another node's floor"),
+        pytest.param({A: 600, B: 10}, False, id="two pending changes"),
+    ],
+)
+def test_stuck_node_acknowledges_only_a_floor_that_covers_its_cap(raises, is_acknowledged):
+    log = founded_log()
+    node = opened(A, log)
+    complied = node.ledger.reported_version
+    node.bound(600)
+    node.take(node.ledger.refused(NOW))
+    for slot in log.charter.slots:
+        if slot.node_id in raises:
+            raised = Slot(name=slot.name, floor_watts=slot.floor_watts + raises[slot.node_id])
+            log.sign(ChangePrepared(currency=log.charter.domain_id, slots=(raised,)))
+
+    node.obey(log)
+    assert len(log.charter.layout.pending) == len(raises)
+    assert not node.ledger.acknowledged
+    node.keep_all()
+
+    assert bool(node.ledger.acknowledged) == is_acknowledged
+    assert node.ledger.reported_version == complied

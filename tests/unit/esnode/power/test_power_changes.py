@@ -106,15 +106,15 @@ def test_budget_plan_names_a_floor_that_is_below_the_nodes_lowest_cap() -> None:
 
     (note,) = (note for note in plan.notes if "cannot be capped" in note)
     assert note.startswith("gpu-02")
-    assert "`esnode power slot set r01 u02 --floor 1750`" in note
+    assert "`esnode power slot set r01 u02 --floor 1750W`" in note
 
 
-def test_refusal_adds_the_minimum_for_nodes_that_need_more_than_their_floors():
+def test_refusal_gives_the_minimum_for_nodes_that_need_more_than_their_floors():
     config = charter_of(founded())
     needed = config.slots[1].floor_watts + 970
     machines = (machine(1, lowest_watts=900), machine(2, lowest_watts=needed), machine(3))
 
-    with pytest.raises(PowerCommandError, match=r"minimum is 4,500 W.*need at least 5,470 W"):
+    with pytest.raises(PowerCommandError, match=r"nodes need 970 W more.*minimum is 5,470 W"):
         plan_budget(config, 4000, known=known(), machines=machines, settles=())
 
 
