@@ -61,12 +61,15 @@ def _records(report: LimitReport) -> list[LimitRecord]:
 def _head(report: LimitReport) -> tuple[str, str]:
     limit, records = report["limit"], _records(report)
     times = records[0] if records else limit
+    end = times["end_unix_seconds"]
+    if limit["state"] == "cancelled":  # a node's record learns of that a little later
+        end = min(end, limit["end_unix_seconds"])
     return (
         f"{limit['id']} ({limit['state']}): {cell_text(limit['reason'])}, by "
         f"{cell_text(limit['operator'])}",
         f"{long_watts(sum(limit['rack_watts'].values()))}"
         f"{' as the mean of each minute,' if limit.get('is_mean') else ''} from "
-        f"{utc_text(times['start_unix_seconds'])} until {utc_text(times['end_unix_seconds'])}",
+        f"{utc_text(times['start_unix_seconds'])} until {utc_text(end)}",
     )
 
 

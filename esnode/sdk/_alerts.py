@@ -50,7 +50,8 @@ _NEXT_STEPS = {
         "shows each node's draw."
     ),
     "rack-caps-over-budget": _POWER,
-    "rack-unprotected": "Repair each node without a confirmed cap, and start any stopped agent; "
+    "rack-unprotected": "`esnode power status` on each node without a confirmed cap names the "
+    "cause. Start any stopped agent, and "
     "give a new node a slot with `esnode power join`. A node in shadow mode needs no repair.",
     "rack-shadow-mode": "`esnode report` predicts the gain. To enforce, set power_control = "
     '"enforce" for rack {rack} in esnode_config (Ansible) or config.extra (Helm), and deploy.',

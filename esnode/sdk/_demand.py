@@ -89,6 +89,8 @@ class _Node:
     get: Callable[..., dict[str, Any]]
     cap: dict[str, Any] = field(default_factory=dict)
     gpus: list[dict[str, Any]] = field(default_factory=list)
+    draw_watts: float | None = None
+    """The whole node's draw when `gpus` were read. The gossiped figure is older."""
     recording: Recording = field(default_factory=dict)
     metered: dict[int, float] = field(default_factory=dict)
     """The node's recorded draw."""
@@ -190,6 +192,7 @@ def _read_present(node: _Node) -> None:
         power = node.get("/v1/power", schema="esnode.power/")
         with parsing_response(node.machine.name):
             node.cap = {key: power["cap"][key] for key in ("lowest_watts", "highest_watts")}
+            node.draw_watts = power["cap"].get("draw_watts")
             node.is_calibrated = power["cap"].get("is_calibrated")
             node.is_diskless = bool(power["cap"].get("is_diskless"))
             node.is_persistence_off = bool(power["cap"].get("is_persistence_off"))
@@ -295,12 +298,13 @@ def _job_key(machine: InventoryNode, labels: Mapping[str, str]) -> str:
 def _meter_line(node: _Node) -> MeterLine | None:
     if node.machine.draw_watts is None or node.machine.is_draw_estimated:
         return None
+    present_watts = node.draw_watts or node.machine.draw_watts
     gpus = node.recording.values()
     pairs = [
         (sum(samples[at].draw_watts for samples in gpus), watts)
         for at, watts in node.metered.items()
         if all(at in samples for samples in gpus)
-    ] or [(sum(gpu["draw_watts"] for gpu in node.gpus), node.machine.draw_watts)]
+    ] or [(sum(gpu["draw_watts"] for gpu in node.gpus), present_watts)]
     return fit_meter(*zip(*pairs, strict=True))
 
 

@@ -154,7 +154,8 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
             "shared",
             long_watts(domain.get("shared_watts"), style.units),
             f"after {words} margin and "
-            f"{long_watts(domain.get('floors_watts'), style.units)} of floors",
+            f"{long_watts(domain.get('floors_watts'), style.units)} of floors"
+            + ("; less during the limit" if limit else ""),
         ),
         (
             "caps",
@@ -219,7 +220,7 @@ def _prediction(domain: Mapping[str, Any]) -> list[tuple[str, str, str]]:
         kept = percent(limits["kept_slowdown_ratio"])
         lifted = percent(limits["lifted_slowdown_ratio"])
         return [
-            ("slowdown", f"{present}%", f"today, under your own GPU limits{assumption}"),
+            ("slowdown", f"{present}%", f"at this moment, under your own GPU limits{assumption}"),
             ("", f"{kept}%", "predicted, if those limits stay"),
             ("", f"{lifted}%", "predicted, with power_raise_limits = true"),
         ]

@@ -133,6 +133,8 @@ def present_slowdowns(
 
 def _compared(before: Setting, after: Setting, demands: Demands, *, is_full: bool) -> list[str]:
     old, new = (_cells(predict_setting(setting, demands, is_full)) for setting in (before, after))
+    if new == _IDLE and is_full:
+        return ["unknown", UNKNOWN]  # no limit can move, as just after a budget's removal
     if new == _IDLE and any(slot.node_id not in demands for slot in node_slots(after.layout)):
         return ["unknown", UNKNOWN]  # the unreadable nodes may be the busy ones
     return [b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True)]
@@ -166,6 +168,8 @@ def _describe(
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
     if after.peak_watts and not is_metered(present):
         lines.append("The prediction ignores the peak, because not every node has a power meter.")
+    elif after.peak_watts:
+        lines.append("With a peak, these figures rest on one meter reading; use a steady load.")
     slot_node_ids = {slot.node_id for slot in node_slots(after.layout)}
     if unread := len(slot_node_ids) - len(present):
         lines.append(

@@ -433,6 +433,8 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
     rows = [live[member] for member in members if member in live]
     if any(row.epoch != epoch for row in rows):
         return None
+    if live.keys() >= {*members, *charter.holders}:
+        return 0  # reports of different ages can omit the shares that moved in between
     held = sum(row.shares for row in rows) + sum(
         shares
         for node_id, shares in charter.genesis.shares

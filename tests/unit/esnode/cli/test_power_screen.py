@@ -67,7 +67,7 @@ def test_shadow_status_does_not_call_existing_static_caps_free():
 
     shown = " ".join(render(status, WIDE).split())
 
-    assert "slowdown 38% today, under your own GPU limits 40% predicted, if those" in shown
+    assert "slowdown 38% at this moment, under your own GPU limits 40% predicted, if those" in shown
     assert "5% predicted, with power_raise_limits = true" in shown
     assert "0% with static caps" not in shown
 

@@ -21,6 +21,7 @@ from esnode.power.curtailment.occurrence import Occurrence, report_rack
 from esnode.power.curtailment.periods import cut_periods, plan_periods
 from esnode.power.curtailment.plan import divide_limit
 from esnode.power.report.status_limits import describe_limit
+from esnode.runtime.times import utc_text
 from simulations.power.operator import SimulatedOperator
 from tests.support.harness.html_pages import read_page
 
@@ -313,6 +314,16 @@ def test_report_is_provisional_until_shortly_after_the_end(seconds, expected):
     limit = describe_limit(rack_limit((Period(NOW, 20),)).limit, NOW + seconds)
     record = report_rack("r01", record_of([500] * 20, is_announced=False), "n1")["record"]
     assert _is_provisional(limit, [record], NOW + seconds) == expected
+
+
+def test_report_of_a_cancelled_limit_ends_at_the_cancellation():
+    limit = describe_limit(rack_limit((Period(NOW, 20),)).limit, NOW + 10)
+    report = {
+        "limit": limit | {"state": "cancelled", "end_unix_seconds": NOW + 10},
+        "racks": [report_rack("r01", record_of([500] * 20, is_announced=False), "n1")],
+    }
+
+    assert f"until {utc_text(NOW + 10)}" in render_limit_report(report, 80)
 
 
 @pytest.mark.parametrize("is_provisional", [True, False])

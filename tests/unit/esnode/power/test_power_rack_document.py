@@ -241,6 +241,13 @@ def test_compliant_draws_make_the_bound_source_measured() -> None:
     assert document(replace(KNOWN, is_draw_measured=True))["cap"]["bound_source"] == "measured"
 
 
+def test_shares_that_moved_between_two_live_reports_are_not_stranded():
+    after_giving = RowFact(row=row_of(A, shares=SHARES_TOTAL // 4), age_seconds=0.1)
+    known = replace(KNOWN, rows={**KNOWN.rows, (RACK, A): after_giving})
+
+    assert currency(known)["stranded_watts"] == 0
+
+
 def test_silent_nodes_watts_are_stranded() -> None:
     rows = dict(KNOWN.rows)
     rows[(RACK, B)] = RowFact(row=row_of(B), age_seconds=70.0)

@@ -5,10 +5,12 @@ import pytest
 from cluster.base.structs import replace
 from esnode.cli.power._capacity_verdict import NAMES, _growth
 from esnode.cli.power._preview_advice import breaker_note, compute_bound_note, site_limit_warnings
+from esnode.cli.power.slowdown import _compared
+from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity._domain_part import Setting, rack_part
 from esnode.power.capacity.model import MeterLine
 from esnode.sdk._capacity_document import describe_capacity
-from esnode.sdk._demand import NodeReading, known_demands
+from esnode.sdk._demand import NodeReading, _meter_line, _Node, _read_present, known_demands
 from esnode.sdk._predictions import _effect
 from esnode.sdk._slowdown import predict_setting, slowdown_ratio
 from esnode.workloads.scheduler._job_curve import job_curve
@@ -74,6 +76,30 @@ def test_preview_says_that_it_lowers_the_sites_limits(meter, rating_watts, advic
 
     assert "from the site's 440 W to 400 W" in warning
     assert advice in warning
+
+
+def test_full_load_is_unknown_and_not_idle_while_limits_cannot_move():
+    setting = Setting(layout(OWN), 1250)
+    pinned = replace(node(70), highest_watts=node(70).lowest_watts)
+
+    assert _compared(setting, setting, {OWN: pinned}, is_full=True)[0] == "unknown"
+
+
+@pytest.mark.parametrize("gossiped_watts", [800, 1400, 2000])
+def test_meter_line_pairs_the_gpus_draw_with_the_nodes_draw_of_the_same_moment(gossiped_watts):
+    power = {
+        "cap": {"lowest_watts": 1000, "highest_watts": 2000, "draw_watts": 1400},
+        "devices": [{"kind": "gpu", "draw_watts": 600, "minimum_watts": 200, "maximum_watts": 700}],
+    }
+    machine = InventoryNode(
+        node_id=OWN, name="n1", rack="r01", state="alive", draw_watts=gossiped_watts
+    )
+    read = _Node(machine=machine, get=lambda *_, **__: power)
+    _read_present(read)
+
+    line = _meter_line(read)
+
+    assert line.base_watts + 600 * line.slope == pytest.approx(1400)
 
 
 def test_advised_peak_ends_the_warning():
