@@ -12,7 +12,8 @@ FOLLOWED_RATIO = 0.9
 WATTS_MIN = 100
 """A move of less is no move: those who work had theirs already."""
 STEP_SECONDS = 0.05
-IDLE_RATIO = 0.05
+IDLE_RATIO = 0.0
+"""The job ends. One that only pauses keeps its watts, and nothing would be traded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""A minute of the rack power soak, with seeded faults and an independent budget check."""
+"""A short run of the rack power soak, with seeded faults and an independent budget check."""
 
 import json
 import subprocess
@@ -12,11 +12,11 @@ from tests.support.harness.agents import REPOSITORY, clean_environment
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
-WISH = ("--seconds", "45", "--nodes", "6", "--seed", "7", "--faults", "kill,stop,full,torn")
+WISH = ("--seconds", "90", "--nodes", "6", "--seed", "7", "--faults", "kill,stop,full,torn")
 """An old copy of a ledger takes its node out for good: it has a test of its own."""
 
 
-def test_rack_stays_within_budget_through_a_minute_of_faults(tmp_path: Path) -> None:
+def test_rack_stays_within_budget_through_seeded_faults(tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory() as short:  # socket paths under tmp_path would be too long
         done = subprocess.run(
             [sys.executable, "-m", "tests.soak.power", *WISH],
