@@ -21,7 +21,7 @@ def job_state(job: Row) -> str:
     )
 
 
-def _state_with_reason(job: Row, template: str) -> str:
+def _format_state(job: Row, template: str) -> str:
     """Fill `template` with a job's state and reason, unless one of them says it all."""
     state = job_state(job)
     reason = str(job["reason"] or state)

@@ -16,7 +16,7 @@ from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import exits_on_error, with_socket
 from esnode.cli.shared.plans import open_operator
 from esnode.cli.shared.text import echo, one_line, table
-from esnode.display.jobs import _state_with_reason
+from esnode.display.jobs import _format_state
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
 from esnode.sdk._jobs import WATCH_ELSEWHERE_SECONDS, wait_until_ended
@@ -161,7 +161,7 @@ def submit(
     if as_json:
         echo(json.dumps(document))
     elif is_waiting:
-        outcome = one_line(_state_with_reason(document, "{}, {}"))
+        outcome = one_line(_format_state(document, "{}, {}"))
         echo(f"{document['name']} ({job_id}): {outcome}")
     else:
         echo(f"job {job_id} ({document['name']}) is {document['state']}")

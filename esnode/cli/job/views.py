@@ -27,7 +27,7 @@ from esnode.cli.shared.text import (
 from esnode.display import fields
 from esnode.display._training import progress_text, rate_text, training_columns
 from esnode.display.cluster_text import Units, cut
-from esnode.display.jobs import JOB_COLUMNS, _state_with_reason, job_reason
+from esnode.display.jobs import JOB_COLUMNS, _format_state, job_reason
 from esnode.display.table import TableStyle, lay_out
 from esnode.runtime.clock import unix_seconds
 from esnode.sdk._jobs import fetch_trace, location_hint
@@ -226,7 +226,7 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
     facts: list[tuple[str, str]] = [
         ("job", job["id"]),
         ("name", job["name"]),
-        ("state", _state_with_reason(job, "{}: {}" if "(" in str(job["reason"]) else "{} ({})")),
+        ("state", _state_with_reason(job)),
         ("node", job.get("node_name") or "this node"),
         ("attempt", str(job["attempt"])),
         ("user", job["user"]),
@@ -276,3 +276,7 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
         facts.append(("problem", job["trouble"]))
     facts.append(("spec", json.dumps(without_secrets(job["spec"]))))
     return facts
+
+
+def _state_with_reason(job: dict[str, Any]) -> str:
+    return _format_state(job, "{}: {}" if "(" in str(job["reason"]) else "{} ({})")
