@@ -40,6 +40,7 @@ def test_submission_says_that_memory_cannot_be_limited_without_cgroups(agent):
 def test_checkpointing_job_that_exits_with_0_on_an_outside_signal_can_be_resumed(agent):
     script = "trap 'exit 0' TERM; echo started; sleep 600 & wait"
     job = submit(agent, script, "checkpoint: {class: app}\n")
+    wait_for(agent, job, "running")
     wait_until(lambda: output(agent, job), seconds=60, why="the job has its handler")
     os.kill(main_pid(agent, job), signal.SIGTERM)
     wait_for(agent, job, "succeeded")

@@ -53,6 +53,8 @@ def wait_for(agent: AgentProcess, job: str, *states: str, seconds: float = 45.0)
 
 
 def main_pid(agent: AgentProcess, job: str) -> int:
+    """A job can write output before the agent has read its PID, so this waits."""
+    wait_until(lambda: jobs(agent)[job]["main_pid"], seconds=45, why=f"job {job} has a PID")
     pid = jobs(agent)[job]["main_pid"]
     assert isinstance(pid, int)
     return pid
