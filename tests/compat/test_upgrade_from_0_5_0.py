@@ -1,17 +1,19 @@
 """What release 0.5.0 added survives an upgrade: fallbacks, calibration and merged forks."""
 
 import shlex
+import tomllib
 from contextlib import ExitStack
 
 import pytest
 
+from esnode.cli.demo.budget_checker import OVER_WATTS, SUPPLY_RATIO
 from tests.compat.racks import ONE, TWO, UpgradingRack, eventually
 from tests.compat.release import install
 from tests.support.builders.meters import config_text, table
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.fakes.redfish import linked_pdus, redfish_service
 from tests.support.harness.agents import esnode_command, run_esnode, running_agent, wait_until
-from tests.support.harness.power_racks import boottime_seconds
+from tests.support.harness.power_racks import REST_WATTS, boottime_seconds
 
 pytestmark = pytest.mark.process
 
@@ -109,7 +111,10 @@ def test_applied_calibration_gives_the_same_floor_after_an_upgrade(rack):
     rack.start(ONE)
     until(lambda: "pass --yes" in calibrate("true").stderr, "the node is ready")
     load = shlex.join(esnode_command(state, "simulated", "load", "all", "1"))
-    done = calibrate("--yes", "--apply", "--hold=6s", "--", "sh", "-c", f"{load}; sleep 600")
+    # The simulated supply is more efficient than the checker assumes, so the meter shows a reserve
+    # up to 7% below the checker's. The margin covers that and the noise of so short a run.
+    options = "--yes", "--apply", "--hold=6s", "--margin=20%"
+    done = calibrate(*options, "--", "sh", "-c", f"{load}; sleep 600")
     assert done.returncode == 0, (done.stdout, done.stderr)
     assert "power_rest_watts" in rack.config.read_text()
     rack.agents[ONE].end()
@@ -120,7 +125,11 @@ def test_applied_calibration_gives_the_same_floor_after_an_upgrade(rack):
     rack.upgrade(ONE)
 
     assert bounds() == before
-    assert rack.check_budget().over == 0
+    reserve_watts = tomllib.loads(rack.config.read_text())["power_rest_watts"]
+    checked = rack.check_budget()
+    assert checked.over == 0, f"with a reserve of {reserve_watts} W"
+    spare_watts = (reserve_watts - REST_WATTS) / SUPPLY_RATIO
+    assert checked.worst_watts + spare_watts <= rack.allowed_watts + OVER_WATTS
 
 
 def test_merged_fork_stays_merged_after_an_upgrade(rack):
