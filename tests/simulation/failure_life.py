@@ -296,7 +296,7 @@ def way_back():
     assert not any(open_gates())
 
 
-def raised_reserve(count, raised, domain="r01"):
+def raised_reserve(count, raised, domain="r01", rebooted=""):
     """The first `raised` nodes outgrow their floors. The printed advice repairs the rack."""
     rack = BusyRack(int(count))
     budget_watts = 800 * int(count)
@@ -315,6 +315,16 @@ def raised_reserve(count, raised, domain="r01"):
     for name in sorted({"r01", domain}):
         rack.signed(f"power budget set {name} {budget_watts} --wait 0s")
     rack.wait(15)
+
+    if rebooted:
+        rack.servers[rebooted].power_off()
+        rack.signed(f"{advice} --timeout 5s", exit_code=1)
+        rack.wait(5)
+        assert rack.life.config("r01").layout.pending
+        rack.servers["n1"].power_off()
+        for name in ("n1", rebooted):
+            rack.life.start(rack.servers[name])
+        rack.wait(15)
 
     rack.signed(advice)
 

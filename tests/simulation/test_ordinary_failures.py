@@ -60,3 +60,9 @@ def test_shadow_mode_works_again_after_a_removal():
 )
 def test_floors_can_be_raised_under_the_lowest_budget(case):
     run("raised_reserve", *case.split())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rebooted", ["n2", "n3"])
+def test_pending_floor_raise_completes_after_reboots(rebooted):
+    run("raised_reserve", "3", "2", "r01", rebooted)
