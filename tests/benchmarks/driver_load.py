@@ -89,10 +89,16 @@ def measure_defect(folder, stack, source, defect):
     is_held = max(map(sum, played.limits)) <= demand_score.pool_watts(rack.trace, budget)
     for machine in rack.machines.values():
         machine.disk.delay(0)
+    speeds = demand_score._jobs_percent(rack.trace, played.limits)
+    static = demand_score._jobs_percent(rack.trace, demand_score.static_limits(rack.trace, budget))
+    worst = min(speeds, key=lambda job: speeds[job] - static[job])
     print(
         f"{defect}: work {demand_score.work_percent(rack.trace, played.limits):.1f}, static caps "
         f"{demand.evaluate(rack.trace, budget)[0]['static_work_percent']:.1f}; gate closed "
         f"{closings} times; bound {'held' if is_held else 'EXCEEDED'}; {len(alarms)} alarms",
+        f"worst job: {worst}, {speeds[worst] - static[worst]:+.1f} points",
+        f"mean limit: {fmean(map(fmean, played.limits)):.1f} W, "
+        f"static {demand_score.pool_watts(rack.trace, budget) / len(rack.trace.columns):.1f} W",
         *alarms[:3],
         sep="\n  ",
         flush=True,

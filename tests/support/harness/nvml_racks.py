@@ -25,7 +25,8 @@ GPUS_AND_FANS = "gpu-mean=1,flicker=0.2,fans=20"
 METERS = ("period=10,mean=10,lag=2,step=14", "period=2,mean=5,lag=2", "period=1,noise=0.05")
 IPMI_NODE = 1
 IDLE_WATTS = 70
-PROCESS = f"4200001 {20 << 30}"
+PROCESS_BYTES = 20 << 30
+PROCESS = f"4200001 {PROCESS_BYTES}"
 """A PID above the kernel's highest, and its GPU memory."""
 IPMITOOL = """#!/bin/sh
 case "$1 $2" in
@@ -78,11 +79,13 @@ class NvmlMachine:
             self._joules[gpu] += watts * (now - self._at)
             mean = round(1000 * sensors.draw_watts(watts, now))
             is_throttled = sensors.is_throttled(is_throttled=demand[gpu] > watts)
+            has_process = demand[gpu] > 1.1 * IDLE_WATTS
             values |= {
                 f"gpu.{gpu}.field.185": mean,
                 f"gpu.{gpu}.field.186": mean,
                 f"gpu.{gpu}.power_usage": mean,
-                f"gpu.{gpu}.compute_process.0": PROCESS if demand[gpu] > 1.1 * IDLE_WATTS else None,
+                f"gpu.{gpu}.compute_process.0": PROCESS if has_process else None,
+                f"gpu.{gpu}.memory_used": PROCESS_BYTES if has_process else 0,
                 f"gpu.{gpu}.clocks_event_reasons": 4 * is_throttled,
                 f"gpu.{gpu}.total_energy_consumption": round(1000 * self._joules[gpu]),
             }
