@@ -44,11 +44,11 @@ from cluster.rack.power_effects import (
 from cluster.rack.units import PowerDomainId
 from esnode.power._handover import Handover
 from esnode.power._mode import NOT_SET, Budget
-from esnode.power.admin._floors import slot_of
 from esnode.power.dependencies import PowerDependencies, log
 from esnode.power.enforce.cap_link import REBALANCE_SECONDS, CapLink
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.plan._policy import CapPolicy
+from esnode.power.rack._slots import slot_of
 from esnode.power.rack.domain_draw import rack_reading
 from esnode.power.rack.offline import OfflineHost
 from esnode.power.rack.rack_state import Rows, floor_of

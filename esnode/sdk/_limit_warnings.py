@@ -6,11 +6,12 @@ from math import ceil
 from cluster.identity.limit_records import LimitAdded
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.regulator import SLACK_RATIO_MAX
-from esnode.power.admin._floors import explain_floor, slot_of
+from esnode.power.admin._floors import explain_floor
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.nested_domains import racks_in
 from esnode.power.admin.quantities import percent_text, watts_text
 from esnode.power.curtailment.plan import RackTarget
+from esnode.power.rack._slots import slot_of
 from esnode.power.report.status_limits import OVER
 from esnode.sdk._context import PowerContext
 from esnode.sdk._limit_status import fetch_limits

@@ -9,10 +9,10 @@ from cluster.rack.ledger.commands import GenesisCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint
-from esnode.power.admin._floors import explain_floor, slot_of
+from esnode.power.admin._floors import explain_floor
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity._domain_part import Setting, rack_part
-from esnode.power.capacity.model import Prediction
+from esnode.power.capacity.model import Prediction, _work_watts
 from esnode.power.capacity.rack import (
     Demands,
     at_full_load,
@@ -20,6 +20,7 @@ from esnode.power.capacity.rack import (
     node_slots,
     predict_rack,
 )
+from esnode.power.rack._slots import slot_of
 from esnode.power.site.changes import occupied_layout
 from esnode.sdk._context import PowerContext
 from esnode.sdk._demand import NodeReading, known_demands, read_demand
@@ -65,10 +66,17 @@ def slowdown_ratio(setting: Setting, demands: Demands, is_full: bool) -> float |
     return None if speed is None else 1 - speed
 
 
+def is_idle(layout: Layout, demands: Demands) -> bool:
+    """Whether no GPU has work. A node that could not be read may be busy."""
+    nodes = [demands.get(slot.node_id) for slot in node_slots(layout) if slot.node_id]
+    gpus = (gpu for node in nodes if node for gpu in node.gpus)
+    return all(nodes) and not any(_work_watts(gpu, step) for gpu in gpus for step in gpu.steps)
+
+
 def other_slowdowns(
     socket: AgentEndpoint, context: PowerContext, config: DomainConfig, rack: Setting | None
 ) -> tuple[list[float | None], bool]:
-    """Return the slowdowns of the present and the full load, and whether every node was read.
+    """Return the slowdowns of the present and the full load, and whether all GPUs are idle.
 
     They are those of a planned `rack` at its part of `config`, or else of all nodes of `config`.
     """
@@ -85,7 +93,7 @@ def other_slowdowns(
         setting = rack_part(rack, whole, others, demands) if rack else whole
         members = {node_id: node for node_id, node in demands.items() if node_id in own}
         ratios.append(slowdown_ratio(setting, members, is_full))
-    return ratios, own <= present.keys()
+    return ratios, is_idle((rack or whole).layout, present)
 
 
 def floor_lines(

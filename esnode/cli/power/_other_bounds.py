@@ -68,9 +68,9 @@ def with_other_bounds(
 def _slowdowns(
     endpoint: AgentEndpoint, context: PowerContext, config: DomainConfig, rack: Setting | None
 ) -> Iterator[str]:
-    ratios, is_complete = other_slowdowns(endpoint, context, config, rack)
+    ratios, is_idle = other_slowdowns(endpoint, context, config, rack)
     for ratio, is_full in zip(ratios, (False, True), strict=True):
         if ratio is not None:
             yield f"{max(0.0, ratio):.0%}"
         else:
-            yield "idle" if is_complete and not is_full else "unknown"
+            yield "idle" if is_idle and not is_full else "unknown"

@@ -28,12 +28,14 @@ from esnode.power.site.changes import occupied_layout
 from esnode.sdk._demand import NodeReading, known_demands
 from esnode.sdk._slowdown import (
     floor_lines,
+    is_idle,
     predict_setting,
     read_slots,
     setting_of,
 )
 
 _IDLE = ("idle", UNKNOWN)
+_UNPREDICTED = ("unknown", UNKNOWN)
 _FULL_LOAD_NOTE = "The last row assumes that every GPU demands its maximum; lighter jobs slow less."
 
 
@@ -133,10 +135,8 @@ def present_slowdowns(
 
 def _compared(before: Setting, after: Setting, demands: Demands, *, is_full: bool) -> list[str]:
     old, new = (_cells(predict_setting(setting, demands, is_full)) for setting in (before, after))
-    if new == _IDLE and is_full:
-        return ["unknown", UNKNOWN]  # no limit can move, as just after a budget's removal
-    if new == _IDLE and any(slot.node_id not in demands for slot in node_slots(after.layout)):
-        return ["unknown", UNKNOWN]  # the unreadable nodes may be the busy ones
+    if new == _UNPREDICTED:
+        return list(_IDLE if not is_full and is_idle(after.layout, demands) else _UNPREDICTED)
     return [b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True)]
 
 
@@ -204,5 +204,5 @@ def _diskless_warning(readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
 
 def _cells(prediction: Prediction) -> tuple[str, str]:
     if prediction.speed_ratio is None:
-        return _IDLE
+        return _UNPREDICTED
     return f"{prediction.gpu_watts:,.0f} W", f"{100 * (1 - prediction.speed_ratio):.0f}%"

@@ -3,8 +3,6 @@
 from collections.abc import Sequence
 from math import ceil
 
-from cluster.base.ids import NodeId
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.power.admin.inventory import Document, InventoryNode
@@ -20,15 +18,6 @@ _SOURCES = {
 }
 _SPARE_RATIO = 1.05
 """A slot's floor may exceed the node's by this much, as after calibration, without advice."""
-
-
-def slot_of(config: DomainConfig | None, node_id: NodeId) -> tuple[str, str, int] | None:
-    """Return a node's `slot` for `explain_floor`; None unless the domain is its rack."""
-    if config is not None and is_rack_domain(config.domain_id):
-        for slot in config.slots:
-            if slot.node_id == node_id:
-                return domain_argument(config.domain_id), slot.name, slot.floor_watts
-    return None
 
 
 def needed_floors(config: DomainConfig, machines: Sequence[InventoryNode]) -> tuple[Slot, ...]:

@@ -1,7 +1,6 @@
 """Validates a rack budget change and previews its effect on node caps."""
 
 from collections.abc import Mapping, Sequence
-from math import ceil
 
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
@@ -258,16 +257,7 @@ def _notes(
             f"{names}: not reporting and may still use the old caps; the other nodes lower theirs "
             "to compensate, as far as their floors allow"
         )
-    lowest = {node.node_id: (node.name, ceil(node.lowest_watts or 0)) for node in machines}
-    for change in changes:
-        name, needed = lowest.get(change.node_id, ("", 0))
-        if needed > change.floor_watts:
-            notes.append(
-                f"{name} cannot be capped below {watts_text(needed)}, more than its slot's floor. "
-                "With a lower cap it starts no jobs and the budget is not enforced; "
-                "run `esnode power slot set "
-                f"{domain_argument(config.domain_id)} {change.slot} --floor {needed}W`"
-            )
+    notes += _floor_notes(config, machines)
     if config.is_removed:
         return notes + _outsider_notes(config, machines)
     untold = [change.slot for change in changes if change.before_watts is None]
@@ -276,6 +266,19 @@ def _notes(
     if changes and all(change.minimum_watts is None for change in changes):
         notes.append("the minimum cap that each node's jobs need is unknown")
     return notes
+
+
+def _floor_notes(config: DomainConfig, machines: Sequence[InventoryNode]) -> list[str]:
+    """Warn of each node that cannot be capped to its slot's floor."""
+    names = {node.node_id: node.name for node in machines}
+    occupants = {slot.name: names[slot.node_id] for slot in config.slots if slot.node_id in names}
+    return [
+        f"{occupants[slot.name]} cannot be capped below {watts_text(slot.floor_watts)}, more than "
+        "its slot's floor. With a lower cap it starts no jobs and the budget is not enforced; "
+        "run `esnode power slot set "
+        f"{domain_argument(config.domain_id)} {slot.name} --floor {slot.floor_watts}W`"
+        for slot in needed_floors(config, machines)
+    ]
 
 
 def _outsider_notes(config: DomainConfig, machines: Sequence[InventoryNode]) -> list[str]:

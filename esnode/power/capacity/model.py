@@ -73,7 +73,7 @@ class NodeDemand:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Prediction:
-    """The expected effect of a budget. Both values are None if no GPU has work."""
+    """The expected effect of a budget. Values are None if no GPU has work or no limit can move."""
 
     speed_ratio: float | None
     """Work done, relative to the same demand without caps."""

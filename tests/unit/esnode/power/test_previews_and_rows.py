@@ -85,6 +85,14 @@ def test_full_load_is_unknown_and_not_idle_while_limits_cannot_move():
     assert _compared(setting, setting, {OWN: pinned}, is_full=True)[0] == "unknown"
 
 
+def test_present_load_is_called_idle_only_if_no_gpu_has_work():
+    setting = Setting(layout(OWN), 1250)
+    pinned = replace(node(700), highest_watts=node(700).lowest_watts)
+
+    assert _compared(setting, setting, {OWN: pinned}, is_full=False)[0] == "unknown"
+    assert _compared(setting, setting, {OWN: node(70)}, is_full=False)[0] == "idle"
+
+
 @pytest.mark.parametrize("gossiped_watts", [800, 1400, 2000])
 def test_meter_line_pairs_the_gpus_draw_with_the_nodes_draw_of_the_same_moment(gossiped_watts):
     power = {
