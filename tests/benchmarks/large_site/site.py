@@ -140,6 +140,7 @@ class Site(contextlib.AbstractContextManager):
     def join(self):
         """Add a real agent in a new rack, and return the seconds until it knows every member."""
         invite = self.run("cluster", "invite", "--rack", "dc1-new")
+        assert invite.exit == 0, invite.text
         (self.root / "token").write_text(max(invite.text.split(), key=len))
         http, began = f"127.0.0.1:{free_port()}", monotonic_seconds()
         self.url, self.count = f"http://{http}", self.count + 1
