@@ -3,6 +3,7 @@
 import shlex
 import shutil
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -31,6 +32,13 @@ COUNTER = shlex.join([sys.executable, str(LOOP_COUNTER)])
 def slurm():
     with slurm_cluster(f"KillWait={TIMEOUT_SECONDS}") as cluster:
         yield cluster
+
+
+@pytest.fixture
+def folder():
+    """DataLoader workers bind sockets in TMPDIR, for which pytest's paths can be too long."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
+        yield Path(name)
 
 
 class BatchJob:
@@ -85,12 +93,12 @@ def assert_resumes(job, *stop_command, steps_count=20):
     [("scontrol", "requeue"), pytest.param(("scancel", "--signal=USR1"), marks=slow)],
     ids=["requeue", "warning-signal"],
 )
-def test_requeued_job_repeats_no_step(slurm, tmp_path, stop_command):
-    assert_resumes(BatchJob(slurm, tmp_path, COUNTER), *stop_command)
+def test_requeued_job_repeats_no_step(slurm, folder, stop_command):
+    assert_resumes(BatchJob(slurm, folder, COUNTER), *stop_command)
 
 
-def test_cancelled_job_saves_and_stays_cancelled(slurm, tmp_path):
-    job = BatchJob(slurm, tmp_path, COUNTER)
+def test_cancelled_job_saves_and_stays_cancelled(slurm, folder):
+    job = BatchJob(slurm, folder, COUNTER)
 
     job.stop_with("scancel")
     job.wait_for("CANCELLED")
@@ -101,21 +109,21 @@ def test_cancelled_job_saves_and_stays_cancelled(slurm, tmp_path):
 
 
 @slow
-def test_requeued_trainer_under_torchrun_repeats_no_step(slurm, tmp_path):
+def test_requeued_trainer_under_torchrun_repeats_no_step(slurm, folder):
     variables = training_environment().variables
-    shutil.copy(TRAINER, tmp_path / "train.py")
+    shutil.copy(TRAINER, folder / "train.py")
 
-    job = BatchJob(slurm, tmp_path, f"{MANUAL_COMMAND} --steps=32 --rows=256", variables=variables)
+    job = BatchJob(slurm, folder, f"{MANUAL_COMMAND} --steps=32 --rows=256", variables=variables)
 
     assert_resumes(job, "scontrol", "requeue", steps_count=32)
     assert len(job.log.weights) == 1
 
 
 @slow
-def test_lightning_leaves_the_requeue_to_the_batch_script(slurm, tmp_path):
+def test_lightning_leaves_the_requeue_to_the_batch_script(slurm, folder):
     variables = training_environment().variables
 
-    job = BatchJob(slurm, tmp_path, shlex.join(["python", str(LIGHTNING)]), variables=variables)
+    job = BatchJob(slurm, folder, shlex.join(["python", str(LIGHTNING)]), variables=variables)
 
     assert_resumes(job, "scancel", "--signal=USR1")
     assert "auto-requeue signal" not in job.log.output

@@ -7,6 +7,8 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
+from pathlib import Path
 
 import pytest
 
@@ -34,11 +36,12 @@ class Runs:
 
     def __init__(self, folder, stack):
         install(folder / "hook")
-        (folder / "tmp").mkdir()
+        # DataLoader workers bind sockets there, for which pytest's paths can be too long.
+        temporary = stack.enter_context(tempfile.TemporaryDirectory())
         self.folder = folder
         self.prefix = [sys.executable, "-S", str(folder / "hook")]
         self.options = ["--checkpoint=out", "--job-id=run1"]
-        self.variables = {"PATH": os.defpath, "HOME": str(folder), "TMPDIR": str(folder / "tmp")}
+        self.variables = {"PATH": os.defpath, "HOME": str(folder), "TMPDIR": temporary}
         self._stack = stack
         self._count = 0
 
@@ -78,7 +81,7 @@ def test_signal_saves_and_the_same_command_resumes(runs, number):
     assert (first.steps, second.steps) == (ALL_STEPS[:5], ALL_STEPS[5:])
     status = read_status(runs.folder / "out", "run1")
     assert (status.attempt, status.resumed_step) == (2, 5)
-    assert list((runs.folder / "tmp").iterdir()) == []
+    assert list(Path(runs.variables["TMPDIR"]).iterdir()) == []
 
 
 @pytest.mark.parametrize("targets", [slice(1), slice(None)], ids=["first-process", "all-processes"])
