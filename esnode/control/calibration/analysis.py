@@ -34,6 +34,10 @@ _QUICK_RUN = (
     "The GPUs were not held at full load, so the fans may run faster than measured. To lower the "
     f"reserve, use a --hold of at least {HOLD_SECONDS_MIN:g}s."
 )
+_UPPER_BOUND = (
+    "The node meter is too slow for these steps, so floor and non-GPU draw are only upper bounds, "
+    f"and the reserve is not changed. Run uncapped, with a --hold of {HOLD_SECONDS_MIN:g}s or more."
+)
 _FINAL_SAMPLES = 5
 _REST_RATIO_MIN = 0.03
 """A smaller non-GPU draw, relative to the GPUs' draw, is implausible."""
@@ -154,17 +158,19 @@ def analyze(
     doubts = [*capped, *_heat_warnings(steps, full_load)]
     if not (meter_problem or capped):
         doubts += filter(None, [full_load.problem if full_load else _QUICK_RUN])
+    metered_rest = None
+    if any(step.is_rest_fitted for step in steps):
+        metered_rest = math.ceil((full_load and full_load.rest_watts) or 0)
+    meter_warning = meter_problem or (_UPPER_BOUND if metered_rest == 0 else "")
     return Result(
         gpus=gpus,
         measured=scaled(1.0),
         recommended=scaled(1.0 + margin_ratio),
-        warnings=[*doubts, *filter(None, [meter_problem])],
+        warnings=[*doubts, *filter(None, [meter_warning])],
         is_capped=bool(capped),
         is_rest_understated=bool(doubts),
         has_levelled_off=bool(full_load and full_load.has_levelled_off),
-        metered_rest_watts=math.ceil((full_load and full_load.rest_watts) or 0)
-        if any(step.is_rest_fitted for step in steps)
-        else None,
+        metered_rest_watts=metered_rest,
     )
 
 

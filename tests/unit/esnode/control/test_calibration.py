@@ -232,6 +232,27 @@ def test_reserve_is_not_lowered_without_level_full_load(parameters, hold_seconds
     assert warning in result.warnings[0]
 
 
+@pytest.mark.parametrize(("hold_seconds", "is_stored"), [(4, False), (20, True)])
+def test_upper_bound_from_a_slow_meter_is_stored_only_after_full_load(
+    monkeypatch, hold_seconds, is_stored
+):
+    run_steps = Experiment.run
+
+    async def fitted_steps(experiment):
+        steps = await run_steps(experiment)
+        for step in steps:
+            step.is_rest_fitted = True
+        return steps
+
+    monkeypatch.setattr(Experiment, "run", fitted_steps)
+
+    result = Machine(rest=900).calibrate(hold_seconds=hold_seconds)
+
+    assert result.measured.rest_watts > 800
+    assert (stored_reserve(result, 800) is not None) == is_stored
+    assert any("only upper bounds" in warning for warning in result.warnings) != is_stored
+
+
 def test_result_of_an_older_agent_cannot_lower_the_reserve():
     result = msgspec.to_builtins(Machine(rest=500).calibrate(hold_seconds=20))
     assert "power_rest_watts" in settings_of(result, 800)
