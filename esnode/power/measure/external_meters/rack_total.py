@@ -155,6 +155,7 @@ class RackTotalTracker:
         """The time and the lowest believable total of each recent update."""
         self._baseline: tuple[float, MeterReading] | None = None
         """The total, and the nodes' sum when the total last changed."""
+        self._node_ids: set[NodeId] = set()
         self._agreed_at = 0.0
         self._is_frozen = False
         self._sum = SamePeriodSum()
@@ -185,6 +186,10 @@ class RackTotalTracker:
         if not meters:
             return None
         summed = sum_of_nodes(map(_node_draw, nodes.values()), 0)
+        if self._baseline and nodes.keys() != self._node_ids:
+            # A restarted agent learns of its peers one by one, while their draw stays the same.
+            self._baseline = self._baseline[0], summed
+        self._node_ids = set(nodes)
         slots = config.slots if config else ()
         absent = [
             slot for slot in slots if slot.node_id not in nodes and slot.node_id not in retired

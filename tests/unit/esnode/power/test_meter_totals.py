@@ -113,6 +113,19 @@ def test_a_constant_total_is_frozen_only_if_the_nodes_change():
     assert list(states(*phases)) == ["ok", "ok", "frozen", "frozen", "ok"]
 
 
+@pytest.mark.parametrize(("before", "after"), [(1, 2), (2, 1)])
+def test_a_peer_that_appears_or_leaves_is_no_change_of_draw(before, after):
+    tracker = RackTotalTracker()
+
+    def state(count, seconds, draw=1000):
+        nodes = [node(A, B, draw=draw)] * count
+        return [total(*nodes, tracker=tracker, now=now).state for now in seconds][-1]
+
+    assert state(before, range(2)) is MeterState.OK
+    assert state(after, range(2, 60)) is MeterState.OK
+    assert state(after, range(60, 120), draw=500) is MeterState.FROZEN
+
+
 def test_maximum_meter_count_fits_in_the_largest_gossip_state():
     meters = tuple(report(str(n) * 24, state="misconfigured") for n in range(8))
     gpus = (GpuDigest(index=0, is_up=True, power_draw_watts=700, power_cap_watts=700),) * 16
