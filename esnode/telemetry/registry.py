@@ -4,7 +4,7 @@ Drivers are imported lazily, so disabled collectors use no memory and open no de
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -99,6 +99,11 @@ class Hardware:
     def another_driver(self) -> GpuDriver:
         """Create a separate driver session; each allows one call per device at a time."""
         return self._make()
+
+    @cached_property
+    def _simulated_meter(self) -> "SimulatedGpus":
+        """Outlives a restart of the collectors, because an averaging meter has a history."""
+        return self.simulated()
 
     def simulated(self) -> "SimulatedGpus":
         """Return the simulated machine, regardless of whether GPU access is enabled."""
@@ -379,7 +384,7 @@ def _with_gpu_detail(
 def _chassis(hardware: Hardware) -> object:
     from esnode.telemetry.collectors.chassis import ChassisCollector
 
-    driver = hardware.simulated()
+    driver = hardware._simulated_meter
     return ChassisCollector(driver, driver.failed_supplies)
 
 

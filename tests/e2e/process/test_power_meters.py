@@ -28,9 +28,8 @@ UNDECLARED_WATTS = 700
 class MeteredRack(PowerRack):
     """A busy rack. Each PDU reports half of the machines' true draw and the undeclared load."""
 
-    def __init__(self, folder, stack, sensors="realistic"):
+    def __init__(self, folder, stack):
         super().__init__(folder, stack)
-        self._sensors = sensors
         self.undeclared_watts = 0
         self.pdus = {name: stack.enter_context(Snmpd(folder / name)) for name in "ab"}
         for name in NAMES:
@@ -46,11 +45,6 @@ class MeteredRack(PowerRack):
         thread.start()
         stack.callback(thread.join)
         stack.callback(done.set)
-
-    def start(self, name, **more):
-        if "PYTHONPATH" not in more:  # an earlier release does not know this setting
-            more["ESNODE_SIMULATED_SENSORS"] = self._sensors
-        return super().start(name, **more)
 
     def flags_of(self, name):
         return *super().flags_of(name), f"--config={self.folder}/{name}.toml"
@@ -179,16 +173,8 @@ def test_killing_a_pdu_or_its_only_reader_is_survived_and_shown(rack):
     assert [cap for cap in caps if cap["asked_watts"] > cap["before_watts"] + 50] == []
 
 
-@pytest.fixture
-def rack_with_exact_node_meters(tmp_path):
-    """An inexact node meter can move the reserve, and so GPU limits, under a constant cap."""
-    with ExitStack() as stack:
-        yield MeteredRack(tmp_path, stack, sensors="ideal")
-
-
 @pytest.mark.slow
-def test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack(rack_with_exact_node_meters, release):
-    rack = rack_with_exact_node_meters
+def test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack(rack, release):
     old, new, reader = rack.by_id
     rack.agents[old].end()
     rack.start(old, **release.environment)
@@ -199,6 +185,7 @@ def test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack(rack_with_exact_nod
     rack.wait_for("no_reader", [new])
 
     def gpu_limits():
+        """Read the hardware: a reported cap includes the reserve, which meter noise can raise."""
         machines = (Store(rack.machine_path(name)).read() for name in (old, new))
         return sum(gpu.limit_requested_watts for machine in machines for gpu in machine.gpus)
 

@@ -60,3 +60,23 @@ def test_a_simulated_machine_has_a_meter_unless_power_is_off() -> None:
     assert "chassis" in intervals(plan_of(hardware="simulated:h100x1"))
     assert "chassis" not in intervals(plan_of(hardware="simulated:h100x1", enable_power=False))
     assert "chassis" not in intervals(plan_of())
+
+
+def test_simulated_meter_keeps_its_lag_when_a_budget_restarts_the_collectors(tmp_path, monkeypatch):
+    config = Config(
+        hardware="simulated:h100x2",
+        simulated_hardware_path=str(tmp_path / "machine.json"),
+        simulated_sensors="lag=60",
+    )
+    hardware = Hardware(config, {})
+    hardware.simulated().discover()
+
+    def shown_watts(true_watts, *, is_capping):
+        truth = "esnode.drivers.simulated.driver.chassis_power_watts"
+        monkeypatch.setattr(truth, lambda machine: true_watts)
+        planned = make_plan(config, hardware, is_capping=is_capping).collectors
+        (meter,) = (one.collector for one in planned if one.collector.name == "chassis")
+        return meter.read().power_watts
+
+    assert shown_watts(800, is_capping=False) == 800
+    assert shown_watts(2100, is_capping=True) == 800
