@@ -119,7 +119,9 @@ def test_a_peer_that_appears_or_leaves_is_no_change_of_draw(before, after):
 
     def state(count, seconds, draw=1000):
         nodes = [node(A, B, draw=draw)] * count
-        return [total(*nodes, tracker=tracker, now=now).state for now in seconds][-1]
+        for now in seconds:
+            result = total(*nodes, tracker=tracker, now=now)
+        return result.state
 
     assert state(before, range(2)) is MeterState.OK
     assert state(after, range(2, 60)) is MeterState.OK
