@@ -155,7 +155,7 @@ class RackTotalTracker:
         """The time and the lowest believable total of each recent update."""
         self._baseline: tuple[float, MeterReading] | None = None
         """The total, and the nodes' sum when the total last changed."""
-        self._node_ids: set[NodeId] = set()
+        self._reporters: set[NodeId] = set()
         self._agreed_at = 0.0
         self._is_frozen = False
         self._sum = SamePeriodSum()
@@ -186,10 +186,15 @@ class RackTotalTracker:
         if not meters:
             return None
         summed = sum_of_nodes(map(_node_draw, nodes.values()), 0)
-        if self._baseline and nodes.keys() != self._node_ids:
-            # A restarted agent learns of its peers one by one, while their draw stays the same.
+        reporters = {
+            node_id
+            for node_id, node in nodes.items()
+            if node.state.power_draw_watts is not None and node.age_seconds <= AGE_SECONDS_MAX
+        }
+        if self._baseline and reporters != self._reporters:
+            # A node that starts or stops reporting changes the sum, but not the rack's draw.
             self._baseline = self._baseline[0], summed
-        self._node_ids = set(nodes)
+        self._reporters = reporters
         slots = config.slots if config else ()
         absent = [
             slot for slot in slots if slot.node_id not in nodes and slot.node_id not in retired
@@ -205,11 +210,6 @@ class RackTotalTracker:
         maximum = sum(node.state.power_highest_watts or 0.0 for node in nodes.values())
         most_watts = max(maximum + total.static_watts, config.budget_watts) if config else None
         total = self._validate(total, summed, most_watts, now)
-        reporters = {
-            node_id
-            for node_id, node in nodes.items()
-            if node.state.power_draw_watts is not None and node.age_seconds <= AGE_SECONDS_MAX
-        }
         if total.watts is not None and summed.watts is not None:
             self._other_load.record(total.watts - summed.watts, reporters, now)
         elif total.state is MeterState.DISABLED:
@@ -277,8 +277,6 @@ class RackTotalTracker:
     def _check_frozen(self, watts: float, summed: MeterReading, now: float, age: float) -> bool:
         if self._baseline is None or self._baseline[0] != watts:
             self._baseline, self._is_frozen = (watts, summed), False
-        elif self._baseline[1].missing_count != summed.missing_count:
-            self._baseline = watts, summed
         before = self._baseline[1].watts or 0.0
         change = abs((summed.watts or 0.0) - before)
         if change <= max(FROZEN_CHANGE_WATTS, FROZEN_CHANGE_RATIO * before):

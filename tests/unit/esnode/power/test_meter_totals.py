@@ -128,6 +128,16 @@ def test_a_peer_that_appears_or_leaves_is_no_change_of_draw(before, after):
     assert state(after, range(60, 120), draw=500) is MeterState.FROZEN
 
 
+def test_one_peer_falling_silent_as_another_returns_is_no_change_of_draw():
+    tracker = RackTotalTracker()
+    before = node(A, B), node(draw=300), node(draw=1000, age=600)
+    after = node(A, B), node(draw=300, age=600), node(draw=1000)
+
+    assert total(*before, tracker=tracker).state is MeterState.OK
+    for now in range(1, 60):
+        assert total(*after, tracker=tracker, now=now).state is MeterState.OK
+
+
 def test_maximum_meter_count_fits_in_the_largest_gossip_state():
     meters = tuple(report(str(n) * 24, state="misconfigured") for n in range(8))
     gpus = (GpuDigest(index=0, is_up=True, power_draw_watts=700, power_cap_watts=700),) * 16
