@@ -22,7 +22,7 @@ def settings_of(
             settle = max(settle, settle_seconds)
         settings["power_settle"] = f"{settle}s"
     may_lower = result.get("has_levelled_off") and not result.get("is_rest_understated")
-    is_upper_bound = result.get("metered_rest_watts") == 0  # it would slow the GPUs needlessly
+    is_upper_bound = result.get("is_upper_bound")  # storing it would slow the GPUs needlessly
     if rest is not None and not is_upper_bound and (rest > reserve_watts or may_lower):
         settings["power_rest_watts"] = rest
     if curve:

@@ -124,8 +124,8 @@ def calibrate(
     esnode power calibrate --self-test --report self-test.json
     esnode power calibrate --apply -- python train.py
 
-    Exit codes: 0 success, 1 a check failed or, without --self-test, a figure is unknown, 2 usage
-    error, 3 agent unreachable, 4 permission denied.
+    Exit codes: 0 success, 1 a check failed or, without --self-test, a figure is unknown or only an
+    upper bound, 2 usage error, 3 agent unreachable, 4 permission denied.
     """
     from esnode.cli.power._self_test_load import shipped_load
     from esnode.client import request_document
@@ -182,9 +182,13 @@ def calibrate(
         echo("\n".join((summary, *snippet_lines(texts))))
     if file:
         _store(file, settings)
-    is_incomplete = not self_test and None in result["measured"].values()
+    is_incomplete = not self_test and _lacks_a_figure(result)
     if is_incomplete or any(check["result"] == "fails" for check in checks):
         sys.exit(EXIT_DEGRADED)
+
+
+def _lacks_a_figure(result: dict[str, Any]) -> bool:
+    return None in result["measured"].values() or bool(result.get("is_upper_bound"))
 
 
 def _settings_file(agent: "AgentEndpoint") -> Path:
@@ -374,12 +378,13 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
     yield table(
         ["GPU", "LIMITS", "HIGH DRAW", "LOW LIMIT", "LOW DRAW", "SETTLE", "OVERSHOOT"], rows
     )
+    watts_form = "at most {:,} W" if result.get("is_upper_bound") else "{:,} W"
     figures = [
         [name, *(_shown(result[column][key], form) for column in ("measured", "recommended"))]
         for name, key, form in (
-            ("floor", "floor_watts", "{:,} W"),
+            ("floor", "floor_watts", watts_form),
             ("settle time", "settle_seconds", "{:.2f} s"),
-            ("non-GPU draw", "rest_watts", "{:,} W"),
+            ("non-GPU draw", "rest_watts", watts_form),
         )
     ]
     yield "\n" + table(["FIGURE", "MEASURED", f"WITH {margin_ratio * 100:g}% MARGIN"], figures)

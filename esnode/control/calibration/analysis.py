@@ -119,7 +119,9 @@ class Result:
     has_levelled_off: bool = False
     """The non-GPU draw was flat after minutes of full load. Agents before 0.6.0 never set it."""
     metered_rest_watts: int | None = None
-    """If the steps gave only an upper bound: the draw at full load, or 0 without full load."""
+    """The non-GPU draw at full load, if the meter was too slow for the steps."""
+    is_upper_bound: bool = False
+    """The meter was too slow for the whole run, so the floor and non-GPU draw may be far lower."""
 
 
 def analyze(
@@ -158,10 +160,12 @@ def analyze(
     doubts = [*capped, *_heat_warnings(steps, full_load)]
     if not (meter_problem or capped):
         doubts += filter(None, [full_load.problem if full_load else _QUICK_RUN])
+    is_fitted = any(step.is_rest_fitted for step in steps)
     metered_rest = None
-    if any(step.is_rest_fitted for step in steps):
-        metered_rest = math.ceil((full_load and full_load.rest_watts) or 0)
-    meter_warning = meter_problem or (_UPPER_BOUND if metered_rest == 0 else "")
+    if is_fitted and full_load and full_load.rest_watts:
+        metered_rest = math.ceil(full_load.rest_watts)
+    is_upper_bound = is_fitted and metered_rest is None and not meter_problem
+    meter_warning = _UPPER_BOUND if is_upper_bound else meter_problem
     return Result(
         gpus=gpus,
         measured=scaled(1.0),
@@ -171,6 +175,7 @@ def analyze(
         is_rest_understated=bool(doubts),
         has_levelled_off=bool(full_load and full_load.has_levelled_off),
         metered_rest_watts=metered_rest,
+        is_upper_bound=is_upper_bound,
     )
 
 

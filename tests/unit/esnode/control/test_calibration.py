@@ -10,6 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from esnode.cli.power._calibrated_settings import settings_of
+from esnode.cli.power.calibrate import _lacks_a_figure, _render
 from esnode.control.calibration.analysis import analyze
 from esnode.control.calibration.experiment import CalibrationError, Experiment
 from esnode.power.measure.device_draws import DeviceLoad
@@ -251,6 +252,10 @@ def test_upper_bound_from_a_slow_meter_is_stored_only_after_full_load(
     assert result.measured.rest_watts > 800
     assert (stored_reserve(result, 800) is not None) == is_stored
     assert any("only upper bounds" in warning for warning in result.warnings) != is_stored
+    document = msgspec.to_builtins(result)
+    table = "\n".join(_render(document, margin_ratio=0.05))
+    assert (f"at most {result.measured.rest_watts:,} W" in table) != is_stored
+    assert _lacks_a_figure(document) != is_stored
 
 
 def test_result_of_an_older_agent_cannot_lower_the_reserve():

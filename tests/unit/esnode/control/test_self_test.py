@@ -175,12 +175,14 @@ def test_an_upper_bound_from_a_slow_meter_does_not_fail_the_reserve():
     node = Node(rest=900)
     assert node.check()["reserve"] == "fails"
 
-    def verdict(metered_watts):
-        result = dataclasses.replace(node.result, metered_rest_watts=metered_watts)
+    def verdict(**fields):
+        result = dataclasses.replace(node.result, **fields)
         checks = evaluate(node.test.readings, result)
         return next(check["result"] for check in checks if check["check"] == "reserve")
 
-    assert [verdict(watts) for watts in (0, 100, 900)] == ["not measured", "holds", "fails"]
+    assert verdict(is_upper_bound=True) == "not measured"
+    assert verdict(metered_rest_watts=100) == "holds"
+    assert verdict(metered_rest_watts=900) == "fails"
 
 
 def test_sound_machine_passes_every_check():
