@@ -325,7 +325,7 @@ def _reserve(readings: Readings, result: Result | None) -> Finding:
         return None, "there was no usable reading of the whole node"
     if rest > readings.reserve_watts:
         if result.is_upper_bound:  # it proves no excess
-            return None, "the node meter is too slow for these steps; use a longer --hold"
+            return None, "the steps were too short for the node meter; use a longer --hold"
         rest = result.metered_rest_watts or rest
     text = f"non-GPU draw is {rest:,} W, and the reserve {readings.reserve_watts:,} W"
     is_final = result.has_levelled_off and not result.is_rest_understated

@@ -35,7 +35,7 @@ _QUICK_RUN = (
     f"reserve, use a --hold of at least {HOLD_SECONDS_MIN:g}s."
 )
 _UPPER_BOUND = (
-    "The node meter is too slow for these steps, so floor and non-GPU draw are only upper bounds, "
+    "The steps were too short for the node meter, so floor and non-GPU draw are only upper bounds, "
     f"and the reserve is not changed. Run uncapped, with a --hold of {HOLD_SECONDS_MIN:g}s or more."
 )
 _FINAL_SAMPLES = 5

@@ -245,6 +245,8 @@ class Calibrator:
         """Yield the reasons why a calibration may neither start nor continue."""
         power, local_node = self._power, self._peers.own()
         if (reason := self._limits.node_error()) or not isinstance(power.hardware, CapWriter):
+            if power.deps.settings.is_observing:
+                reason += '; set power_control = "enforce" and restart the agent'
             yield reason
             return
         if power.deps.is_released():

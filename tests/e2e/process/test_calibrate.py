@@ -161,6 +161,13 @@ def test_a_refusal_names_its_cause_and_a_replaced_gpu_is_forgotten(tmp_path, sta
     assert limits(rack) == {700, 200}
 
 
+def test_refusal_in_shadow_mode_gives_the_remedy(tmp_path, stack):
+    rack = PowerRack(tmp_path, stack, [ONE])
+    rack.start(ONE, ESNODE_POWER_CONTROL="observe")
+
+    assert 'set power_control = "enforce" and restart the agent' in refusal(rack)
+
+
 def test_shipped_load_follows_every_mode_on_the_cpu():
     python = os.environ.get("TORCH_PYTHON") or (find_spec("torch") and sys.executable)
     if not python:
