@@ -210,7 +210,9 @@ def _describe_outlook(
     steps = {
         "Check that the breaker and the feed can carry the peak, and that every node has a "
         "power meter.": chosen == "peak",
-        "Run `esnode power calibrate` on each kind of node.": can_calibrate,
+        "Run `esnode power calibrate --self-test --apply` on one drained node of each kind, and "
+        'give the printed settings to the others. That node needs `power_control = "enforce"`, '
+        "no GPU caps, and a circuit that carries its full load.": can_calibrate,
         "Configure a meter for each feed, and use their IDs for A,B below.": has_fallback
         and not feeds,
         f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "

@@ -235,14 +235,15 @@ def _add_rollout_steps(outlook: dict[str, Any]) -> None:
         return
     if not outlook["are_limits_lifted"]:  # otherwise, the last step already enforces
         steps.append('On every node, set `power_control = "enforce"`.')
-    steps.insert(
-        -1, "Observe a typical week, and check the prediction in `esnode report --since 7d`."
-    )
-    steps.insert(
-        0,
+    *preparations, set_budget, enforce = steps
+    outlook["recommendation"]["steps"] = [
         'Install esnode on every node in shadow mode (`power_control = "observe"`), and form a '
         "cluster. Keep any present GPU limits.",
-    )
+        *preparations,
+        f"Check that every node is in shadow mode, with its usual GPU limits. {set_budget}",
+        "Observe a typical week, and check the prediction in `esnode report --since 7d`.",
+        f"{enforce} Add the rack to `power_budget_racks`, in case a node loses its state.",
+    ]
 
 
 def _open(

@@ -387,6 +387,14 @@ def test_metered_rack_is_judged_after_calibration(folder, url):
     assert document["recording"]["highest_watts"] == 1200 + 5 * 750
 
 
+def test_plan_leaves_shadow_mode_to_calibrate(folder, url):
+    document = estimate(folder, url, "metered", "--budget=4.9kW", "--peak=6.1kW")
+
+    (step,) = (one for one in document["outlook"]["recommendation"]["steps"] if "calibrate" in one)
+    assert 'power_control = "enforce"' in step
+    assert "esnode power calibrate --self-test --apply" in step
+
+
 def test_racks_are_ranked_by_gain_and_selected_by_name(folder, url, plain):
     racks = estimate(folder, url, "racks", "--by=rack")["racks"]
 
