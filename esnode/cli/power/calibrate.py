@@ -125,7 +125,7 @@ def calibrate(
     esnode power calibrate --apply -- python train.py
 
     Exit codes: 0 success, 1 a check failed or, without --self-test, a figure is unknown or only an
-    upper bound, 2 usage error, 3 agent unreachable, 4 permission denied.
+    upper bound above the reserve, 2 usage error, 3 agent unreachable, 4 permission denied.
     """
     from esnode.cli.power._self_test_load import shipped_load
     from esnode.client import request_document
@@ -182,13 +182,17 @@ def calibrate(
         echo("\n".join((summary, *snippet_lines(texts))))
     if file:
         _store(file, settings)
-    is_incomplete = not self_test and _lacks_a_figure(result)
+    is_incomplete = not self_test and _is_inconclusive(result, plan.get("reserve_watts", 0))
     if is_incomplete or any(check["result"] == "fails" for check in checks):
         sys.exit(EXIT_DEGRADED)
 
 
-def _lacks_a_figure(result: dict[str, Any]) -> bool:
-    return None in result["measured"].values() or bool(result.get("is_upper_bound"))
+def _is_inconclusive(result: dict[str, Any], reserve_watts: int) -> bool:
+    """Whether a figure is unknown, or an upper bound leaves open if the reserve must rise."""
+    if None in result["measured"].values():
+        return True
+    is_above_reserve = result["recommended"]["rest_watts"] > reserve_watts
+    return bool(result.get("is_upper_bound") and is_above_reserve)
 
 
 def _settings_file(agent: "AgentEndpoint") -> Path:

@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from esnode.cli.power._calibrated_settings import settings_of
-from esnode.cli.power.calibrate import _lacks_a_figure, _render
+from esnode.cli.power.calibrate import _is_inconclusive, _render
 from esnode.control.calibration.analysis import analyze
 from esnode.control.calibration.experiment import CalibrationError, Experiment
 from esnode.power.measure.device_draws import DeviceLoad
@@ -255,7 +255,8 @@ def test_upper_bound_from_a_slow_meter_is_stored_only_after_full_load(
     document = msgspec.to_builtins(result)
     table = "\n".join(_render(document, margin_ratio=0.05))
     assert (f"at most {result.measured.rest_watts:,} W" in table) != is_stored
-    assert _lacks_a_figure(document) != is_stored
+    assert _is_inconclusive(document, reserve_watts=800) != is_stored
+    assert not _is_inconclusive(document, reserve_watts=1200)
 
 
 def test_result_of_an_older_agent_cannot_lower_the_reserve():
