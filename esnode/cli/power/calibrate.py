@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 
 PATH = "/v1/control/calibration"
 RUN_SCHEMA = "esnode.calibration_run/1"
+_BOUND_RATIO_MAX = 1.1
+"""An upper bound includes the meter's noise, so it can be a little above a correct reserve."""
 HOLD_SECONDS_MIN, HOLD_SECONDS_MAX = 2, 600
 POLL_SECONDS = 0.5
 RESTORE_SECONDS = 15.0
@@ -125,7 +127,7 @@ def calibrate(
     esnode power calibrate --apply -- python train.py
 
     Exit codes: 0 success, 1 a check failed or, without --self-test, a figure is unknown or only an
-    upper bound above the reserve, 2 usage error, 3 agent unreachable, 4 permission denied.
+    upper bound over 110% of the reserve, 2 usage error, 3 agent unreachable, 4 permission denied.
     """
     from esnode.cli.power._self_test_load import shipped_load
     from esnode.client import request_document
@@ -191,7 +193,7 @@ def _is_inconclusive(result: dict[str, Any], reserve_watts: int) -> bool:
     """Whether a figure is unknown, or an upper bound leaves open if the reserve must rise."""
     if None in result["measured"].values():
         return True
-    is_above_reserve = result["recommended"]["rest_watts"] > reserve_watts
+    is_above_reserve = result["measured"]["rest_watts"] > _BOUND_RATIO_MAX * reserve_watts
     return bool(result.get("is_upper_bound") and is_above_reserve)
 
 

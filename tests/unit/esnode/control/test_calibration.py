@@ -256,7 +256,7 @@ def test_upper_bound_from_a_slow_meter_is_stored_only_after_full_load(
     table = "\n".join(_render(document, margin_ratio=0.05))
     assert (f"at most {result.measured.rest_watts:,} W" in table) != is_stored
     assert _is_inconclusive(document, reserve_watts=800) != is_stored
-    assert not _is_inconclusive(document, reserve_watts=1200)
+    assert not _is_inconclusive(document, reserve_watts=900)
 
 
 def test_result_of_an_older_agent_cannot_lower_the_reserve():
