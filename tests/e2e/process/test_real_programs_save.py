@@ -23,6 +23,10 @@ def command_of(training, launcher, script):
         "--steps=100000",
         "--save-seconds=5" if launcher == "micromamba" else "--workers=2",
     )
+    if script is TRAINER_JIT and launcher != "alone":
+        # Each rank starts its save 3 s after the signal, by its own timer, and Trainer deadlocks
+        # if a step begins between two ranks' timers. With long steps, both expire within one.
+        arguments += ("--step-seconds=8",)
     if launcher != "micromamba":
         return training.command(launcher, script, *arguments)
     micromamba = shutil.which("micromamba") or pytest.skip("micromamba is not installed")
