@@ -5,6 +5,7 @@ from dataclasses import field
 from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
 from cluster.rack._all_clear import AllClear
+from cluster.rack._unmet import NodeChecks, UnmetSummary
 from cluster.rack.conditions import Condition
 from cluster.rack.meter import MeterReport
 from cluster.rack.regulator import BudgetControl
@@ -118,6 +119,8 @@ class NodeState:
     omitted_condition_count: int = 0
     supports_nested_domains: bool = False
     """Whether the agent treats a row or feed as it treats its rack, and reads rack reports."""
+    power_checks: NodeChecks | None = None
+    """None for agents before 0.7.0."""
 
     def gpu_mean(self, values: "tuple[float | None, ...]") -> float | None:
         """The mean of one value over the GPUs that have it."""
@@ -163,6 +166,8 @@ class RackBudgetSummary:
     """Every node is in shadow mode."""
     predicted_cap_min_watts: float | None = None
     predicted_cap_max_watts: float | None = None
+    unmet: tuple[UnmetSummary, ...] = ()
+    """The unmet conditions of the guarantee that have no other alert, faults first."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -18,6 +18,7 @@ from cluster.base.fields import (
 from cluster.base.ids import parse_rack
 from cluster.base.structs import replace
 from cluster.rack._all_clear import AllClear, ClearDomain
+from cluster.rack._unmet import decode_checks, decode_summaries, encode_checks, encode_summaries
 from cluster.rack.condition_wire import decode_conditions, encode_conditions
 from cluster.rack.ledger.commands import read_domain_id
 from cluster.rack.ledger.row_wire import decode_row, encode_row
@@ -99,9 +100,13 @@ def encode_node_state(state: NodeState) -> bytes:
         _encode_meters(state.meters),
         _CONTROLS.get(state.budget_control),
     )
-    conditions, last = (
-        None,
-        _trim_defaults((state.supports_nested_domains, _encode_meters(state.domain_meters))),
+    conditions = None
+    last = _trim_defaults(
+        (
+            state.supports_nested_domains,
+            _encode_meters(state.domain_meters),
+            encode_checks(state.power_checks),
+        )
     )
     if state.conditions or state.omitted_condition_count:
         free_bytes = STATE_BYTES_MAX - len(encode_document((*fields, *later, *last)))
@@ -151,6 +156,7 @@ def decode_node_state(data: bytes) -> NodeState:
         omitted_condition_count=omitted_count,
         supports_nested_domains=later.truth(),
         domain_meters=_decode_meters(later.next()),
+        power_checks=decode_checks(later.next()),
     )
 
 
@@ -185,6 +191,7 @@ def encode_rack_state(state: RackState) -> bytes:
         state.power.is_shadow,
         _scale(state.power.predicted_cap_min_watts, 1),
         _scale(state.power.predicted_cap_max_watts, 1),
+        encode_summaries(state.power.unmet),
     )
     return encode_document((*fields, *_trim_defaults(later)))
 
@@ -226,6 +233,7 @@ def decode_rack_state(data: bytes) -> RackState:
         is_shadow=fields.truth(),
         predicted_cap_min_watts=fields.scaled_or_none(1),
         predicted_cap_max_watts=fields.scaled_or_none(1),
+        unmet=decode_summaries(fields.next()),
     )
     return replace(state, power=power, jobs=jobs, all_clear=all_clear)
 

@@ -155,7 +155,7 @@ class Node:
         self._quick_until = 0.0
         self.power = make_power_controller(
             loaded.config, self._hardware, self._state_path, partial(self._emit, "power"),
-            guard=self._supervisor.guard,
+            guard=self._supervisor.guard, environment=environment,
         )  # fmt: skip
         self._freeze = FreezeMonitor(self.power)
         self._meters = self.power.deps.meters

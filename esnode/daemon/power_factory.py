@@ -4,7 +4,7 @@ import contextlib
 import os
 import random
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from cluster.base import system
@@ -18,6 +18,7 @@ from esnode.power.dependencies import (
     NoPowerHardware,
     PowerDependencies,
 )
+from esnode.power.enforce._budget_marker import BudgetMarker, marker_path
 from esnode.power.enforce.boot_records import _has_earlier_budget
 from esnode.power.enforce.cap_writer import CapWriter, DeviceNotice
 from esnode.power.enforce.setter.remote import Setter
@@ -41,6 +42,7 @@ def make_power_controller(
     tell: Callable[[str], None],
     *,
     guard: Callable[[str], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
+    environment: Mapping[str, str] = os.environ,
 ) -> PowerController:
     """Build the power controller, without opening a device."""
     audit = PowerAudit(state_folder / FOLDER, unix_seconds)
@@ -67,8 +69,24 @@ def make_power_controller(
         guard=guard,
         is_let_go=lambda: hardware.access.refusal is not None,
         wishes=NodeDemandEstimator(priority=config.power_priority),
+        budget_marker=_make_marker(hardware, state_folder, environment),
     )
     return PowerController(deps, _make_hardware(config, hardware, state_folder, deps))
+
+
+def _make_marker(
+    hardware: Hardware, state_folder: Path, environment: Mapping[str, str]
+) -> BudgetMarker:
+    if not system.IS_LINUX:
+        return BudgetMarker()
+    path = marker_path(
+        state_folder, environment, is_root=os.geteuid() == 0, is_simulated=hardware.is_simulated
+    )
+    if path.is_relative_to(state_folder):
+        return BudgetMarker(path, f"{path.parent} is inside the state directory")
+    if not hardware.is_simulated and ephemeral_reason(path.parent):
+        return BudgetMarker(path, f"{path.parent} is not on persistent storage")
+    return BudgetMarker(path)
 
 
 def _may_be_workstation(config: Config, hardware: Hardware, state_folder: Path) -> bool:

@@ -3,7 +3,8 @@
 Ledgers are loaded or created before operator commands are applied, and no limit is written before
 the rack has a budget. Without a cluster host, a node that may hold shares enforces the cap from its
 own ledger, or its lowest cap if the ledger or the state directory is unusable. Device discovery
-repeats. When a budget is removed, its ledger stays on disk and the original limits are restored.
+repeats. A node that has lost its state is recognized by its budget marker, and fails closed. When
+a budget is removed, its ledger stays on disk and the original limits are restored.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
@@ -15,6 +16,7 @@ from cluster.base.structs import replace
 from cluster.gossip.effects import Deliver, PersistEpoch
 from cluster.membership.peer import Effect, OperatorRecordAccepted
 from cluster.node.host import ClusterHost
+from cluster.rack._unmet import NodeChecks, UnmetKind
 from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
@@ -22,8 +24,10 @@ from cluster.rack.units import PowerDomainId
 from esnode.power._departure import Stop
 from esnode.power._gossip_state import gossiped_power
 from esnode.power._mode import OFFLINE, Budget, governed_fault
+from esnode.power._unmet.node import Finding, NodeEvidence, check_node, first_fault
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies, log
+from esnode.power.enforce._budget_marker import MarkedBudget
 from esnode.power.enforce.boot_records import (
     _record_current_reserves,
     has_gate_file,
@@ -93,6 +97,8 @@ class PowerController:
         self._wakeup = trio.Event()
         self._persistence_warnings: tuple[str, ...] = ()
         """Warnings for GPUs without persistence mode."""
+        self._gpu_labels: Mapping[str, str] = {}
+        """The index and model of each GPU, by UUID."""
         self.reset_tokens = ResetTokens(means.rng)
         self._ledgers = LedgerLoader(means, self.reset_tokens)
         self._is_folder_intact = False
@@ -217,7 +223,7 @@ class PowerController:
         host_error = None if self.host is None else self.host.disk_error
         devices, fault, lowest_watts = writer.devices, "", 0
         if not self._is_cap_confirmed:
-            faults = writer.error, writer.busy_reason, *devices.unbounded
+            faults = writer.error, writer.busy_reason, *self._unbounded_gpus()
             fault = next(filter(None, (*faults, *devices.refused_reductions())), "")
             is_too_low = governor.actuator.is_lower_wanted(
                 devices.lowest_watts - governor.floor_watts
@@ -236,7 +242,7 @@ class PowerController:
         yield from self.hardware.standing
         yield from self.limits.errors()
         if self.governor is not None:
-            for line in self.hardware.devices.unbounded:
+            for line in self._unbounded_gpus():
                 yield f"{line}; the node's draw is unbounded, so job starts are blocked"
             yield from self._persistence_warnings
 
@@ -244,6 +250,11 @@ class PowerController:
         if self.deps.is_released():
             devices.release()
         self.uncapped_draws.observe(snapshot)
+        self._gpu_labels = {
+            gpu.uuid: f"GPU {gpu.reading.identity.index}, {gpu.reading.identity.name}"
+            for gpu in snapshot.gpus
+            if gpu.reading
+        }
         forget = gpus_without_persistence(snapshot)
         gpus = [gpu for gpu in devices.gpu_names if gpu in forget]
         subject = "every GPU" if 1 < len(gpus) == len(devices.gpu_names) else ", ".join(gpus)
@@ -257,7 +268,11 @@ class PowerController:
 
     def with_power_state(self, state: NodeState) -> NodeState:
         """Add this node's cap and ledger rows to its gossip state."""
-        state = replace(state, is_power_unset=bool(self.unset_reason))
+        checks = NodeChecks(
+            unmet=frozenset(finding.kind for finding in self.findings),
+            requires_budget=self._rack in self.deps.settings.budget_racks,
+        )
+        state = replace(state, is_power_unset=bool(self.unset_reason), power_checks=checks)
         state = gossiped_power(state, self.deps, self.limits.writer, self.governor)
         host, now = self.host, self.deps.clock()
         if host is not None:
@@ -266,19 +281,57 @@ class PowerController:
         return state
 
     @property
+    def _rack(self) -> str:
+        if self.host is not None:
+            return self.host.keys.identity.rack
+        return "" if self.governor is None else self.governor.identity.rack
+
+    @property
+    def findings(self) -> tuple[Finding, ...]:
+        """The conditions of the guarantee that this node does not meet, with or without budget."""
+        deps, writer = self.deps, self.limits.writer
+        is_contested = self.host is not None and self.host.standing().is_contested
+        if isinstance(self.hardware, NoPowerHardware):
+            static_reason = self.static_reason or self.hardware.reason
+        else:
+            static_reason = self.static_reason or (GPUS_RELEASED if deps.is_released() else "")
+        evidence = NodeEvidence(
+            rack=self._rack,
+            contested=CONTESTED if is_contested else "",
+            is_observing=deps.settings.is_observing,
+            is_diskless=deps.settings.is_diskless,
+            static_reason=static_reason,
+            overridden=HELD_ABOVE if writer and writer.devices.is_held_above else "",
+            unbounded_gpus=writer.devices.unbounded if writer else (),
+            persistence_warnings=self._persistence_warnings,
+            ledger_error=self.error,
+            budget_racks=deps.settings.budget_racks,
+            marker_problem=deps.budget_marker.problem,
+            meter_problem=self.governor.meter_problem if self.governor else "",
+        )
+        return tuple(check_node(evidence))
+
+    @property
+    def shown_findings(self) -> tuple[Finding, ...]:
+        """The findings, with each GPU's index and model in place of its UUID."""
+        shown = []
+        for kind, detail in self.findings:
+            uuid, colon, rest = detail.partition(":")
+            shown.append(Finding(kind, self._gpu_labels.get(uuid, uuid) + colon + rest))
+        return tuple(shown)
+
+    def _unbounded_gpus(self) -> list[str]:
+        return [detail for kind, detail in self.findings if kind is UnmetKind.GPU_UNBOUNDED]
+
+    @property
     def unset_reason(self) -> str:
         """Why this node's draw is not reliably capped; otherwise empty."""
-        if self.host is not None and self.host.standing().is_contested:
-            return CONTESTED
-        if isinstance(self.hardware, NoPowerHardware):
-            return self.static_reason or self.hardware.reason
-        devices = self.hardware.devices
-        if self.static_reason or self.deps.is_released():
-            return self.static_reason or GPUS_RELEASED
-        if devices.is_held_above:
-            return HELD_ABOVE
-        faults = (*devices.unbounded, *self._persistence_warnings, self.error, self.hold_reason)
-        return next(filter(None, faults), "") or self._why_unconfirmed(devices)
+        fault = first_fault(self.findings)
+        if self.deps.settings.is_observing and fault != CONTESTED:
+            return self.static_reason or fault
+        if fault or isinstance(self.hardware, NoPowerHardware):
+            return fault
+        return self.hold_reason or self._why_unconfirmed(self.hardware.devices)
 
     def _why_unconfirmed(self, devices: PowerDevices) -> str:
         """Report limits that a reboot or a driver reload has reset and that are not back yet."""
@@ -296,6 +349,7 @@ class PowerController:
             self._capped_boot = boot_id
         self._is_folder_intact = await store.in_thread(has_gate_file, store.folder)
         await store.in_thread(deps.confirmations.load, store.folder)
+        await deps.budget_marker.load()
         async with trio.open_nursery() as nursery:
             await self._load_originals(nursery)
             nursery.start_soon(deps.audit.run)
@@ -335,7 +389,8 @@ class PowerController:
         deps.record(hold_reason=reason)
         try:
             holds_any = await store.in_thread(store.holds_any)
-            if holds_any or deps.settings.budget_racks:
+            await deps.budget_marker.load()
+            if holds_any or self._hold.may_require_budget:
                 await self._discovery.discover()
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._discovery_loop)
@@ -346,9 +401,12 @@ class PowerController:
 
     async def _wait_for_budget(self, host: ClusterHost | OfflineHost) -> None:
         """Wait for the rack's budget, with the gate open unless a budget is required."""
+        marker, rack_state = self.deps.budget_marker, self.deps.rack_state
+        if marker.exists and self._hold.is_marker_released(host):
+            await marker.delete()
         async with trio.open_nursery() as nursery:
             if reason := self._hold.why_budget_required(host):
-                nursery.start_soon(self._hold.hold, reason)
+                nursery.start_soon(self._hold_without_budget, reason)
             elif self.deps.rack_state.removed:
                 self._capped_boot = None
                 nursery.start_soon(
@@ -357,9 +415,23 @@ class PowerController:
             else:
                 await self._hold.release()
             await self._watch(
-                host, rack_domain(host), until=lambda: bool(self.deps.rack_state.domain_configs)
+                host,
+                rack_domain(host),
+                until=lambda: (
+                    bool(rack_state.domain_configs)
+                    or self._hold.why_budget_required(host) != reason
+                ),
             )
             nursery.cancel_scope.cancel()
+
+    async def _hold_without_budget(self, reason: str) -> None:
+        """Fail closed until cancelled, and decide again if an operator deletes the marker."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._hold.hold, reason)
+            if self.deps.budget_marker.exists:
+                await self.deps.budget_marker.wait_deleted()
+                self._governor_scope.cancel()
+                self._host_changed.set()
 
     def _on_devices_found(self, has_new: bool, has_become_settable: bool) -> None:
         self.deps.record(static_reason=self.static_reason)
@@ -380,7 +452,7 @@ class PowerController:
         holds_any = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
         if self.host is not None:
             return
-        if not holds_any and not deps.settings.budget_racks:
+        if not holds_any and not self._hold.may_require_budget:
             if self._hold.was_held or not deps.gate.is_governed:
                 await self._hold.release()
             return
@@ -401,7 +473,7 @@ class PowerController:
         with trio.CancelScope() as self._governor_scope:
             if alone is None:
                 unreadable = f"the node's identity cannot be loaded: {self.host_error or OFFLINE}"
-                await self._hold.hold(
+                await self._hold_without_budget(
                     unreadable if holds_any else self._hold.why_budget_required(None)
                 )
             else:
@@ -488,9 +560,18 @@ class PowerController:
         )
         self.governor = governor
         try:
-            await governor.run()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.deps.budget_marker.keep, self._marked_budget)
+                await governor.run()
+                nursery.cancel_scope.cancel()
         finally:
             self.governor = None
+
+    def _marked_budget(self) -> MarkedBudget | None:
+        configs = self.deps.rack_state.domain_configs.values()
+        if self.governor is None or not configs:
+            return None
+        return MarkedBudget.of(self.governor.identity, configs)
 
     async def _watch(
         self,

@@ -13,6 +13,7 @@ from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from esnode.power._departure import Departure
 from esnode.power._mode import NodeFacts, NodeMode, node_mode
+from esnode.power.enforce._budget_marker import BudgetMarker
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.gate import PowerGate
 from esnode.power.plan.node_demand import NodeDemandEstimator
@@ -76,6 +77,7 @@ class PowerDependencies:
     departure: Departure = field(default_factory=Departure)
     counts: Counter[str] = field(default_factory=Counter)
     facts: NodeFacts = field(default_factory=NodeFacts)
+    budget_marker: BudgetMarker = field(default_factory=BudgetMarker)
     _alarms: dict[str, float] = field(default_factory=dict)
     """Expiry time by message."""
     demand_estimator = FieldAlias[NodeDemandEstimator]("wishes")

@@ -12,13 +12,20 @@ from cluster.rack.model import RackBudgetSummary
 from cluster.rack.power_effects import PowerView
 from cluster.rack.units import PowerDomainId
 from esnode.power._mode import Mode
+from esnode.power._unmet.kinds import TRAITS
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.report._fixed_racks import gossiped_fixed_racks
 from esnode.power.report._gossiped import ShadowRack, gossiped_demands
 from esnode.power.report._observed import is_only_observed
 from esnode.power.report.status import DeviceFact, PowerStatus
-from esnode.power.report.status_rack import FRESH_SECONDS, describe_domain, grade, stranded_watts
+from esnode.power.report.status_rack import (
+    FRESH_SECONDS,
+    _unmet_conditions,
+    describe_domain,
+    grade,
+    stranded_watts,
+)
 from esnode.runtime.clock import unix_seconds
 
 _STATES = {Mode.OBSERVING: "observing", Mode.UNABLE: "static", Mode.HELD_LOWEST: "unavailable"}
@@ -57,6 +64,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         state=state,
         detail=detail,
         unset_reason=controller.unset_reason,
+        findings=controller.shown_findings,
         node="" if identity is None else identity.name,
         rack="" if identity is None else identity.rack,
         node_id=None if identity is None else identity.node_id,
@@ -178,6 +186,11 @@ def rack_power_of(powering: PowerController) -> RackBudgetSummary:
         stranded_watts=stranded_watts(status, config),
         grade=grade(status, config).grade,
         peak_watts=config.peak_watts,
+        unmet=tuple(
+            condition.summarize()
+            for condition in _unmet_conditions(status, config)
+            if not TRAITS[condition.kind].has_own_alert
+        ),
     )
 
 

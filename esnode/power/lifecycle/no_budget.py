@@ -5,6 +5,7 @@ from collections.abc import Callable
 import trio
 
 from cluster.node.host import ClusterHost
+from cluster.rack.ledger.domain_config import domain_configs_of
 from esnode.power._mode import Budget
 from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
 from esnode.power.enforce.boot_records import (
@@ -20,7 +21,17 @@ from esnode.readings.limits import Limit
 
 _NO_BUDGET = (
     "power_budget_racks requires a power budget, but {missing}. If {folder} is not mounted, "
-    "mount it and restart the agent; otherwise run `esnode {command}`"
+    "mount it and restart the agent; otherwise run `esnode {command}`. To run without a budget, "
+    "remove that setting and restart the agent"
+)
+_REMOVED_BUDGET = (
+    "power_budget_racks names {rack}, whose budget was removed: take the rack out of that setting "
+    "and restart the agent"
+)
+_LOST_BUDGET = (
+    "this node enforced {budget}, but {missing}. If {folder} is not mounted, mount it and restart "
+    "the agent; otherwise run `esnode {command}`. If that budget no longer covers this machine, "
+    "delete {marker}"
 )
 _NOT_RESTORED = (
     "the power budget was removed, but a device has not accepted its original limit; retrying. "
@@ -82,14 +93,39 @@ class NoBudgetHold:
 
     def why_budget_required(self, host: ClusterHost | OfflineHost | None) -> str:
         """Return why a node that knows no budget must start no work; empty if it may."""
-        racks, folder = self._deps.settings.budget_racks, self._deps.ledger_store.state_folder
-        if not racks or (host is not None and host.keys.identity.rack not in racks):
-            return ""
-        if host is None:
+        deps, marker = self._deps, self._deps.budget_marker
+        racks, folder = deps.settings.budget_racks, deps.ledger_store.state_folder
+        rack = None if host is None else host.keys.identity.rack
+        if rack is None:
             missing, command = "this node is in no cluster", "cluster join"
         else:
-            missing, command = f"none is known for {host.keys.identity.rack}", "power budget set"
-        return _NO_BUDGET.format(missing=missing, folder=folder, command=command)
+            missing, command = f"none is known for {rack}", "power budget set"
+        if rack in racks and deps.rack_state.removed:
+            return _REMOVED_BUDGET.format(rack=rack)
+        if rack in racks or (racks and rack is None):
+            return _NO_BUDGET.format(missing=missing, folder=folder, command=command)
+        if not marker.exists or (host is not None and self.is_marker_released(host)):
+            return ""
+        return _LOST_BUDGET.format(
+            budget=f"the power budget of {marker.budget.rack}" if marker.budget else "a budget",
+            missing="is in no cluster now" if rack is None else missing,
+            folder=folder,
+            command=command,
+            marker=marker.path,
+        )
+
+    def is_marker_released(self, host: ClusterHost | OfflineHost) -> bool:
+        """Whether the operator log has ended the marked budgets of a node that now has none."""
+        budget, identity = self._deps.budget_marker.budget, host.keys.identity
+        if budget is None or budget.is_of(identity):
+            return bool(self._deps.rack_state.removed)
+        configs = domain_configs_of(host.peer.roster.log, include_removed=True)
+        return budget.has_ended(identity, configs)
+
+    @property
+    def may_require_budget(self) -> bool:
+        """Whether the node must fail closed while it does not know its cluster."""
+        return bool(self._deps.settings.budget_racks) or self._deps.budget_marker.exists
 
     async def lift_removed_budget(self, limits: LimitManager, is_static: bool) -> None:
         """Restore the original limits once, retrying until that succeeds, and open the gate."""

@@ -306,6 +306,8 @@ class RackStateCache:
                 is_site_limited=ConditionKind.SITE_LIMITED in state.flags,
                 is_quarantined=ConditionKind.POWER_QUARANTINED in state.flags,
                 domain_meters=state.domain_meters,
+                checks=state.power_checks,
+                needed_floor_watts=state.power_lowest_watts,
                 has_left=node_id in self._departed,
                 reading_age_seconds=0.0
                 if state.is_power_draw_estimated

@@ -12,6 +12,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack._confirmed import Confirmations
 from cluster.rack._feeds import FeedReading
+from cluster.rack._unmet import NodeChecks
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.limit_enforcer import LimitCompliance
@@ -21,6 +22,7 @@ from cluster.rack.power_effects import PowerView
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
+from esnode.power._unmet.node import Finding
 from esnode.power.measure.demand.serving_reserve import ReserveView
 from esnode.power.measure.external_meters.rack_total import RackTotal
 from esnode.power.measure.settling import ObservedSettleTime
@@ -89,6 +91,9 @@ class PeerPowerReport:
     supports_nested_domains: bool = False
     is_quarantined: bool = False
     """The node reports that one of its ledgers is quarantined."""
+    checks: NodeChecks | None = None
+    """None if the agent is too old to report them."""
+    needed_floor_watts: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -192,6 +197,8 @@ class PowerStatus:
     confirmations: Callable[[], Confirmations] = dict
     name_of: Callable[[NodeId], str] = lambda node_id: node_id.short
     """Names a member that has not reported since this agent started."""
+    findings: tuple[Finding, ...] = ()
+    """The conditions of the guarantee that this node does not meet."""
     peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
 
     def ledger(self, currency: PowerDomainId) -> LedgerView | None:

@@ -27,6 +27,7 @@ from cluster.rack.rebalancing import ROW_ALIVE_SECONDS, deadband_watts
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.inputs.errors import shortened_list
+from esnode.power._unmet.rack import UnmetCondition, unmet_conditions
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report._fallback import describe_fallback
 from esnode.power.report._fixed_racks import FixedRack
@@ -35,6 +36,7 @@ from esnode.power.report._reported_compliance import (
     reported_compliance,
     silent_cap_watts,
 )
+from esnode.power.report._unmet import rack_facts
 from esnode.power.report._verdict import fallback_problem
 from esnode.power.report.domain_total import domain_total
 from esnode.power.report.guarantee import Guarantee, current_guarantee
@@ -89,7 +91,19 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
             for node_id, report in known.peer_reports.items()
             if _is_fresh(report)
         },
+        "findings": [{"kind": kind.value, "detail": detail} for kind, detail in known.findings],
+        "requires_budget": {
+            node_id.hex(): report.checks.requires_budget
+            for node_id, report in known.peer_reports.items()
+            if report.checks
+        },
     }
+
+
+def _unmet_conditions(status: PowerStatus, config: DomainConfig) -> list[UnmetCondition]:
+    """Return the conditions of the guarantee that the status's own rack does not meet."""
+    outside = frozenset(_outside(status, config))
+    return unmet_conditions(rack_facts(status, config, outside, FRESH_SECONDS))
 
 
 def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
@@ -197,6 +211,9 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         if _is_fresh(report)
     }
     document["is_binding"] = _is_binding(known, config)
+    if currency == rack_domain_id(known.rack):
+        unmet = _unmet_conditions(known, config)
+        document["unmet_conditions"] = [condition.describe() for condition in unmet]
     if not is_rack_domain(currency):
         document["racks"] = sorted({*contained_racks(config, known.racks), *fixed_racks(config)})
         document["meter"] = to_builtins(_domain_meter(known, config))

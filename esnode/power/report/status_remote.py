@@ -154,6 +154,8 @@ def _rack_status(
                 acknowledged_changes=node.state.acknowledged_changes,
                 budget_control=node.state.budget_control,
                 domain_meters=node.state.domain_meters,
+                checks=node.state.power_checks,
+                needed_floor_watts=node.state.power_lowest_watts,
             )
             for node_id, node in nodes.items()
         },

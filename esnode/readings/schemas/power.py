@@ -5,6 +5,7 @@ from typing import NotRequired, TypedDict
 from esnode.readings.schemas import TableRow
 from esnode.readings.schemas._fallback import FallbackStatus, FeedMeter
 from esnode.readings.schemas._floors import FloorParts
+from esnode.readings.schemas._unmet import NodeFinding, UnmetConditionStatus
 from esnode.readings.schemas.cluster import FreezeStatus
 from esnode.readings.schemas.limits import LimitDocument, LimitInForce
 
@@ -171,6 +172,8 @@ class DomainStatus(TypedDict):
     meter: NotRequired[TableRow | None]
     """The total of a row's or feed's own meters, in the form of `rack_meter`."""
     nesting_support: NotRequired[dict[str, bool]]
+    unmet_conditions: NotRequired[list[UnmetConditionStatus]]
+    """Of a rack: the conditions of the guarantee that it does not meet."""
 
 
 class NodePowerStatus(TypedDict):
@@ -193,6 +196,9 @@ class NodePowerStatus(TypedDict):
     feed_meters: NotRequired[dict[str, dict[str, FeedMeter]]]
     """By role and ID."""
     peak_support: NotRequired[dict[str, bool]]
+    findings: NotRequired[list[NodeFinding]]
+    requires_budget: NotRequired[dict[str, bool]]
+    """By node ID, as last reported in this rack: whether `power_budget_racks` names the rack."""
     freeze: NotRequired[FreezeStatus]
     """Present while the node's rack is frozen."""
 

@@ -1,0 +1,112 @@
+"""The meaning and the remedy of each kind of unmet condition."""
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from cluster.rack._unmet import UnmetKind
+
+
+class Effect(Enum):
+    """What an unmet condition does under a budget."""
+
+    BLOCKS_WORK = auto()
+    """The budget is not enforced, and the node's gate is closed."""
+    VOIDS_GUARANTEE = auto()
+    """The budget is not enforced."""
+    RISK = auto()
+    """The budget holds until something else happens."""
+
+
+class Traits(NamedTuple):
+    """What all conditions of one kind have in common. A remedy may contain `{rack}`."""
+
+    effect: Effect
+    problem: str
+    remedy: str
+    has_own_alert: bool = False
+    """Whether `esnode cluster alerts` reports it under another code."""
+
+
+_REQUIRE_BUDGET = "`esnode config set power_budget_racks={rack}` there, and restart the agent."
+TRAITS: dict[str, Traits] = {
+    UnmetKind.KEY_CONTESTED: Traits(
+        Effect.VOIDS_GUARANTEE,
+        "another machine uses the node's key, and its draw is not counted",
+        "Stop one of the two agents, then have it leave and join again with a token.",
+        has_own_alert=True,
+    ),
+    UnmetKind.CANNOT_ENFORCE: Traits(
+        Effect.BLOCKS_WORK,
+        "the agent cannot set power limits, so no job starts under a budget",
+        "Fix the cause that `esnode power status` names there, or count the node as a static load.",
+    ),
+    UnmetKind.DISKLESS: Traits(
+        Effect.BLOCKS_WORK,
+        "state_dir does not survive a reboot, so the node cannot enforce a budget, and starts no "
+        "job outside shadow mode",
+        "Move state_dir to persistent storage, or count the node as a static load.",
+    ),
+    UnmetKind.LIMITS_OVERRIDDEN: Traits(
+        Effect.VOIDS_GUARANTEE,
+        "another program keeps raising GPU limits above the node's cap",
+        "Find that program, and stop it.",
+    ),
+    UnmetKind.GPU_UNBOUNDED: Traits(
+        Effect.BLOCKS_WORK,
+        "a GPU's draw cannot be bounded, so a budget holds the other GPUs at their lowest limits, "
+        "and no job starts",
+        "For a card without power limits, set power_rest_watts to the node's reserve plus that "
+        "card's maximum draw, and restart the agent. Otherwise repair the GPU or its driver.",
+    ),
+    UnmetKind.PERSISTENCE_OFF: Traits(
+        Effect.VOIDS_GUARANTEE,
+        "persistence mode is off, so the GPUs can lose their limits, and a budget does not count "
+        "as enforced",
+        "Run `nvidia-smi -pm 1` as root.",
+    ),
+    UnmetKind.LEDGER_UNUSABLE: Traits(
+        Effect.BLOCKS_WORK,
+        "the power ledger is unusable, so the node keeps its lowest limits, and no job starts",
+        "Follow the advice of `esnode power status` there.",
+    ),
+    UnmetKind.NO_SLOT: Traits(
+        Effect.VOIDS_GUARANTEE,
+        "not included in the budget, so the draw is not counted, and no job starts there",
+        "Run `esnode power join NODE --slot SLOT`.",
+        has_own_alert=True,
+    ),
+    UnmetKind.FLOOR_TOO_LOW: Traits(
+        Effect.RISK,
+        "the slot's floor is below what the node can draw at its lowest limits",
+        "Raise it with `esnode power slot set {rack} SLOT --floor WATTS`; `esnode power explain "
+        "NODE` gives the figure.",
+    ),
+    UnmetKind.FORGETS_BUDGET: Traits(
+        Effect.RISK,
+        "would start uncapped after losing its state directory, because the agent cannot keep "
+        "its budget marker",
+        f"Run {_REQUIRE_BUDGET}",
+    ),
+    UnmetKind.OLDER_AGENT: Traits(
+        Effect.RISK,
+        "an agent before 0.7.0 starts uncapped after losing its state directory, unless it has "
+        "power_budget_racks, which it does not report",
+        f"Upgrade the agent. Until then, run {_REQUIRE_BUDGET}",
+    ),
+    UnmetKind.BUDGET_RACKS_MISMATCH: Traits(
+        Effect.RISK,
+        "power_budget_racks is set, but does not name this rack",
+        f"Run {_REQUIRE_BUDGET}",
+    ),
+    UnmetKind.NODE_METER: Traits(
+        Effect.RISK,
+        "the node's meter is unusable",
+        "Run `esnode power meter test` there.",
+        has_own_alert=True,
+    ),
+    UnmetKind.RACK_METER: Traits(
+        Effect.RISK,
+        "the rack's meter gives no total, so a load that the budget does not list can go unnoticed",
+        "Run `esnode power meter test` on a node that reads the meter.",
+    ),
+}

@@ -1,0 +1,66 @@
+"""What a node finds out about itself. It can do so before it has a budget."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from cluster.base.structs import dataclass
+from cluster.rack._unmet import UnmetKind
+from esnode.power._unmet.kinds import TRAITS, Effect
+
+
+class Finding(NamedTuple):
+    """One reason why a node does not meet a condition."""
+
+    kind: UnmetKind
+    detail: str = ""
+    """Only the node itself knows this; gossip carries the kind."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeEvidence:
+    """The inputs of `check_node`. An empty text means that nothing is wrong."""
+
+    rack: str = ""
+    contested: str = ""
+    is_observing: bool = False
+    is_diskless: bool = False
+    static_reason: str = ""
+    overridden: str = ""
+    unbounded_gpus: Sequence[str] = ()
+    persistence_warnings: Sequence[str] = ()
+    ledger_error: str = ""
+    budget_racks: Sequence[str] = ()
+    marker_problem: str = ""
+    meter_problem: str = ""
+
+
+def check_node(node: NodeEvidence) -> Iterator[Finding]:
+    """Yield the findings, the most fundamental first."""
+    if node.contested:
+        yield Finding(UnmetKind.KEY_CONTESTED, node.contested)
+    static_reason = "" if node.is_observing else node.static_reason  # shadow mode is no fault
+    if node.is_diskless:
+        yield Finding(UnmetKind.DISKLESS, static_reason)
+    elif static_reason:
+        yield Finding(UnmetKind.CANNOT_ENFORCE, static_reason)
+    if node.overridden:
+        yield Finding(UnmetKind.LIMITS_OVERRIDDEN, node.overridden)
+    yield from (Finding(UnmetKind.GPU_UNBOUNDED, line) for line in node.unbounded_gpus)
+    yield from (Finding(UnmetKind.PERSISTENCE_OFF, line) for line in node.persistence_warnings)
+    if node.ledger_error:
+        yield Finding(UnmetKind.LEDGER_UNUSABLE, node.ledger_error)
+    if node.rack not in node.budget_racks:
+        if node.marker_problem and not (node.is_diskless or static_reason):
+            yield Finding(UnmetKind.FORGETS_BUDGET, node.marker_problem)
+        if node.budget_racks and node.rack:
+            yield Finding(
+                UnmetKind.BUDGET_RACKS_MISMATCH, f"it names {', '.join(node.budget_racks)}"
+            )
+    if node.meter_problem:
+        yield Finding(UnmetKind.NODE_METER, f"it {node.meter_problem}")
+
+
+def first_fault(findings: Iterable[Finding]) -> str:
+    """Return why a node's draw is not reliably capped; empty if there are only risks."""
+    faults = (finding for finding in findings if TRAITS[finding.kind].effect is not Effect.RISK)
+    return next((finding.detail for finding in faults), "")

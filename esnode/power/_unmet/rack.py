@@ -1,0 +1,159 @@
+"""Computes a rack's unmet conditions.
+
+To add one: append an `UnmetKind`, describe it in `kinds.TRAITS`, and yield it from
+`node.check_node` if a node can tell, or else from a function in `_SOURCES`.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+
+from cluster.base.structs import dataclass
+from cluster.rack._unmet import UnmetKind, UnmetSummary
+from cluster.rack.meter import MeterState
+from esnode.inputs.errors import shortened_list
+from esnode.power._unmet.kinds import TRAITS, Effect
+from esnode.power._unmet.node import Finding
+from esnode.readings.schemas._unmet import UnmetConditionStatus
+
+_DETAILS_MAX = 3
+_WORKING_METER_STATES = (MeterState.OK, MeterState.DISABLED, MeterState.PENDING, MeterState.STANDBY)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RackNodeFacts:
+    """A node that the budget must cap. Static loads are left out."""
+
+    name: str
+    findings: Sequence[Finding] = ()
+    is_older_agent: bool = False
+    is_reporting: bool = True
+    """If not, the findings are the last that the node reported."""
+    is_observing: bool = False
+    has_slot: bool = True
+    slot_floor_watts: int | None = None
+    needed_floor_watts: float | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RackFacts:
+    """A rack under its present or a planned budget."""
+
+    rack: str
+    nodes: Sequence[RackNodeFacts]
+    meter: Mapping[str, Any] | None = None
+    """The `rack_meter` of a power document."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnmetCondition:
+    """A condition of the guarantee that some of a rack's nodes do not meet."""
+
+    kind: UnmetKind
+    nodes: tuple[str, ...]
+    problem: str
+    remedy: str
+    details: tuple[str, ...] = ()
+    is_fault: bool = False
+    """Whether a budget is not enforced because of it. Otherwise it is a notice."""
+
+    @property
+    def blocks_work(self) -> bool:
+        """Whether the gates of the nodes are closed under a budget."""
+        return self.is_fault and TRAITS[self.kind].effect is Effect.BLOCKS_WORK
+
+    @property
+    def text(self) -> str:
+        """The nodes, the problem and the remedy."""
+        subject = f"{shortened_list(self.nodes)}: " if self.nodes else ""
+        details = "; ".join(self.details[:_DETAILS_MAX])
+        more = f"; and {len(self.details) - _DETAILS_MAX} more" * (len(self.details) > _DETAILS_MAX)
+        evidence = f" ({details}{more})" if details else ""
+        return f"{subject}{self.problem}{evidence}. {self.remedy}"
+
+    def describe(self) -> UnmetConditionStatus:
+        """Return the condition as JSON."""
+        return {
+            "kind": self.kind.value,
+            "severity": severity_of(is_fault=self.is_fault),
+            "nodes": list(self.nodes),
+            "problem": self.problem,
+            "details": list(self.details),
+            "remedy": self.remedy,
+            "text": self.text,
+        }
+
+    def summarize(self) -> UnmetSummary:
+        """Return the part that other racks learn."""
+        return UnmetSummary(
+            kind=self.kind.value,
+            is_fault=self.is_fault,
+            node_count=len(self.nodes),
+            nodes=self.nodes,
+        )
+
+
+def severity_of(*, is_fault: bool) -> str:
+    """Return the severity, in the terms of the cluster's alerts."""
+    return "warning" if is_fault else "info"
+
+
+def unmet_conditions(rack: RackFacts) -> list[UnmetCondition]:
+    """Return every condition that is known to be unmet, faults first."""
+    conditions = [condition for source in _SOURCES for condition in source(rack)]
+    return sorted(conditions, key=lambda one: (not one.is_fault, list(UnmetKind).index(one.kind)))
+
+
+def _node_conditions(rack: RackFacts) -> Iterator[UnmetCondition]:
+    """Yield one condition for all nodes with the same kind of finding."""
+    groups: dict[tuple[UnmetKind, bool], dict[str, list[str]]] = defaultdict(dict)
+    for node in sorted(rack.nodes, key=lambda node: node.name):
+        for kind, detail in _findings(node):
+            is_risk = TRAITS[kind].effect is Effect.RISK
+            # A silent node's fault may have ended, but its risks matter most when it boots.
+            if is_risk or node.is_reporting:
+                is_fault = not is_risk and (kind is UnmetKind.NO_SLOT or not node.is_observing)
+                groups[kind, is_fault].setdefault(node.name, []).extend(filter(None, [detail]))
+    for (kind, is_fault), details in groups.items():
+        yield UnmetCondition(
+            kind=kind,
+            nodes=tuple(details),
+            problem=TRAITS[kind].problem,
+            remedy=TRAITS[kind].remedy.format(rack=rack.rack),
+            details=tuple(
+                line if len(details) == 1 else f"{name}: {line}"
+                for name, lines in details.items()
+                for line in lines
+            ),
+            is_fault=is_fault,
+        )
+
+
+def _findings(node: RackNodeFacts) -> Iterator[Finding]:
+    yield from node.findings
+    if node.is_older_agent:
+        yield Finding(UnmetKind.OLDER_AGENT)
+    if not node.has_slot:
+        yield Finding(UnmetKind.NO_SLOT)
+    floor, needed = node.slot_floor_watts, node.needed_floor_watts
+    if floor is not None and needed is not None and needed > floor:
+        yield Finding(UnmetKind.FLOOR_TOO_LOW, f"{floor:,} W, but it needs {needed:,.0f} W")
+
+
+def _meter_conditions(rack: RackFacts) -> Iterator[UnmetCondition]:
+    if rack.meter is None or rack.meter["state"] in _WORKING_METER_STATES:
+        return
+    readers = {name for meter in rack.meter["meters"] for name in meter["readers"]}
+    yield UnmetCondition(
+        kind=UnmetKind.RACK_METER,
+        nodes=tuple(sorted(readers)),
+        problem=TRAITS[UnmetKind.RACK_METER].problem,
+        remedy=TRAITS[UnmetKind.RACK_METER].remedy,
+        details=(rack.meter["reason"],) if rack.meter["reason"] else (),
+    )
+
+
+_SOURCES: tuple[Callable[[RackFacts], Iterator[UnmetCondition]], ...] = (
+    _node_conditions,
+    _meter_conditions,
+)

@@ -1,0 +1,43 @@
+"""Gathers the facts for a rack's unmet conditions from an agent's view of the rack."""
+
+from msgspec import to_builtins
+
+from cluster.base.ids import NodeId
+from cluster.rack._unmet import UnmetKind
+from cluster.rack.domain_ids import domain_argument
+from cluster.rack.ledger.domain_config import DomainConfig
+from esnode.power._unmet.node import Finding
+from esnode.power._unmet.rack import RackFacts, RackNodeFacts
+from esnode.power.report.status import PowerStatus
+
+
+def rack_facts(
+    status: PowerStatus, config: DomainConfig, outside: frozenset[NodeId], fresh_seconds: float
+) -> RackFacts:
+    """Describe the nodes with capped slots, and those that are `outside` the budget."""
+    floors = {
+        slot.node_id: slot.floor_watts
+        for slot in config.slots
+        if not slot.is_static and slot.node_id not in config.retired_nodes
+    }
+    nodes = []
+    for node_id, report in status.peer_reports.items():
+        if report.age_seconds is None or not (node_id in floors or node_id in outside):
+            continue
+        unmet = report.checks.unmet if report.checks else frozenset()
+        gossiped = [Finding(kind) for kind in UnmetKind if kind in unmet]
+        nodes.append(
+            RackNodeFacts(
+                name=report.name,
+                findings=status.findings if node_id == status.node_id else gossiped,
+                is_older_agent=report.checks is None,
+                is_reporting=report.age_seconds <= fresh_seconds,
+                is_observing=report.is_observing,
+                has_slot=node_id in floors,
+                slot_floor_watts=floors.get(node_id),
+                needed_floor_watts=report.needed_floor_watts,
+            )
+        )
+    return RackFacts(
+        rack=domain_argument(config.domain_id), nodes=nodes, meter=to_builtins(status.rack_meter)
+    )
