@@ -61,6 +61,23 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackUnprotected",severity="critical",cluster_id="a",currency="rack:r02"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeSiteLimitsHoldBackWork",severity="info",kind="site_limited"}'}
 
+  - name: a lasting risk is one notice per rack, and a fault is left to the rack's grade
+    interval: 1m
+    input_series:
+      - {series: 'esnode_cluster_info{instance="n1",cluster_id="a"}', values: 1x20}
+      - {series: 'esnode_cluster_info{instance="n2",cluster_id="a"}', values: 1x20}
+      - {series: 'esnode_rack_power_unmet_condition{instance="n1",currency="rack:r01",kind="forgets_budget",severity="info"}', values: 1x20}
+      - {series: 'esnode_rack_power_unmet_condition{instance="n2",currency="rack:r01",kind="forgets_budget",severity="info"}', values: 1x20}
+      - {series: 'esnode_rack_power_unmet_condition{instance="n1",currency="rack:r01",kind="gpu_unbounded",severity="warning"}', values: 1x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples: []
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackGuaranteeAtRisk",severity="info",cluster_id="a",currency="rack:r01",kind="forgets_budget"}'}
+
   - name: a rack that can hold only its peak
     interval: 1m
     input_series:

@@ -69,6 +69,18 @@ groups:
           summary: "The budget of {{ $labels.currency }} is not enforced."
           runbook: Run `esnode power status` in the rack. Repair the node that it names, end its shadow mode, or add it with `esnode power join`.
 
+      - alert: EsnodeRackGuaranteeAtRisk
+        expr: |
+          max by (cluster_id, currency, kind) (
+            esnode_rack_power_unmet_condition{severity="info"}
+            * on (job, instance) group_left (cluster_id) esnode_cluster_info
+          ) == 1
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.currency }} does not meet a condition of its power guarantee: {{ $labels.kind }}."
+          runbook: Run `esnode power status` in the rack. It names the nodes and the remedy.
+
       - alert: EsnodeShadowMode
         expr: |
           min by (cluster_id, currency) (

@@ -19,7 +19,7 @@ from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN
 from esnode.federation.events import ClusterEvents
 from esnode.metrics.model import AiopsStats
-from esnode.power._held_back import recent_limit_source
+from esnode.power._held_back import is_failing_closed, recent_limit_source
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.view import throttle_watts_of
@@ -173,6 +173,8 @@ class AiopsService:
         source = hardware.devices.limit_source(uuid)
         if source != "rack":
             return source
+        if is_failing_closed(self._deps.power):
+            return "gate"
         if throttle_watts_of(self._deps.power):
             return "emergency"
         return recent_limit_source(self._deps.power, unix_seconds())

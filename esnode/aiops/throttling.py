@@ -36,6 +36,11 @@ _LIMIT_SOURCES = {
         "the rack's emergency throttle",
         "The throttle ends by itself after the overload; `esnode cluster alerts` names the cause.",
     ),
+    "gate": (
+        ReasonCode.LIMITED_BY_GATE,
+        "the agent, which keeps the lowest limits while its power gate is closed",
+        "Run `esnode power status` on the node; it names the cause and the remedy.",
+    ),
     "job": (
         ReasonCode.LIMITED_BY_JOB,
         "the job's own request",

@@ -22,6 +22,7 @@ from esnode.federation.condition_flags import (
 from esnode.federation.freeze_status import freeze_warnings
 from esnode.federation.status_domains import domain_draw_watts
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
+from esnode.power._unmet.rack import severity_of, summary_text
 from esnode.power.report._observed import is_only_observed
 from esnode.power.report._verdict import bound_problem
 from esnode.power.report.shadow import OBSERVING_FLAG, is_observing
@@ -199,6 +200,9 @@ def _rack_warnings(
             yield _warning(
                 WarningCode.RACK_CAPS_OVER_BUDGET, "critical", rack.rack, text, uncapped_age
             )
+        for unmet in power.unmet:
+            severity, text = severity_of(is_fault=unmet.is_fault), summary_text(unmet, rack.rack)
+            yield _warning(WarningCode.RACK_CONDITION_UNMET, severity, rack.rack, text)
         if power.is_shadow:
             text, low, high = _SHADOW, power.predicted_cap_min_watts, power.predicted_cap_max_watts
             if low and high:

@@ -165,6 +165,8 @@ class RackPowerStats:
     draws_watts: tuple[Sample, ...] = ()
     bindings: tuple[Sample, ...] = ()
     cap_domains: tuple[Sample, ...] = ()
+    unmet_conditions: tuple[Sample, ...] = ()
+    """By power domain, kind and severity."""
     epochs: tuple[Sample, ...] = ()
     slots: tuple[Sample, ...] = ()
     """By power domain and state."""

@@ -5,11 +5,13 @@ from math import inf
 
 from cluster.base.structs import replace
 from cluster.rack._feeds import FALLBACK_ID
+from cluster.rack._unmet import UnmetKind
 from cluster.rack.conditions import Condition, ConditionKind, Severity
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_schedule import levels
 from cluster.rack.rebalancing import DEADBAND_WATTS_MIN, ROW_ALIVE_SECONDS
 from esnode.inputs.errors import shortened_list
+from esnode.power._mode import Mode
 from esnode.power.controller import PowerController
 from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of
@@ -48,6 +50,12 @@ def temporary_limit_of(power: PowerController) -> str:
             text += f" ({one['reason']})" if one["reason"] else ""
             text += f" until {utc_text(end)}" if (end := one["end_unix_seconds"]) else ""
     return text
+
+
+def is_failing_closed(power: PowerController) -> bool:
+    """Whether the limits are lowest for a reason that no larger budget would change."""
+    is_unbounded = any(finding.kind is UnmetKind.GPU_UNBOUNDED for finding in power.findings)
+    return is_unbounded or power.deps.mode.mode is Mode.HELD_LOWEST
 
 
 def recent_limit_source(power: PowerController, now_unix_seconds: float) -> str:

@@ -100,6 +100,13 @@ def count_power(
             if ledger_view.epoch is not None
         ),
         slots=_slots(domains),
+        unmet_conditions=tuple(
+            dict.fromkeys(
+                ((name, condition["kind"], condition["severity"]), 1)
+                for name, domain in domains.items()
+                for condition in domain.get("unmet_conditions", ())
+            )
+        ),
         caps_watts=_totals(domains, "caps_watts"),
         draws_watts=_totals(domains, "draw_watts"),
         bindings=tuple(((name,), domain["is_binding"]) for name, domain in domains.items()),

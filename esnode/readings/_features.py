@@ -64,6 +64,12 @@ class Feature(Enum):
         "Ignores the fallback",
         "Its peers compensate, and fall back in advance if they could not",
     )  # fmt: skip
+    BUDGET_MARKERS = (
+        "The budget marker", (0, 7),
+        "Starts uncapped with a blank state, unless it has `power_budget_racks`, which it does not "
+        "report",
+        "Status and previews name it; `budget remove` is refused while it runs",
+    )  # fmt: skip
 
     def __init__(self, title: str, release: Release, older_agent: str, handling: str) -> None:
         self.title, self.release = title, release

@@ -83,6 +83,7 @@ class ReasonCode(_Code):
     """The `code` of a slowdown's cause, or of a failure."""
 
     LIMITED_BY_BUDGET = "limited-by-budget", "The rack's budget lowered the GPU's power limit"
+    LIMITED_BY_GATE = "limited-by-gate", "The node fails closed, and holds its lowest limits"
     LIMITED_BY_THROTTLE = "limited-by-throttle", "The rack's emergency throttle lowered it"
     LIMITED_BY_POLICY = "limited-by-policy", "An efficiency policy lowered it"
     LIMITED_BY_JOB = "limited-by-job", "The job asked for the limit"
@@ -127,6 +128,7 @@ class WarningCode(_Code):
     NOT_ADMITTED = "not-admitted", "No member has admitted this node"
     NOT_KEPT = "not-kept", "This node cannot persist its cluster state"
     RACK_CAPS_OVER_BUDGET = "rack-caps-over-budget", "A rack's caps exceed its budget or peak"
+    RACK_CONDITION_UNMET = "rack-condition-unmet", "A condition of the power guarantee is not met"
     RACK_DARK = "rack-dark", "No node of a rack is reachable"
     RACK_FROZEN = "rack-frozen", "An operator froze a rack"
     RACK_OVER_BUDGET = "rack-over-budget", "A rack draws more than its budget or peak"

@@ -9,7 +9,7 @@ from typing import Any
 from cluster.rack.conditions import KIND_TRAITS, ConditionDocument, ConditionKind
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.report.shadow import OBSERVING_FLAG
-from esnode.readings.codes import warning_code_of
+from esnode.readings.codes import WarningCode, warning_code_of
 from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
 from esnode.runtime.clock import monotonic_seconds
 
@@ -53,6 +53,7 @@ _NEXT_STEPS = {
     "rack-unprotected": "`esnode power status` on each node without a confirmed cap names the "
     "cause. Start any stopped agent, and "
     "give a new node a slot with `esnode power join`. A node in shadow mode needs no repair.",
+    "rack-condition-unmet": "`esnode power status` on a named node shows the details.",
     "rack-shadow-mode": "`esnode report` predicts the gain. To enforce, set power_control = "
     '"enforce" for rack {rack} in esnode_config (Ansible) or config.extra (Helm), and deploy.',
     "control-paused": "Run `esnode control resume` on {node}.",
@@ -195,6 +196,7 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
     unique: dict[object, Alert] = {}
     for alert in alerts:
         is_rack = bool(alert["rack"] and not alert["node"])  # its nodes may word it differently
+        is_rack &= alert["code"] != WarningCode.RACK_CONDITION_UNMET  # one for each condition
         key = alert["code"], alert["node"], alert["rack"], alert["subject"]
         unique.setdefault(key if is_rack else (*key, alert["message"]), alert)
     return list(unique.values())

@@ -42,6 +42,7 @@ from esnode.sdk._errors import InvalidRequest, LogChanged, Rejected
 from esnode.sdk._fallback import PlanWithFallback
 from esnode.sdk._log import VerifiedLog, log_heads
 from esnode.sdk._plan import Plan, Run
+from esnode.sdk._release import check_release
 from esnode.sdk._rollout import BudgetGoal
 from esnode.sdk._session import Session
 from esnode.sdk._text import budget_text, parked_warnings
@@ -183,14 +184,14 @@ def planned_setting(
 
 def predict_slowdown(session: Session, plan: Plan, is_full_load: bool) -> float | None:
     """Return the largest slowdown that the command's preview shows for a load."""
-    from esnode.sdk import _demand, _slowdown
+    from esnode.sdk import _demand, _slowdown, _unmet
 
     if not isinstance(plan, FirstBudgetPlan | BudgetChangePlan):
         raise InvalidRequest("predict_slowdown needs a plan from plan_budget")
     domain, setting = planned_setting(plan)
     readings = _slowdown.read_slots(session.endpoint, plan.context.machines, setting.layout)
     largest = _slowdown.slowdown_ratio(setting, _demand.known_demands(readings), is_full_load)
-    if largest is None:
+    if largest is None or _unmet.blocks_work(setting.layout, _demand.power_documents(readings)):
         return None
     rack = setting if is_rack_domain(domain.domain_id) else None
     for config in _slowdown.overlapping_domains(plan.context.domain_configs.values(), [domain]):
@@ -414,7 +415,7 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
         settles=context.unsettled_ends(config.domain_id),
         documents=documents,
     )
-    notes = [*notes, *lifted]
+    notes = [*notes, *check_release(session, context, [config.domain_id], documents), *lifted]
     return plan(
         steps=(f"remove the budget of {config.domain_id}",),
         warnings=(*context.warnings, *notes),

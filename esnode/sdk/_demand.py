@@ -72,16 +72,18 @@ class NodeReading:
     is_limit_guessed: bool = False
     route: str = ""
     """Where the agent serves the record that was read."""
-    is_diskless: bool = False
-    is_persistence_off: bool = False
     floor_parts: Mapping[str, Any] | None = None
+    document: Mapping[str, Any] | None = field(default=None, repr=False)
+    """The node's power document, even if its demand is unknown."""
+    has_unknown_draw: bool = False
+    """A GPU reports no draw, and counts at its limit."""
 
 
 @dataclass(slots=True, kw_only=True)
 class _Node:
     is_calibrated: bool | None = None
-    is_diskless: bool = False
-    is_persistence_off: bool = False
+    document: Mapping[str, Any] | None = None
+    has_unknown_draw: bool = False
     floor_parts: Mapping[str, Any] | None = None
     highest_without_modules_watts: int | None = None
     speed_curve: tuple[tuple[float, float], ...] = ()
@@ -128,6 +130,11 @@ def known_demands(readings: Mapping[NodeId, NodeReading]) -> dict[NodeId, NodeDe
         for node_id, reading in readings.items()
         if reading.demand
     }
+
+
+def power_documents(readings: Mapping[NodeId, NodeReading]) -> dict[NodeId, Mapping[str, Any]]:
+    """Return the power documents of the nodes that answered."""
+    return {node_id: one.document for node_id, one in readings.items() if one.document}
 
 
 def read_draw(
@@ -194,14 +201,15 @@ def _read_present(node: _Node) -> None:
             node.cap = {key: power["cap"][key] for key in ("lowest_watts", "highest_watts")}
             node.draw_watts = power["cap"].get("draw_watts")
             node.is_calibrated = power["cap"].get("is_calibrated")
-            node.is_diskless = bool(power["cap"].get("is_diskless"))
-            node.is_persistence_off = bool(power["cap"].get("is_persistence_off"))
+            node.document = power
             node.floor_parts = power["cap"].get("floor_parts")
             node.highest_without_modules_watts = power["cap"].get("highest_without_modules_watts")
             node.speed_curve = tuple((x, y) for x, y in power["cap"].get("speed_curve", ()))
             gpus = [device for device in power["devices"] if device["kind"] == "gpu"]
             if power["cap"].get("may_raise_limits") and not power["cap"].get("is_raise_waiting"):
                 gpus = [gpu | {"original_watts": gpu["maximum_watts"]} for gpu in gpus]
+            node.has_unknown_draw = any(gpu["draw_watts"] is None for gpu in gpus)
+            gpus = list(map(_with_draw, gpus))
             figures = [*node.cap.values(), *(gpu["draw_watts"] for gpu in gpus)]
             figures += [gpu[f"{key}_watts"] for gpu in gpus for key in ("minimum", "maximum")]
         if None in figures:
@@ -210,6 +218,11 @@ def _read_present(node: _Node) -> None:
             node.gpus = gpus
     except (AgentRefused, AgentUnreachable) as error:
         node.error = str(error)
+
+
+def _with_draw(gpu: dict[str, Any]) -> dict[str, Any]:
+    """Count a GPU that reports no draw at its limit."""
+    return gpu if gpu["draw_watts"] is not None else gpu | {"draw_watts": gpu.get("limit_watts")}
 
 
 def _history(node: _Node, metric: str, from_ms: int, to_ms: int, points: int = 0) -> list[Any]:
@@ -296,7 +309,7 @@ def _job_key(machine: InventoryNode, labels: Mapping[str, str]) -> str:
 
 
 def _meter_line(node: _Node) -> MeterLine | None:
-    if node.machine.draw_watts is None or node.machine.is_draw_estimated:
+    if node.machine.draw_watts is None or node.machine.is_draw_estimated or node.has_unknown_draw:
         return None
     present_watts = node.draw_watts or node.machine.draw_watts
     gpus = node.recording.values()
@@ -358,7 +371,7 @@ def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
 
 def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
     if node.error:
-        return NodeReading(name=node.machine.name, reason=node.error, is_diskless=node.is_diskless)
+        return NodeReading(name=node.machine.name, reason=node.error, document=node.document)
     gpus, limited, capped = [], [], 0
     for gpu in node.gpus:
         demand, count = _gpu_demand(node, gpu, reachable := _reachable_watts(gpu), instants)
@@ -375,8 +388,8 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         limited=_node_demand(node, limited) if limited != gpus else None,
         route=node.route if times else "",
         is_calibrated=node.is_calibrated,
-        is_diskless=node.is_diskless,
-        is_persistence_off=node.is_persistence_off,
+        document=node.document,
+        has_unknown_draw=node.has_unknown_draw,
         floor_parts=node.floor_parts,
         source="history" if times else "present",
         reason="" if times else node.history_error,

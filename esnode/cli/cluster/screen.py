@@ -317,7 +317,8 @@ def warnings(given: Sequence[ClusterWarning], look: TableStyle) -> str:
         mark = "-" if severity == "info" else "!"
         subject = cell_text(warning.get("subject"))
         text = cell_text(warning.get("text"))
-        is_named = re.search(rf"(?<![\w-]){re.escape(subject)}(?![\w-])", re.sub("`.*?`", "", text))
+        prose = re.sub(r"`.*?`|\S*/\S*", "", text)  # a command or a path does not name the subject
+        is_named = re.search(rf"(?<![\w-]){re.escape(subject)}(?![\w-])", prose)
         named = "" if subject in (UNKNOWN, "cluster") or is_named else f"{subject}: "
         lines.append(look.paint(f"{mark} {severity}: {named}{text}{age}", severity))
     return at_width("\n".join(lines), look.width)

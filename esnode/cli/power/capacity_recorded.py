@@ -242,7 +242,7 @@ def _add_rollout_steps(outlook: dict[str, Any]) -> None:
         *preparations,
         f"Check that every node is in shadow mode, with its usual GPU limits. {set_budget}",
         "Observe a typical week, and check the prediction in `esnode report --since 7d`.",
-        f"{enforce} Add the rack to `power_budget_racks`, in case a node loses its state.",
+        f"{enforce} Then resolve any unmet condition that `esnode power status` lists.",
     ]
 
 

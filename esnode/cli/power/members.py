@@ -58,7 +58,7 @@ def join(
     """
     from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_change, preview_join
-    from esnode.cli.power.slowdown import change_slowdown
+    from esnode.cli.power.slowdown import _newcomer_warnings, change_slowdown
 
     floor_watts, seconds = watts_or_none("--floor", floor), seconds_of("--timeout", timeout)
     operator = open_operator(ctx, keys)
@@ -75,7 +75,13 @@ def join(
         slowdown = with_other_bounds(slowdown, context, [layout.config])
         echo(preview_change(layout.effect, context.names, slowdown), err=as_json or not dry_run)
     echo(preview_join(plan.command, plan.machine.name), err=as_json or not dry_run)
-    for line in plan.notes:
+    config = context.all_domain_configs[plan.command.domain_id]
+    slots = layout.effect.after if layout else config.layout
+    planned = slots.slot(plan.command.slot)
+    unmet = _newcomer_warnings(
+        operator.agent.endpoint, plan.machine, planned.floor_watts if planned else None
+    )
+    for line in (*plan.notes, *unmet):
         note(f"! {line}")
     if not dry_run:
         confirm(f"Add {plan.machine.name} to slot {plan.command.slot}?", is_sure=is_sure)

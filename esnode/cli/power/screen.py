@@ -204,6 +204,9 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
             "power_raise_limits = true there, and restart the agent. If it is set, run "
             "`esnode release`, then `esnode release --resume`"
         )
+    for condition in domain.get("unmet_conditions") or ():
+        label = "notice" if condition["severity"] == "info" else "unmet"
+        lines.append(f" {label:<9} {cell_text(condition['text'])}")
     return "\n".join(lines)
 
 

@@ -10,7 +10,8 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.capacity.rack import node_slots
 from esnode.power.site.changes import Action, SiteChange
 from esnode.readings.schemas.power import SitePlanDocument, SiteStep
-from esnode.sdk._demand import NodeReading, read_demand
+from esnode.sdk._demand import NodeReading, power_documents, read_demand
+from esnode.sdk._unmet import planned_conditions, preview_lines, slot_floors
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
@@ -60,10 +61,17 @@ def plan_document(
             "slowdown_ratio": after,
         }
 
+    floors = {
+        node_id: watts
+        for change in plan.changes
+        if change.layout
+        for node_id, watts in slot_floors(change.layout).items()
+    }
+    unmet = planned_conditions(floors, power_documents(readings))
     return {
         "schema": "esnode.site_plan/1",
         "steps": list(map(step, plan.steps, plan.changes)),
-        "warnings": list(plan.warnings),
+        "warnings": [*plan.warnings, *preview_lines(unmet)],
     }
 
 

@@ -1,6 +1,6 @@
 """The part of a preview that shows GPU watts and the expected slowdown."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -25,7 +25,7 @@ from esnode.power.capacity.rack import (
     predict_rack_caps,
 )
 from esnode.power.site.changes import occupied_layout
-from esnode.sdk._demand import NodeReading, known_demands
+from esnode.sdk._demand import NodeReading, known_demands, power_documents, read_demand
 from esnode.sdk._slowdown import (
     floor_lines,
     is_idle,
@@ -33,9 +33,11 @@ from esnode.sdk._slowdown import (
     read_slots,
     setting_of,
 )
+from esnode.sdk._unmet import blocks_work, planned_conditions, preview_lines, slot_floors
 
 _IDLE = ("idle", UNKNOWN)
 _UNPREDICTED = ("unknown", UNKNOWN)
+_BLOCKED = "This budget would NOT be enforced, and would stop work, so no slowdown is predicted."
 _FULL_LOAD_NOTE = "The last row assumes that every GPU demands its maximum; lighter jobs slow less."
 
 
@@ -77,6 +79,15 @@ def change_slowdown(
         for layout in (plan.before, plan.after)
     )
     return _describe(socket, machines, before, after)
+
+
+def _newcomer_warnings(
+    socket: AgentEndpoint, machine: InventoryNode, floor_watts: int | None
+) -> list[str]:
+    """Describe the conditions that a joining node would not meet."""
+    documents = power_documents(read_demand(socket, socket, [machine]))
+    floors = {} if floor_watts is None else {machine.node_id: floor_watts}
+    return preview_lines(planned_conditions(floors, documents))
 
 
 def limit_slowdown(
@@ -122,8 +133,10 @@ def present_slowdowns(
 ) -> list[float | None]:
     """Return the slowdown of the present load under each budget and peak; None if unknown."""
     nodes = (slot.node_id for slot in node_slots(layout))
-    present = known_demands({one: readings[one] for one in nodes if one and one in readings})
-    is_known = any(node.gpus for node in present.values())
+    own = {one: readings[one] for one in nodes if one and one in readings}
+    present = known_demands(own)
+    is_blocked = blocks_work(layout, power_documents(own))
+    is_known = not is_blocked and any(node.gpus for node in present.values())
     speeds = (
         predict_setting(Setting(layout, *budget), present, is_full=False).speed_ratio
         if budget and is_known and budget[0] >= layout.lowest_budget_watts
@@ -150,9 +163,13 @@ def _describe(
 ) -> str:
     readings = read_slots(socket, machines, after.layout)
     present = known_demands(readings)
+    unmet = planned_conditions(slot_floors(after.layout), power_documents(readings))
+    warnings = [f"! {line}" for line in preview_lines(unmet)]
+    if any(condition.blocks_work for condition in unmet):
+        return "\n".join((_BLOCKED, *floor_lines(readings, config), *warnings))
     if not any(node.gpus for node in present.values()):
         unknown = "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
-        return "\n".join((unknown, *_diskless_warning(readings)))
+        return "\n".join((unknown, *warnings))
     if before is None and any(reading.limited for reading in readings.values()):
         before = Setting(after.layout, WATTS_MAX)
     full = "all GPUs busy" + (", empty slots filled" if empty_slot_count(after.layout) else "")
@@ -166,6 +183,8 @@ def _describe(
     lines += breaker_note(after, present, rating_watts)
     if capped := [reading.name for reading in readings.values() if reading.capped_ratio]:
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
+    if blind := [reading.name for reading in readings.values() if reading.has_unknown_draw]:
+        lines.append(f"A GPU of {sentence_list(blind)} reports no draw, and counts at its limit.")
     if after.peak_watts and not is_metered(present):
         lines.append("The prediction ignores the peak, because not every node has a power meter.")
     elif after.peak_watts:
@@ -176,11 +195,6 @@ def _describe(
             f"Average demand is assumed for {unread} unreadable of {len(slot_node_ids)} nodes."
         )
     lines += floor_lines(readings, config)
-    if names := [node.name for node in readings.values() if node.is_persistence_off]:
-        lines.append(
-            f"! Persistence mode is off on {sentence_list(names)}, so the GPUs can lose their "
-            "limits, and the budget does not count as enforced. Run `nvidia-smi -pm 1` as root."
-        )
     if names := [one.name for one in readings.values() if one.is_calibrated is False]:
         lines.append(
             f"! Not calibrated: {sentence_list(names)}. Without power_rest_watts, the reserve for "
@@ -190,16 +204,7 @@ def _describe(
             "restart the agents."
         )
     lines += site_limit_warnings(after, readings, rating_watts)
-    return "\n".join((*lines, *_diskless_warning(readings)))
-
-
-def _diskless_warning(readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
-    if names := [one.name for one in readings.values() if one.is_diskless]:
-        yield (
-            f"! Diskless: {sentence_list(names)}. A node whose state_dir does not survive a reboot "
-            "cannot enforce a budget, and starts no jobs outside shadow mode. Move state_dir to "
-            "persistent storage, or count the node as a static load."
-        )
+    return "\n".join((*lines, *warnings))
 
 
 def _cells(prediction: Prediction) -> tuple[str, str]:

@@ -98,6 +98,17 @@ def severity_of(*, is_fault: bool) -> str:
     return "warning" if is_fault else "info"
 
 
+def summary_text(summary: UnmetSummary, rack: str) -> str:
+    """Describe a condition from a rack's summary, which has no details and not all names."""
+    names = shortened_list(summary.nodes)
+    if unnamed := summary.node_count - len(summary.nodes):
+        names += f" and {unnamed} more" if names else f"{unnamed} nodes"
+    subject = f"{names}: " if names else ""
+    if (traits := TRAITS.get(summary.kind)) is None:
+        return f"{subject}{summary.kind}; see `esnode power status` in that rack"
+    return f"{subject}{traits.problem}. {traits.remedy.format(rack=rack)}"
+
+
 def unmet_conditions(rack: RackFacts) -> list[UnmetCondition]:
     """Return every condition that is known to be unmet, faults first."""
     conditions = [condition for source in _SOURCES for condition in source(rack)]

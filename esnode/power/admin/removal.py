@@ -44,11 +44,7 @@ def plan_removal(
     ]
     is_known = len(highest) == len(config.holders)
     most = f": its nodes can draw {watts_text(round(sum(highest)))}" if is_known else ""
-    notes = [
-        f"this budget and its temporary limits no longer protect {config.domain_id}{most}",
-        "a node whose power_budget_racks names this rack stays at its lowest limits and starts no "
-        "work; change that setting first",
-    ]
+    notes = [f"this budget and its temporary limits no longer protect {config.domain_id}{most}"]
     limited = {key: _has_site_limits(document) for key, document in documents.items()}
     if names := [node.name for node in nodes if limited.get(node.node_id) is False]:
         notes.append(

@@ -24,7 +24,8 @@ def test_budget_set_warns_and_a_static_load_covers_the_node(tmp_path):
         rack.state_dir(DISKLESS).symlink_to(memory)
         rack.form()
         budget = "power", "budget", "set", "r01", "16kW"
-        assert f"! Diskless: {DISKLESS}." in rack.run(*budget, "--dry-run", with_stderr=True)
+        preview = rack.run(*budget, "--dry-run", with_stderr=True)
+        assert f"! {DISKLESS}: state_dir does not survive a reboot" in preview
 
         rack.run("cluster", "remove", DISKLESS, "--yes")
         rack.agents[DISKLESS].end()

@@ -209,7 +209,7 @@ def test_steps_lead_from_installation_through_shadow_mode(tmp_path, busy_watts):
     assert "power budget set" in budget
     assert "esnode report" in observe
     assert '"enforce"' in enforce
-    assert "power_budget_racks" in enforce
+    assert "unmet condition" in enforce
 
 
 def test_long_table_has_the_last_node_count_that_fits(tmp_path):

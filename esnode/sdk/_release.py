@@ -1,0 +1,81 @@
+"""Checks that removing a budget releases every node, and leaves none at its lowest limits."""
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import rack_domain_id
+from cluster.rack.units import PowerDomainId
+from esnode.inputs.errors import shortened_list
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import MEMBER_STATES, InventoryNode
+from esnode.readings._features import Feature, lacks
+from esnode.sdk._context import PowerContext, read_first_power
+from esnode.sdk._session import Session
+
+_NAMES_MAX = 8
+_HELD = "at the lowest power limits, with a closed gate"
+
+
+def check_release(
+    session: Session,
+    context: PowerContext,
+    removed: Collection[PowerDomainId],
+    documents: Mapping[NodeId, Mapping[str, Any]] | None = None,
+) -> list[str]:
+    """Return the warnings about removing these budgets. `documents` were read already.
+
+    Raises:
+        PowerCommandError: `power_budget_racks` would hold a node, or a running node cannot tell.
+    """
+    nodes = [node for node in context.machines if _loses_last_budget(context, node, removed)]
+    required: dict[str, bool] = {}
+    own: dict[str, bool] = {}
+    for node in nodes:
+        document = (documents or {}).get(node.node_id) or read_first_power(session.endpoint, [node])
+        reported = document.get("requires_budget", {})
+        required |= reported  # the peers know the last setting of a node that is down
+        if node.node_id.hex() in reported:
+            own[node.node_id.hex()] = reported[node.node_id.hex()]
+    required |= own
+    unknown = [node for node in nodes if node.node_id.hex() not in required]
+    running = [node for node in unknown if node.is_reporting]
+    older = [node for node in running if lacks(Feature.BUDGET_MARKERS, node.version)]
+    refusals = []
+    if held := [node for node in nodes if required.get(node.node_id.hex())]:
+        refusals.append(
+            f"power_budget_racks would keep {_names(held)} {_HELD}. Take the rack out of that "
+            "setting there (`esnode config set power_budget_racks=`, or the budgets of Ansible or "
+            "Helm), restart the agents, and run this again"
+        )
+    if older:
+        refusals.append(
+            f"upgrade {_names(older)} first: an agent before 0.7.0 does not report "
+            f"power_budget_racks, which would keep it {_HELD}"
+        )
+    if silent := [node for node in running if node not in older]:
+        refusals.append(f"cannot read power_budget_racks of {_names(silent)} yet; run this again")
+    if refusals:
+        raise PowerCommandError(*refusals)
+    if not unknown:
+        return []
+    return [
+        f"power_budget_racks of {_names(unknown)} is unknown. If it names the rack, that node "
+        "returns at its lowest limits; `esnode cluster alerts` then says so"
+    ]
+
+
+def _loses_last_budget(
+    context: PowerContext, node: InventoryNode, removed: Collection[PowerDomainId]
+) -> bool:
+    domain_ids = [
+        domain_id
+        for domain_id, config in context.domain_configs.items()
+        if domain_id == rack_domain_id(node.rack) or config.has_slot(node.node_id)
+    ]
+    is_member = node.state in MEMBER_STATES
+    return is_member and bool(domain_ids) and all(key in removed for key in domain_ids)
+
+
+def _names(nodes: Collection[InventoryNode]) -> str:
+    return shortened_list(sorted(node.name for node in nodes), _NAMES_MAX)

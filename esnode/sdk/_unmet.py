@@ -1,0 +1,77 @@
+"""Gathers the facts for a rack's unmet conditions under a planned budget, for previews."""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from cluster.base.ids import NodeId
+from cluster.rack._unmet import UnmetKind
+from cluster.rack.ledger.layout import Layout
+from esnode.power._unmet.node import Finding
+from esnode.power._unmet.rack import RackFacts, RackNodeFacts, UnmetCondition, unmet_conditions
+
+_LINES_MAX = 20
+_OLDER_KEYS = {"is_diskless": UnmetKind.DISKLESS, "is_persistence_off": UnmetKind.PERSISTENCE_OFF}
+"""All that agents before 0.7.0 say about themselves, as keys of `cap`."""
+
+
+def slot_floors(layout: Layout) -> dict[NodeId, int]:
+    """Return the floor of each node that a layout caps."""
+    capped = (slot for slot in layout.slots if not slot.is_static)
+    return {slot.node_id: slot.floor_watts for slot in capped if slot.node_id is not None}
+
+
+def planned_conditions(
+    floors: Mapping[NodeId, int], documents: Mapping[NodeId, Mapping[str, Any]]
+) -> list[UnmetCondition]:
+    """Return what the nodes with these power documents would not meet in slots of these floors."""
+    racks: dict[str, dict[NodeId, Mapping[str, Any]]] = defaultdict(dict)
+    for node_id, document in documents.items():
+        racks[document["rack"]][node_id] = document
+    return [
+        condition
+        for rack in sorted(racks)
+        for condition in unmet_conditions(_rack_facts(rack, floors, racks[rack]))
+    ]
+
+
+def blocks_work(layout: Layout, documents: Mapping[NodeId, Mapping[str, Any]]) -> bool:
+    """Whether a budget would close a node's gate, so that no slowdown can be predicted."""
+    return any(one.blocks_work for one in planned_conditions(slot_floors(layout), documents))
+
+
+def preview_lines(conditions: Sequence[UnmetCondition]) -> list[str]:
+    """Describe the conditions, faults first, and count those of too many racks."""
+    lines = [one.text for one in sorted(conditions, key=lambda one: not one.is_fault)]
+    if len(lines) > _LINES_MAX:
+        count = len(lines) - _LINES_MAX
+        lines[_LINES_MAX:] = [f"{count} more unmet conditions; preview one rack to see its own"]
+    return lines
+
+
+def _rack_facts(
+    rack: str, floors: Mapping[NodeId, int], documents: Mapping[NodeId, Mapping[str, Any]]
+) -> RackFacts:
+    nodes = [
+        RackNodeFacts(
+            name=document["node"],
+            findings=_findings(document),
+            is_older_agent="findings" not in document,
+            is_observing=document["state"] == "observing",
+            slot_floor_watts=floors.get(node_id),
+            needed_floor_watts=(document["cap"].get("floor_parts") or {}).get("floor_watts"),
+        )
+        for node_id, document in documents.items()
+    ]
+    meter = next(iter(documents.values())).get("rack_meter")
+    return RackFacts(rack=rack, nodes=nodes, meter=meter)
+
+
+def _findings(document: Mapping[str, Any]) -> list[Finding]:
+    if "findings" not in document:
+        return [Finding(kind) for key, kind in _OLDER_KEYS.items() if document["cap"].get(key)]
+    return [
+        Finding(UnmetKind(finding["kind"]), finding["detail"])
+        for finding in document["findings"]
+        if finding["kind"] in list(UnmetKind)  # a newer agent knows more kinds
+    ]
