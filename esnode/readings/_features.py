@@ -68,7 +68,7 @@ class Feature(Enum):
         "The budget marker", (0, 7),
         "Starts uncapped with a blank state, unless it has `power_budget_racks`, which it does not "
         "report",
-        "Status and previews name it; `budget remove` is refused while it runs",
+        "Status and previews name it; `budget remove` is refused during the upgrade",
     )  # fmt: skip
 
     def __init__(self, title: str, release: Release, older_agent: str, handling: str) -> None:

@@ -39,7 +39,9 @@ def check_release(
             own[node.node_id.hex()] = reported[node.node_id.hex()]
     required |= own
     unknown = [node for node in nodes if node.node_id.hex() not in required]
-    running = [node for node in unknown if node.is_reporting]
+    # A cluster that has not begun to upgrade keeps the command, with the warning that it had.
+    is_upgrading = "requires_budget" in context.power or bool(required)
+    running = [node for node in unknown if node.is_reporting and is_upgrading]
     older = [node for node in running if lacks(Feature.BUDGET_MARKERS, node.version)]
     refusals = []
     if held := [node for node in nodes if required.get(node.node_id.hex())]:
@@ -60,8 +62,8 @@ def check_release(
     if not unknown:
         return []
     return [
-        f"power_budget_racks of {_names(unknown)} is unknown. If it names the rack, that node "
-        "returns at its lowest limits; `esnode cluster alerts` then says so"
+        f"power_budget_racks of {_names(unknown)} is unknown. If it names the rack, the node "
+        f"stays {_HELD}; change that setting first"
     ]
 
 

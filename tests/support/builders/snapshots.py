@@ -281,6 +281,7 @@ CONTROL_STATS = ControlStats(
     budgets_remaining=((("thermal",), 57),),
 )
 RACK_POWER_STATS = RackPowerStats(
+    unmet_conditions=((("rack:r01", "forgets_budget", "info"), 1),),
     state="enforcing",
     cap_wanted_watts=3200,
     cap_watts=3195,
