@@ -164,7 +164,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.STALLED_SOURCE: KindTraits(_WARNING, "A collector is not responding", True),
     _K.GPU_EXCLUDED: KindTraits(_INFO, "A hot or failing GPU gets no new jobs", True),
     _K.HARDWARE_WEAR: KindTraits(_INFO, "A drive or GPU shows wear, but works", has_flag=False),
-    _K.POWER_METER_UNUSABLE: KindTraits(_INFO, "Without a meter, the peak is not used", True),
+    _K.POWER_METER_UNUSABLE: KindTraits(_INFO, "A meter is unusable under a peak", True),
     _K.OBSERVE: KindTraits(_INFO, "A controller would act, but is in observe mode", True),
     _K.RATE_LIMITED: KindTraits(_INFO, "A controller exceeded its hourly limit", True),
     _K.GPU_TOO_HOT: KindTraits(

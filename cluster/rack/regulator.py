@@ -1,4 +1,4 @@
-"""Holds a node's mean draw within its allowance, by feedback on the node's own meter.
+"""Holds a node's mean draw within its allowance, by feedback on an estimate of that draw.
 
 Under a peak, the ledger bounds the caps by the peak. Each node's *allowance* is its part of the
 continuous budget, and the allowances total at most that budget. A cap overstates the draw, because
@@ -7,7 +7,7 @@ to the allowance while the meter shows room, and removes it when the node overdr
 energy is *debt*, and is repaid by drawing less; unused energy is not saved up. So in any period,
 the node uses at most its allowance plus its largest debt.
 
-Without a meter there is no slack, and the cap alone bounds the draw. Watts are at the inlet.
+Without an estimate there is no slack, and the cap alone bounds the draw. Watts are at the inlet.
 """
 
 from collections import deque
@@ -44,7 +44,7 @@ class BudgetControl(StrEnum):
     """How a node keeps its part of the rack's budget."""
 
     CAP = "cap"
-    """Its cap is within its part: the rack has no peak, or the node has no usable meter."""
+    """Its cap is within its part: the rack has no peak, or the node's draw is unknown."""
     METER = "meter"
     """Its cap may be higher, and feedback holds its mean draw."""
     EXCEEDED = "exceeded"

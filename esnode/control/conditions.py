@@ -259,8 +259,8 @@ class ConditionMonitor:
         if governor.power.budget_control(self.power.deps.clock()) is BudgetControl.EXCEEDED:
             message = f"The continuous budget cannot be kept: {self._why_exceeded()}"
             yield Condition.of(ConditionKind.POWER_BUDGET_EXCEEDED, message)
-        if governor.meter_problem:
-            message = f"The peak is not used: the node meter {governor.meter_problem}"
+        if governor.feedback_problem:
+            message = f"The peak may gain less: {governor.feedback_problem}"
             yield Condition.of(ConditionKind.POWER_METER_UNUSABLE, message)
 
     def _why_exceeded(self) -> str:

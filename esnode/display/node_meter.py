@@ -23,7 +23,7 @@ def describe_peak_gain(meter: NodeMeterStatus) -> str:
     """Return whether a budget with `--peak` would let this node do more work."""
     unused = meter["unused_reserve_watts"]
     if meter["problem"]:
-        return "a peak would not gain on this node: it needs a working meter of the whole node"
+        return "at full load, a peak would not gain on this node unless its rack has a meter"
     if unused is None:
         return (
             "whether a peak would gain is unknown until the GPUs' load has changed a few times; "

@@ -194,6 +194,7 @@ class PowerController:
         rows = [] if host is None else self.deps.rack_state.record_peer_states(host, now)
         with self.deps.guard("meters"):
             self.deps.meters.tick(snapshot, host, self.deps.rack_state, now)
+        self.deps.demand_estimator.tracker.rack_sample = self.deps.meters.rack_sample
         self.deps.rack_state.watch_feeds(now, self.deps.meters.frozen_domains)
         if writer := self.limits.writer:
             self._monitor_devices(writer.devices, snapshot)
@@ -307,7 +308,7 @@ class PowerController:
             ledger_error=self.error,
             budget_racks=deps.settings.budget_racks,
             marker_problem=deps.budget_marker.problem,
-            meter_problem=self.governor.meter_problem if self.governor else "",
+            meter_problem=self.governor.feedback_problem if self.governor else "",
         )
         return tuple(check_node(evidence))
 

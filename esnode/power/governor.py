@@ -408,9 +408,23 @@ class PowerGovernor:
 
     @property
     def meter_problem(self) -> str:
-        """Why this node cannot use a peak; empty if it can, or if there is none."""
-        configs = self._deps.rack_state.domain_configs.values()
-        return self._link.meter.problem if any(config.peak_watts for config in configs) else ""
+        """Why this node's own meter is unusable under a peak; empty if it has none."""
+        meter = self._link.meter
+        return meter.problem if meter.source and self._has_peak else ""
+
+    @property
+    def feedback_problem(self) -> str:
+        """Which meter cannot be used under a peak, and why; otherwise empty."""
+        problems = [f"the node meter {self.meter_problem}"] if self.meter_problem else []
+        total, tracker = self._deps.meters.rack, self._deps.demand_estimator.tracker
+        # A rack meter in any other state has its own alarm.
+        if self._has_peak and total and total.state.is_up and tracker.rack_meter_problem:
+            problems.append(f"the rack meter {tracker.rack_meter_problem}")
+        return ", and ".join(problems)
+
+    @property
+    def _has_peak(self) -> bool:
+        return any(config.peak_watts for config in self._deps.rack_state.domain_configs.values())
 
     def _execute_all(self, effects: list[Effect]) -> None:
         for effect in effects:

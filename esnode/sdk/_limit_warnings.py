@@ -20,7 +20,7 @@ from esnode.sdk._text import sentence_list
 
 
 def _unmetered(context: PowerContext) -> list[InventoryNode]:
-    return [node for node in context.machines if node.draw_watts is None or node.is_draw_estimated]
+    return [node for node in context.machines if not node.has_meter]
 
 
 def metered_racks(context: PowerContext) -> set[str]:
@@ -116,7 +116,7 @@ def limit_notes(
         holders = {node_id for one in targets for node_id in one.config.holders}
         unmetered = _unmetered(context)
         if names := [one.name for one in unmetered if one.rack in racks or one.node_id in holders]:
-            yield f"without a meter reading, {sentence_list(names)} will bound caps instead"
+            yield f"without a meter reading, {sentence_list(names)} will count the whole reserve"
         if any(one.watts < one.reachable_watts for one in targets):
             yield "the limit is below the floors, and holds only if the nodes draw less than those"
     for other in fetch_limits(session.endpoint)["limits"]:

@@ -9,13 +9,17 @@ import math
 import random
 from collections.abc import Callable, Iterable, Sequence
 
+from cluster.base.structs import replace
 from cluster.rack.actuator import SETTLE_SECONDS
+from cluster.rack.model import NodeState
 from esnode.drivers.limits.base import FoundDevices
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, GpuSensors, Sensors, SimulatedMeter
+from esnode.federation.node_state import digest
 from esnode.inputs.reserve import AUTO, Reserve
 from esnode.policy.serving_plan import _short_hold_gpus, plan_reserves
 from esnode.power.enforce.cap_link import CapLink
+from esnode.power.measure._rack_sample import RackSample
 from esnode.power.measure.uncapped_bound import EFFICIENCY
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
@@ -67,6 +71,8 @@ class TraceGpus:
         self.writes_total = 0
         self.has_process: Callable[[int], bool] = lambda index: False
         self.has_meter = True
+        self.reports_draw = True
+        """Whether telemetry can read the GPUs' draw."""
         self.extra_watts = 0.0
         """Inlet draw beyond the model, such as a load that the reserve does not cover."""
         rng = rng or world.chance("sensors")
@@ -132,7 +138,7 @@ class TraceGpus:
     def _reading(self, index: int, limit: EnforcedLimit) -> GpuReading:
         return GpuReading(
             identity=GpuIdentity(uuid=limit.device, index=index, name=H100.name, vendor="nvidia"),
-            power_instant_watts=limit.draw_watts,
+            power_instant_watts=limit.draw_watts if self.reports_draw else None,
             power_limit_min_watts=H100.limit_min_watts,
             power_limit_max_watts=H100.limit_max_watts,
             throttle_reasons=(SW_POWER_CAP,) if limit.is_held_back else (),
@@ -167,12 +173,20 @@ class TraceNode(CappingNode):
     _settle_seconds = SETTLE_SECONDS
     gpus: TraceGpus
     serving_reserve: Reserve = AUTO
+    exchange_state: Callable[[NodeState], RackSample | None] | None = None
+    """In a rack with a meter: gossips this node's state, and returns its view of the rack."""
 
     @property
     def draw_watts(self) -> float | None:
         """The draw that the agent would gossip."""
         estimator = self._link.estimator
         return None if estimator is None else estimator.draw.watts
+
+    @property
+    def feedback_source(self) -> str | None:
+        """The source of the agent's estimate of its draw."""
+        estimator = self._link.estimator
+        return None if estimator is None else estimator.tracker.feedback_source
 
     def push_wants(self) -> None:
         """Do nothing: the estimator reports the demand."""
@@ -200,5 +214,24 @@ class TraceNode(CappingNode):
                 draws = link.writer.devices.draws
                 draws.set_reserves(plan_reserves(snapshot, workloads, self.serving_reserve))
                 draws.set_short_holds(_short_hold_gpus(snapshot, workloads, self.serving_reserve))
+            if self.exchange_state is not None and link.estimator is not None:
+                link.estimator.tracker.rack_sample = self.exchange_state(self._state(snapshot))
             self.alarms += link.observe(snapshot)
             await virtual_sleep(_SNAPSHOT_SECONDS - _SNAPSHOT_AGE_SECONDS)
+
+    def _state(self, snapshot: Snapshot) -> NodeState:
+        """Return the power fields of the state that the agent would gossip."""
+        assert self._link.estimator is not None
+        state, draw = (
+            digest(snapshot, agent_version="", loop_lag_seconds=None),
+            self._link.estimator.draw,
+        )
+        state = replace(state, power_highest_watts=float(self._link.writer.devices.highest_watts))
+        if draw.age_seconds is None:
+            return state
+        return replace(
+            state,
+            power_draw_watts=draw.watts,
+            power_draw_source=draw.source,
+            is_power_draw_estimated=draw.is_estimated,
+        )

@@ -20,6 +20,7 @@ from esnode.inputs.quantities import parse_watts
 from esnode.inputs.reserve import AUTO, OFF
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from simulations.driver import Progress
+from simulations.power._trace_pdu import METERS, set_meters
 from simulations.power.trace_rack import TraceRack, node_watts
 from simulations.replay import demand_score as score
 from simulations.replay._generated_demand import JOB_COUNTS, LEVEL_SECONDS, generate_demand
@@ -33,6 +34,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("--mean-limit", type=_watts, metavar="WATTS", help="a temporary limit on the mean draw")
     option("--no-reserve", action="store_true", help='as with power_serving_reserve = "off"')
+    option(
+        "--meters",
+        choices=METERS,
+        default="node",
+        help="a meter in each node (the default), only a rack PDU, or none",
+    )
     option(
         "--generate",
         type=int,
@@ -90,6 +97,7 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
         sensors=getattr(options, "meter", IDEAL),
         mean_limit_watts=getattr(options, "mean_limit", None),
         has_reserve=not getattr(options, "no_reserve", False),
+        meters=getattr(options, "meters", "node"),
     )
     write_limits(options.limits, trace, limits)
     return result
@@ -133,6 +141,7 @@ def evaluate(
     sensors: Sensors = IDEAL,
     mean_limit_watts: int | None = None,
     has_reserve: bool = True,
+    meters: str = "node",
 ) -> tuple[dict[str, object], list[list[int]]]:
     """Return the scores and the limits in force. Raises `BadDocument` for unusable input.
 
@@ -140,6 +149,7 @@ def evaluate(
     """
     check_rack(trace, budget_watts, peak_watts)
     rack = TraceRack(trace, budget_watts, peak_watts=peak_watts, seed=seed, sensors=sensors)
+    set_meters(rack, meters, sensors)
     for node in rack.nodes.values():
         node.serving_reserve = AUTO if has_reserve else OFF
     allowed_watts = score.pool_watts(trace, peak_watts or budget_watts)

@@ -2,7 +2,8 @@
 
 Replays every trace of a folder at four budgets, without and with a peak. With `--agents`, real
 agents play the named traces instead, and are compared with the replay. With `--meters`, the replay
-runs behind several meters, and is compared with an ideal one.
+runs behind several meters, and is compared with an ideal one. With `--sources`, it runs with node
+meters, with only a rack PDU, and without any meter.
 """
 
 import argparse
@@ -16,6 +17,7 @@ from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC, parse_sensors
 from esnode.readings._speed_curves import MEASURED
 from simulations.driver import run_all
+from simulations.power._trace_pdu import METERS as SOURCES
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.trace_rack import node_watts
 from simulations.replay import demand, demand_score
@@ -92,6 +94,32 @@ def compare_trades(files, jobs):
         print(
             f"| {mode} | {work:.1f} | {work - static:+.1f} | {sum(gain < -1 for gain in gains)} of "
             f"{len(gains)} | {min(gains):+.1f} | {writes:,} |",
+            flush=True,
+        )
+
+
+def replay_source(case):
+    file, meters, peak_ratio = case
+    trace = read_demand_trace(file)
+    budget = round(METERS_RATIO * NODE_WATTS * len(trace.nodes))
+    peak = int(peak_ratio * budget) if peak_ratio else None
+    result, _ = demand.evaluate(trace, budget, peak, sensors=REALISTIC, meters=meters)
+    print(f"{file.name} {meters}: {result['work_percent']:.1f}", file=sys.stderr, flush=True)
+    return result
+
+
+def compare_sources(files, sources, peak_ratio, jobs):
+    print("| Meters | Work | Tuned caps | Worst trace | Worst job | Highest minute |")
+    for meters in sources:
+        results = list(run_all(replay_source, [(file, meters, peak_ratio) for file in files], jobs))
+        works = [result["work_percent"] for result in results]
+        tuned = [result["tuned_static_work_percent"] for result in results]
+        worst_trace = min(ours - theirs for ours, theirs in zip(works, tuned, strict=True))
+        worst_job = min(result["worst_job_gain_points"] for result in results)
+        minute = max(result["highest_minute_ratio"] for result in results)
+        print(
+            f"| {meters} | {fmean(works):.1f} | {fmean(tuned):.1f} | {worst_trace:+.1f} | "
+            f"{worst_job:+.1f} | {minute:.1%} |",
             flush=True,
         )
 
@@ -213,6 +241,8 @@ def main():
     parser.add_argument("--jobs", type=int, default=1, help="processes for the replays (1)")
     parser.add_argument("--agents", nargs="+", metavar="TRACE", help="play these on real agents")
     parser.add_argument("--meters", nargs="*", metavar="SPEC", help="compare these, or five usual")
+    parser.add_argument("--sources", nargs="*", choices=SOURCES, help="compare these, or all")
+    parser.add_argument("--peak-ratio", type=float, default=PEAK_RATIO, help="for --sources (1.25)")
     parser.add_argument("--trades", action="store_true", help="the gain and who pays, by mode")
     parser.add_argument("--budget-ratio", type=float, default=0.7, help="for --agents (0.7)")
     parser.add_argument("--peak", action="store_true", help="for --agents: add a peak")
@@ -223,6 +253,10 @@ def main():
         parser.error(f"{options.folder} has these traces: {', '.join(files) or 'none'}")
     if options.trades:
         compare_trades(list(files.values()), options.jobs)
+        return 0
+    if options.sources is not None:
+        sources = options.sources or SOURCES
+        compare_sources(list(files.values()), sources, options.peak_ratio, options.jobs)
         return 0
     if options.meters is not None:
         compare_meters(list(files.values()), options.meters or METERS, options.jobs)

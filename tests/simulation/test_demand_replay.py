@@ -176,12 +176,12 @@ def test_very_high_peak_still_holds_every_minute():
     assert 0.9 < result["highest_minute_ratio"] <= 1
 
 
-def test_lost_meters_bring_the_caps_back_within_the_budget():
+def test_unknown_draws_bring_the_caps_back_within_the_budget():
     trace = trace_of(60, 680, 680, 70)
     budget = budget_for(trace, 300)
     rack = TraceRack(trace, budget, peak_watts=int(1.25 * budget))
     for node in rack.nodes.values():
-        rack.at(35, lambda node=node: setattr(node.gpus, "has_meter", False))
+        rack.at(35, lambda node=node: setattr(node.gpus, "reports_draw", False))
 
     limits = rack.play()
 
@@ -237,7 +237,7 @@ def test_peers_make_up_for_a_node_for_as_long_as_it_refuses_limits():
         raise PowerLimitRefused("not supported")
 
     def fail():
-        stuck.gpus.has_meter, stuck.gpus.set_limit = False, refuse
+        stuck.gpus.reports_draw, stuck.gpus.set_limit = False, refuse
 
     def add_up():
         allowances = sum(node.power.view(node.now).allowance_watts for node in others)

@@ -53,6 +53,7 @@ def _row(meter: Document, style: TableStyle) -> tuple[str, ...]:
 def _rack_facts(rack: Document, style: TableStyle) -> list[tuple[str, str, str]]:
     missing, static = rack["nodes_missing_count"], rack["static_watts"]
     unaccounted = long_watts(rack["unaccounted_watts"], style.units)
+    is_divided = unaccounted == UNKNOWN and None not in (rack["watts"], rack["nodes_watts"])
     return [
         (
             "metered",
@@ -67,7 +68,9 @@ def _rack_facts(rack: Document, style: TableStyle) -> list[tuple[str, str, str]]
         (
             "unaccounted",
             f"at most {unaccounted}" if missing and unaccounted != UNKNOWN else unaccounted,
-            "metered less the nodes' sum"
+            "nodes without a meter divide the rack's reading among themselves"
+            if is_divided
+            else "metered less the nodes' sum"
             + (f" and {long_watts(static, style.units)} of static loads" if static else ""),
         ),
     ]

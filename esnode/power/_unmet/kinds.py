@@ -100,7 +100,7 @@ TRAITS: dict[str, Traits] = {
     ),
     UnmetKind.NODE_METER: Traits(
         Effect.RISK,
-        "the node's meter is unusable",
+        "a meter is unusable, so the peak may gain less",
         "Run `esnode power meter test` there.",
         has_own_alert=True,
     ),

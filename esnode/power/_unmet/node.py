@@ -57,7 +57,7 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
                 UnmetKind.BUDGET_RACKS_MISMATCH, f"it names {', '.join(node.budget_racks)}"
             )
     if node.meter_problem:
-        yield Finding(UnmetKind.NODE_METER, f"it {node.meter_problem}")
+        yield Finding(UnmetKind.NODE_METER, node.meter_problem)
 
 
 def first_fault(findings: Iterable[Finding]) -> str:

@@ -10,6 +10,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.units import Epoch, PowerDomainId
+from esnode.readings._feedback import RACK_METER
 
 Document = Mapping[str, Any]
 REPORTING_STATES = ("alive", "degraded", "suspect")
@@ -41,6 +42,13 @@ class InventoryNode:
     version: str | None = None
     is_udp_blocked: bool = False
     """The node was declared failed, but answers on TCP, so it is running."""
+    draw_source: str = ""
+
+    @property
+    def has_meter(self) -> bool:
+        """Whether the draw comes from the node's own meter or from its rack's."""
+        is_own = self.draw_watts is not None and not self.is_draw_estimated
+        return is_own or self.draw_source == RACK_METER
 
     @property
     def is_reporting(self) -> bool:
@@ -104,6 +112,7 @@ def read_machines(cluster: Document) -> tuple[InventoryNode, ...]:
             is_asked=node.get("is_asked") is True,
             draw_watts=number_of(node, "power", "draw_watts", "value"),
             is_draw_estimated=find(node, "power", "draw_watts", "estimated") is True,
+            draw_source=str(find(node, "power", "draw_watts", "source") or ""),
             gpu_draw_watts=number_of(node, "gpus", "draw_watts", "value"),
             gpu_limit_watts=number_of(node, "gpus", "limit_watts", "value"),
             gpu_count=integer_of(node, "gpus", "total"),

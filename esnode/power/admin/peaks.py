@@ -74,6 +74,9 @@ def check_peak(
     ]
     if peak_watts > _USUAL_RATIO_MAX * budget_watts:
         notes.append(f"the peak is {peak_watts / budget_watts:.1f} times the budget; 1.25 is usual")
-    if unmetered := [node.name for node in nodes if node.is_draw_estimated]:
-        notes.append(f"no power meter on {', '.join(unmetered)}: the peak gains nothing there")
+    if unmetered := [node.name for node in nodes if node.is_draw_estimated and not node.has_meter]:
+        notes.append(
+            f"no node or rack meter covers {', '.join(unmetered)}: there, the peak gains only "
+            "while some GPUs pause or idle"
+        )
     return tuple(notes)

@@ -23,7 +23,9 @@ _STUCK = "does not follow the devices' draw"
 class NodeMeterCheck:
     """Yields an estimate of the draw only while the meter is fresh and plausible."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, subject: str = "node") -> None:
+        """`subject` is what the meter measures."""
+        self._subject = subject
         self.estimator = DrawEstimator()
         self.source = ""
         """The meter that the estimator has been fitted to."""
@@ -110,7 +112,7 @@ class NodeMeterCheck:
         """Record a reading, and return the meter's fault, if any."""
         estimator = self.estimator
         if meter.power_watts > _HIGHEST_RATIO * highest_watts:
-            return "shows more than the node can draw"
+            return f"shows more than the {self._subject} can draw"
         estimator.record_meter(meter, now)
         estimate = estimator.estimate(now)
         if estimate is not None and max(estimate.watts, meter.power_watts) < devices_watts:

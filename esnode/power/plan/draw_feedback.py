@@ -1,14 +1,26 @@
-"""Applies the one estimate of a node's draw to the reserve, the peak and the node's reports."""
+"""Applies the one estimate of a node's draw to the reserve, the peak and the node's reports.
 
-from math import inf
+The estimate comes from the first plausible source: the node's own meter, its part of the rack's
+meter, or its devices' draw plus the whole reserve. The last assumes no more than a strict budget.
+"""
 
+from math import ceil, inf
+from typing import TYPE_CHECKING
+
+from cluster.rack.meter import AGE_SECONDS_MAX
+from esnode.power.measure._rack_share import NodeLine, RackShare
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
 from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.power.measure.snapshot_loads import FRESH_SECONDS, NodeDraw, node_draw
+from esnode.power.measure.supply import Chassis
 from esnode.power.plan.device_limits import PowerDevices
+from esnode.readings._feedback import RACK_METER, FeedbackSource
 from esnode.readings.schemas.power import NodeMeterStatus
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.totals import sum_if_complete
+
+if TYPE_CHECKING:
+    from esnode.power.measure._rack_sample import RackSample
 
 
 class NodeDrawTracker:
@@ -17,7 +29,13 @@ class NodeDrawTracker:
     def __init__(self) -> None:
         self.meter = NodeMeterCheck()
         self.feedback_watts: float | None = None
-        """The draw for feedback under a peak, which errs upwards; None without a usable meter."""
+        """The draw for feedback under a peak, which errs upwards; None if a GPU's is unknown."""
+        self.feedback_source: FeedbackSource | None = None
+        self.rack_sample: RackSample | None = None
+        """The caller sets this before each snapshot; None if the rack has no meter."""
+        self._rack = RackShare()
+        self._line: NodeLine | None = None
+        self._cpu_watts = 0.0
         self.bound_watts: float | None = None
         """The devices' draw plus the whole reserve, at the inlet."""
         self.unused_reserve_watts = 0
@@ -53,26 +71,17 @@ class NodeDrawTracker:
         )
         unread_watts = sum(part.enforced_watts or part.range.maximum_watts for part in unread)
         self._unread_watts = unread_watts
+        gpu_watts = sum(draws.get(gpu.uuid, 0.0) for gpu in snapshot.gpus)
+        self._cpu_watts = sum(draws.values()) - gpu_watts
         if estimate is None or total is None:
-            self.feedback_watts = None
-            draw = node_draw(snapshot, devices.devices_watts, devices.rest, devices.efficiency)
-            if total is None or not self.meter.is_outdated:
-                return draw
-            # Added to its peers' present draws, an old reading would put the rack over budget.
-            bound = devices.efficiency.wall_watts(total.watts + unread_watts + devices.rest.watts)
-            if draw.watts is not None and draw.watts <= bound:
-                return draw
-            return NodeDraw(
-                watts=bound, source="bound", is_estimated=True, age_seconds=total.age_seconds
-            )
+            return self._observe_unmetered(snapshot, devices, total, gpu_watts, now)
         self._correct_reserve(devices, total, unread_watts, is_settled=is_settled, now=now)
-        chassis, most_watts = devices.chassis, total.watts + unread_watts
-        self.bound_watts = chassis.efficiency.wall_watts(most_watts + chassis.rest_watts)
-        estimate = estimate.within(self.bound_watts)
-        self.feedback_watts = estimate.high_watts
-        self.unused_reserve_watts = self.meter.reserve_watts(
-            self.feedback_watts, most_watts, chassis
+        chassis = devices.chassis
+        self.bound_watts = chassis.efficiency.wall_watts(
+            total.watts + unread_watts + chassis.rest_watts
         )
+        estimate = estimate.within(self.bound_watts)
+        self._set_feedback("node_meter", estimate.high_watts, total, chassis)
         return NodeDraw(
             watts=estimate.watts,
             source=self.meter.source,
@@ -80,14 +89,79 @@ class NodeDrawTracker:
             age_seconds=total.age_seconds,
         )
 
+    def _observe_unmetered(
+        self,
+        snapshot: Snapshot,
+        devices: PowerDevices,
+        total: DevicesDraw | None,
+        gpu_watts: float,
+        now: float,
+    ) -> NodeDraw:
+        """Without a usable node meter, follow the rack's meter, or else the whole reserve."""
+        line = self._line = self._rack.update(self.rack_sample, now)
+        if total is None or total.age_seconds > AGE_SECONDS_MAX:
+            self.feedback_source = self.feedback_watts = None
+            return self._telemetry_draw(snapshot, devices, total)
+        chassis = devices.chassis
+        # Unlike a node's own meter, the rack's cannot show which node exceeds its reserve.
+        # Emergency throttling handles a load beyond all reserves.
+        bound_watts = self.bound_watts = chassis.inlet_watts(
+            ceil(total.watts) + self._unread_watts + chassis.rest_watts
+        )
+        if line is None:
+            self._set_feedback("reserve", bound_watts, total, chassis)
+            return self._telemetry_draw(snapshot, devices, total)
+        high_watts = min(bound_watts, line.high_base_watts + line.slope * gpu_watts)
+        self._set_feedback("rack_meter", high_watts, total, chassis)
+        return NodeDraw(
+            watts=min(bound_watts, line.base_watts + line.slope * gpu_watts),
+            source=RACK_METER,
+            is_estimated=True,
+            age_seconds=total.age_seconds,
+        )
+
+    def _set_feedback(
+        self, source: FeedbackSource, watts: float, total: DevicesDraw, chassis: Chassis
+    ) -> None:
+        self.feedback_source, self.feedback_watts = source, watts
+        self.unused_reserve_watts = self.meter.reserve_watts(
+            watts, total.watts + self._unread_watts, chassis
+        )
+
+    def _telemetry_draw(
+        self, snapshot: Snapshot, devices: PowerDevices, total: DevicesDraw | None
+    ) -> NodeDraw:
+        """Return the draw to report without a usable meter.
+
+        The whole reserve overstates it, and would make a working rack meter look too low.
+        """
+        draw = node_draw(snapshot, devices.devices_watts, devices.rest, devices.efficiency)
+        if total is None or not self.meter.is_outdated:
+            return draw
+        # Added to its peers' present draws, an old reading would put the rack over budget.
+        bound = devices.efficiency.wall_watts(total.watts + self._unread_watts + devices.rest.watts)
+        if draw.watts is not None and draw.watts <= bound:
+            return draw
+        return NodeDraw(
+            watts=bound, source="bound", is_estimated=True, age_seconds=total.age_seconds
+        )
+
+    @property
+    def rack_meter_problem(self) -> str:
+        """Completes "the rack meter ..."; empty if the node uses that meter or its own."""
+        return "" if self.feedback_source == "node_meter" else self._rack.problem
+
     def tuned_cap_watts(self, devices: PowerDevices, draw_watts: int, now: float) -> int | None:
-        """Return the cap under which busy devices would meter this draw; None without a meter."""
-        if self.feedback_watts is None:
-            return None
-        fit = self.meter.estimator.fit
-        base_watts, _ = fit.predict(0.0, now)
-        devices_watts = round((draw_watts - base_watts) / fit.slope) + self._unread_watts
-        return devices.chassis.inlet_watts(max(0, devices_watts) + devices.chassis.rest_watts)
+        """Return the cap under which busy devices would draw this much; None without feedback."""
+        if self.feedback_source == "node_meter":
+            fit = self.meter.estimator.fit
+            devices_watts = (draw_watts - fit.predict(0.0, now)[0]) / fit.slope
+        elif self.feedback_source == "rack_meter" and (line := self._line):
+            devices_watts = (draw_watts - line.base_watts) / line.slope + self._cpu_watts
+        else:
+            return None if self.feedback_source is None else draw_watts
+        limits_watts = max(0, round(devices_watts) + self._unread_watts)
+        return devices.chassis.inlet_watts(limits_watts + devices.chassis.rest_watts)
 
     def describe_meter(self, devices: PowerDevices, now: float) -> NodeMeterStatus:
         """Return what the readings have shown about the meter."""

@@ -13,6 +13,7 @@ from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.meter import MeterReport, MeterState
 from cluster.rack.model import NodeState
 from esnode.metrics.model import MeterStats
+from esnode.power.measure._rack_sample import RackSample, sample_rack
 from esnode.power.measure.external_meters.cluster_draw import cluster_watts
 from esnode.power.measure.external_meters.pue import compute_pue, sum_of_role
 from esnode.power.measure.external_meters.rack_total import (
@@ -24,6 +25,7 @@ from esnode.power.measure.external_meters.rack_total import (
 from esnode.power.rack.domain_draw import READERS
 from esnode.power.rack.rack_state import RackStateCache
 from esnode.power.report.domain_total import domain_total
+from esnode.readings._feedback import RACK_METER
 from esnode.readings.power import ChassisPowerReading
 from esnode.readings.sample import Reading, Sample
 from esnode.readings.snapshot import Snapshot
@@ -50,6 +52,8 @@ class MeterService:
         self.reports: tuple[MeterReport, ...] = ()
         self.domain_reports: tuple[MeterReport, ...] = ()
         self.rack: RackTotal | None = None
+        self.rack_sample: RackSample | None = None
+        """The input for deriving this node's draw from the rack's meter."""
         self.domains: Mapping[PowerDomainId, RackTotal] = {}
         """The totals of this node's rows and feeds that have their own meters."""
         self._domain_trackers: dict[tuple[PowerDomainId, tuple[str, ...]], RackTotalTracker] = {}
@@ -100,6 +104,7 @@ class MeterService:
         self, snapshot: Snapshot, host: ClusterHost | None, heard: RackStateCache, now: float
     ) -> None:
         """Update the rack total and PUE. After an exception they are unknown, never outdated."""
+        self.rack_sample = None
         try:
             self._update(snapshot, host, heard, now)
         except Exception:
@@ -133,6 +138,8 @@ class MeterService:
         self._lower_peers = [node for node_id, node in nodes.items() if node_id < own_id]
         config = rack_state.domain_configs.get(rack_domain_id(rack))
         self.rack = self._tracker.update(nodes, config, now, name)
+        configs = rack_state.domain_configs.values()
+        self.rack_sample = sample_rack(self.rack, nodes, own_id, configs, rack_state.racks)
         self.pue = compute_pue(self.local, lambda: cluster_watts(host, nodes.values(), self.rack))
 
     def _update_domains(self, rack_state: RackStateCache, now: float) -> None:
@@ -188,6 +195,8 @@ class MeterService:
             )
 
     def _own_state(self, snapshot: Snapshot, gossiped: RackNode | None) -> NodeState:
+        if gossiped and gossiped.state.power_draw_source == RACK_METER:
+            return replace(gossiped.state, meters=self.reports)
         draw = snapshot.power.node
         return replace(
             gossiped.state if gossiped else NodeState(agent_version=""),

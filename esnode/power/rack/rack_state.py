@@ -32,6 +32,7 @@ from esnode.power.report._fallback import fallback_limits
 from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, RowFact
 from esnode.readings._features import Feature, Release, lacks
+from esnode.readings._feedback import feedback_source
 
 Rows = list[tuple[PowerDomainId, AccountReport]]
 _REMOVED_WATTS_MIN = WATTS_MAX // 3
@@ -302,6 +303,7 @@ class RackStateCache:
                 supports_nested_domains=state.supports_nested_domains,
                 acknowledged_changes=state.acknowledged_changes,
                 budget_control=state.budget_control,
+                feedback_source=feedback_source(state),
                 is_observing=is_observing(state),
                 is_site_limited=ConditionKind.SITE_LIMITED in state.flags,
                 is_quarantined=ConditionKind.POWER_QUARANTINED in state.flags,

@@ -1,10 +1,13 @@
 """Says which bound on a rack's power holds now."""
 
+from collections import Counter
 from collections.abc import Sequence
 from enum import StrEnum
 
 from cluster.rack.regulator import BudgetControl
 from esnode.readings.schemas.power import SlotStatus
+
+_SOURCE_LABELS = {"node_meter": "node meter", "rack_meter": "rack meter", "reserve": "no meter"}
 
 
 class Guarantee(StrEnum):
@@ -39,4 +42,16 @@ def current_guarantee(
         )
     if not any(slot.get("budget_control") for slot in slots):
         return Guarantee.PEAK, "only the peak is enforced: no node is regulating its draw"
-    return Guarantee.MINUTE, "caps stay within the peak, and each minute's mean within the budget"
+    reason = "caps stay within the peak, and each minute's mean within the budget"
+    return Guarantee.MINUTE, reason + _sources_note(slots)
+
+
+def _sources_note(slots: Sequence[SlotStatus]) -> str:
+    """Count the nodes by the source of the estimate that holds their mean."""
+    counts = Counter(slot.get("feedback_source") for slot in slots)
+    parts = [
+        f"{label} on {counts[source]} node{'s' if counts[source] > 1 else ''}"
+        for source, label in _SOURCE_LABELS.items()
+        if counts[source]
+    ]
+    return f" ({', '.join(parts)})" if parts else ""

@@ -28,6 +28,7 @@ from esnode.power.measure.external_meters.rack_total import RackTotal
 from esnode.power.measure.settling import ObservedSettleTime
 from esnode.power.report._fixed_racks import FixedRack
 from esnode.power.report._gossiped import ShadowRack
+from esnode.readings._feedback import FeedbackSource
 from esnode.readings.limits import LimitRange
 from esnode.readings.meters import MeterStatus, Pue
 from esnode.readings.schemas._floors import FloorParts
@@ -91,6 +92,8 @@ class PeerPowerReport:
     supports_nested_domains: bool = False
     is_quarantined: bool = False
     """The node reports that one of its ledgers is quarantined."""
+    feedback_source: FeedbackSource | None = None
+    """None unless feedback holds the node's draw, and for a node of another rack."""
     checks: NodeChecks | None = None
     """None if the agent is too old to report them."""
     needed_floor_watts: float | None = None

@@ -597,6 +597,7 @@ def _describe_slot(
         "is_observing": is_observing,
         "is_site_limited": report is not None and is_fresh and report.is_site_limited,
         "budget_control": control and control.value,
+        "feedback_source": report.feedback_source if report and control else None,
     }
 
 
@@ -608,13 +609,13 @@ def _share_value(status: PowerStatus, config: DomainConfig) -> int:
 
 
 def _peak_note(state: str, control: BudgetControl | None) -> str:
-    """Say how a node counts against a continuous budget, unless its meter holds it."""
+    """Say how a node counts against a continuous budget, unless feedback holds it."""
     if state in ("silent", "refusing"):
         return "peers count it at its full share of the peak"
     if control is None and state != "missing":
         return "the agent ignores the peak, so peers count it at its full share; upgrade it"
-    is_unmetered = control is BudgetControl.CAP and state == "enforcing"
-    return "no usable node meter, so its cap stays within the budget" if is_unmetered else ""
+    is_unknown = control is BudgetControl.CAP and state == "enforcing"
+    return "no estimate of its draw, so its cap stays within the budget" if is_unknown else ""
 
 
 def _state(

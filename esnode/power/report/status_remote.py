@@ -24,6 +24,7 @@ from esnode.power.report._fixed_racks import FixedRack
 from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, PowerStatus, RowFact
 from esnode.power.report.status_rack import FRESH_SECONDS, describe_domain, rack_draw
+from esnode.readings._feedback import feedback_source
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.documents import Document
 
@@ -153,6 +154,7 @@ def _rack_status(
                 supports_nested_domains=node.state.supports_nested_domains,
                 acknowledged_changes=node.state.acknowledged_changes,
                 budget_control=node.state.budget_control,
+                feedback_source=feedback_source(node.state),
                 domain_meters=node.state.domain_meters,
                 checks=node.state.power_checks,
                 needed_floor_watts=node.state.power_lowest_watts,

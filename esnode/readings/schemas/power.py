@@ -126,6 +126,8 @@ class SlotStatus(TypedDict):
     age_seconds: float | None
     why: str
     budget_control: NotRequired[str | None]
+    feedback_source: NotRequired[str | None]
+    """Under a peak or a mean limit: `node_meter`, `rack_meter` or `reserve`."""
     is_observing: NotRequired[bool]
     is_site_limited: NotRequired[bool]
     predicted_cap_watts: NotRequired[int | None]

@@ -52,18 +52,21 @@ def test_peak_survives_a_lost_meter_and_a_kill_and_can_be_removed(tmp_path):
         page = rack.agents[NAMES[0]].get("/metrics").text
         assert samples(page, "esnode_rack_power_peak_watts") == {'{currency="rack:r01"}': 7000}
 
+        def source(name):
+            return domain(rack)["slots"][NAMES.index(name)]["feedback_source"]
+
         def is_strict(name):
             cap = rack.power(name)["cap"]
             return (cap["in_force_watts"] or 1e9) <= cap["allowance_watts"]
 
         rack.run("simulated", "fault", "all", "meter-lost", on=NAMES[1])
         wait_until(
-            lambda: controls(rack)[1] == "cap" and is_strict(NAMES[1]),
+            lambda: source(NAMES[1]) == "reserve" and is_strict(NAMES[1]),
             seconds=60,
-            why="the node without a meter falls back to its strict share",
+            why="the busy node without a meter falls back to its strict share",
         )
         wait_until(
-            lambda: "no usable node meter" in rack.run("power", "status"),
+            lambda: "no meter on 1" in rack.run("power", "status"),
             seconds=30,
             why="a peer knows the reason",
         )

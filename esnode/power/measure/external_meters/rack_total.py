@@ -19,6 +19,7 @@ from cluster.rack.meter import (
 from cluster.rack.model import NodeState
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from esnode.power.measure.external_meters._history import OtherLoad, Poll, SamePeriodSum
+from esnode.readings._feedback import RACK_METER
 
 LAG_SECONDS = 15.0
 """How long a meter may trail the nodes, in addition to its reading's age."""
@@ -85,7 +86,7 @@ class RackTotal:
     nodes_missing_count: int
     static_watts: int
     unaccounted_watts: float | None = None
-    """Includes the draw of missing nodes."""
+    """Includes the draw of missing nodes. None if it may hide in the nodes' parts of the meter."""
     lower_bound_watts: float | None = None
     """What the working meters prove, or the nodes with a load that a failed meter measured."""
     repeated_seconds: float = 0.0
@@ -210,6 +211,9 @@ class RackTotalTracker:
         maximum = sum(node.state.power_highest_watts or 0.0 for node in nodes.values())
         most_watts = max(maximum + total.static_watts, config.budget_watts) if config else None
         total = self._validate(total, summed, most_watts, now)
+        is_divided = any(node.state.power_draw_source == RACK_METER for node in nodes.values())
+        if is_divided and (total.unaccounted_watts or 0.0) < TOLERANCE_RATIO * (total.watts or 0.0):
+            total = replace(total, unaccounted_watts=None)
         if total.watts is not None and summed.watts is not None:
             self._other_load.record(total.watts - summed.watts, reporters, now)
         elif total.state is MeterState.DISABLED:

@@ -276,7 +276,8 @@ def test_meter_of_part_of_the_node_is_not_used_under_load():
     node.run_jobs(2)
     node.run(10, BUSY)
 
-    assert node.estimator.tracker.feedback_watts is None
+    tracker = node.estimator.tracker
+    assert (tracker.feedback_source, tracker.feedback_watts) == ("reserve", tracker.bound_watts)
     assert "less than the devices" in describe_timing(node.describe())
     assert "would not gain" in describe_peak_gain(node.describe())
 

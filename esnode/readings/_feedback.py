@@ -1,0 +1,24 @@
+"""Names the source of the estimate by which a node holds its mean draw."""
+
+from typing import Final, Literal
+
+from cluster.rack.conditions import ConditionKind
+from cluster.rack.model import NodeState
+from cluster.rack.regulator import BudgetControl
+
+FeedbackSource = Literal["node_meter", "rack_meter", "reserve"]
+"""The node's own meter, its part of the rack's meter, or its devices' draw plus the reserve."""
+
+RACK_METER: Final = "rack_meter"
+"""Also the source of the draw that such a node reports. That draw counts as an estimate."""
+
+
+def feedback_source(state: NodeState) -> FeedbackSource | None:
+    """Return the source that a node's gossip implies; None unless feedback holds its draw."""
+    if state.budget_control in (None, BudgetControl.CAP):
+        return None
+    if state.power_draw_source == RACK_METER:
+        return RACK_METER
+    is_metered = state.power_draw_watts is not None and not state.is_power_draw_estimated
+    is_distrusted = ConditionKind.POWER_METER_UNUSABLE in state.flags
+    return "node_meter" if is_metered and not is_distrusted else "reserve"
