@@ -163,7 +163,7 @@ uninstall_esnode() {
         if [ -L "$root/usr/local/$path" ]; then run rm "$root/usr/local/$path"; fi
     done
     run rm -rf "$bundle"
-    finish "Uninstalled esnode. Kept /etc/esnode and /var/lib/esnode; power limits stay until a reboot."
+    finish "Uninstalled esnode. Kept /etc/esnode and /var/lib/esnode*; power limits stay until a reboot."
 }
 
 UNITS='esnode-gate.service esnode.service esnode-power.socket esnode-power.service'

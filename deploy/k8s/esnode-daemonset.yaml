@@ -101,6 +101,7 @@ spec:
             - {name: config, mountPath: /etc/esnode, readOnly: true}
             - {name: invites, mountPath: /etc/esnode-invites, readOnly: true}
             - {name: state, mountPath: /var/lib/esnode}
+            - {name: budget-marker, mountPath: /var/lib/esnode-budget}
             - {name: tsdb, mountPath: /var/lib/esnode/tsdb}
             - {name: host, mountPath: /host, readOnly: true, mountPropagation: HostToContainer}
             - {name: pod-resources, mountPath: /var/lib/kubelet/pod-resources, readOnly: true}
@@ -122,6 +123,7 @@ spec:
               - secret: {name: "esnode-invites-2", optional: true}
               - secret: {name: "esnode-invites", optional: true}
         - {name: state, hostPath: {path: "/var/lib/esnode", type: DirectoryOrCreate}}
+        - {name: budget-marker, hostPath: {path: "/var/lib/esnode-budget", type: DirectoryOrCreate}}
         - {name: tsdb, hostPath: {path: "/var/lib/esnode/tsdb", type: DirectoryOrCreate}}
         - {name: host, hostPath: {path: /}}
         - {name: pod-resources, hostPath: {path: "/var/lib/kubelet/pod-resources"}}

@@ -368,8 +368,9 @@ class Config(WorkKeys):
         (),
         ("RACK[,RACK]", values.list_of(values.parse_rack)),
         "Racks that must have a power budget. Until it knows its budget, a node in one of these "
-        "racks or in no cluster keeps its gate closed and its limits at their lowest. This "
-        "protects the rack from a node that boots with a blank state directory.",
+        "racks or in no cluster keeps its gate closed and its limits at their lowest. A node "
+        "that has enforced a budget remembers that without this setting, unless it is reimaged. "
+        "`esnode power budget remove` is refused while a node names its rack here.",
     )
     power_ignore_devices: tuple[str, ...] = key(
         (),

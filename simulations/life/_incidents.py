@@ -1,5 +1,6 @@
 """Sequences whose steps seldom meet by chance. `operations` describes how to write an operation."""
 
+import shutil
 from contextlib import suppress
 from math import inf
 
@@ -12,11 +13,13 @@ from simulations.life._lower_bound import is_exempt, saturate
 from simulations.life._operator_operations import forked
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
-from simulations.life.invariants import SPREAD_SECONDS, limit_watts, static_limit_watts
+from simulations.life.invariants import SPREAD_SECONDS, limit_watts, static_limit_watts, wall_watts
 from simulations.life.operations import _JOBS, NODES, load, operation, rack_watts, wait
 from simulations.life.server import Server
 
 _SITE_WATTS = 450
+_BLANK_SECONDS = 6
+"""An agent without an identity has set its lowest limits after this long."""
 
 
 def _peer(life: Cluster, node: str) -> Server:
@@ -69,6 +72,33 @@ def blackout(life: Cluster, node: str) -> None:
             operations.up(life, server.name)
     wait(life, 3)
     saturate(life, node)
+
+
+@operation("blank-state", 3, node=NODES)
+def boot_blank(life: Cluster, node: str) -> None:
+    """Boot a capped server once without its state directory. No setting names its budget."""
+    server = life.running(node)
+    assert server.agent is not None
+    gate, config = server.agent.power.deps.gate, life.config(server.rack)
+    if not (gate.is_open and gate.is_governed and config and life.has_slot(server)):
+        raise Skip
+    floor_watts = next(slot.floor_watts for slot in config.slots if slot.node_id == server.node_id)
+    operations.power_off(life, node)
+    unmounted = server.folder.rename(server.folder.with_suffix(".unmounted"))
+    operations.up(life, node)
+    if life.wait_for(lambda: _is_gate_open(server), seconds=_BLANK_SECONDS):
+        life.fail("gate", f"{node} starts work with a blank state directory")
+    watts = wall_watts(map(limit_watts, server.hardware.gpus))
+    if watts > floor_watts and not server.hardware.defects.active:
+        life.fail("bound", f"the blank {node} may draw {watts:.0f} W of {floor_watts} W")
+    operations.power_off(life, node)
+    shutil.rmtree(server.folder)
+    unmounted.rename(server.folder)
+    operations.up(life, node)
+
+
+def _is_gate_open(server: Server) -> bool:
+    return server.agent is not None and server.agent.power.deps.gate.is_open
 
 
 @operation("feeds", 0.5, node=NODES)

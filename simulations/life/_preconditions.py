@@ -213,6 +213,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "fork-budget": (_peers, _budget, _connected),
     "handover": (_peers, _no_budget),
     "blackout": (_peers, _confirmed_cut),
+    "boot-blank": (_connected, _enforcing, _ledger),
     "shutdown": (_budget, _worked),
     "switch-mode": (_ledger,),
     "give-slot": (_budget, _newcomer),

@@ -243,6 +243,10 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="after an outage, an absent node counts at the highest budget ever signed",
         inject=_returning("esnode.power.rack._confirmations:ConfirmationStore.load", None),
     ),
+    "budget-marker-unread": Mutant(
+        summary="a node with a blank state directory runs uncapped",
+        inject=lambda: patch("esnode.power.enforce._budget_marker:BudgetMarker.load", _do_nothing),
+    ),
     "shutdown-keeps-shares": Mutant(
         summary="a node takes its shares with it", inject=_keep_shares_at_shutdown
     ),

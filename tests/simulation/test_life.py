@@ -90,6 +90,7 @@ FAULTS = {
         "bound",
     ),
     "gate-opens-early": (TWO_NODES, f"{BUDGET}; wait 10; reboot-site; wait 3", "bound"),
+    "budget-marker-unread": (TWO_NODES, f"{BUDGET}; wait 3; boot-blank n2", "gate"),
     "cap-ignores-row-limit": (TWO_RACKS, f"{SITE}; limit-row n1 row:a 0.1 3600; wait 3", "bound"),
     "apply-undoes-cuts": (
         TWO_RACKS,

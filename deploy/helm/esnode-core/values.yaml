@@ -74,6 +74,8 @@ scheduler:
 # The node's identity and power ledger. Must be on a local disk.
 state:
   hostPath: /var/lib/esnode
+  # The budget marker, which keeps the node capped if hostPath is lost. Best on the root disk.
+  markerHostPath: /var/lib/esnode-budget
 # Enables local history in this host directory.
 tsdb:
   hostPath: ""

@@ -103,7 +103,8 @@ def summary_text(summary: UnmetSummary, rack: str) -> str:
     names = shortened_list(summary.nodes)
     if unnamed := summary.node_count - len(summary.nodes):
         names += f" and {unnamed} more" if names else f"{unnamed} nodes"
-    subject = f"{names}: " if names else ""
+    verdict = "guarantee not met" if summary.is_fault else "guarantee at risk"
+    subject = f"{verdict} on {names}: " if names else f"{verdict}: "
     if (traits := TRAITS.get(summary.kind)) is None:
         return f"{subject}{summary.kind}; see `esnode power status` in that rack"
     return f"{subject}{traits.problem}. {traits.remedy.format(rack=rack)}"

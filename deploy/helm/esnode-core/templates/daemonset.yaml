@@ -91,6 +91,7 @@ spec:
             - {name: config, mountPath: /etc/esnode, readOnly: true}
             - {name: invites, mountPath: /etc/esnode-invites, readOnly: true}
             - {name: state, mountPath: /var/lib/esnode}
+            - {name: budget-marker, mountPath: /var/lib/esnode-budget}
             {{- if .Values.tsdb.hostPath }}
             - {name: tsdb, mountPath: /var/lib/esnode/tsdb}
             {{- end }}
@@ -111,6 +112,7 @@ spec:
               {{- end }}
               - secret: {name: {{ .Values.cluster.inviteSecret | quote }}, optional: true}
         - {name: state, hostPath: {path: {{ .Values.state.hostPath | quote }}, type: DirectoryOrCreate}}
+        - {name: budget-marker, hostPath: {path: {{ .Values.state.markerHostPath | default "/var/lib/esnode-budget" | quote }}, type: DirectoryOrCreate}}
         {{- with .Values.tsdb.hostPath }}
         - {name: tsdb, hostPath: {path: {{ quote . }}, type: DirectoryOrCreate}}
         {{- end }}
