@@ -3,15 +3,19 @@
 import json
 import shutil
 import signal
-from contextlib import ExitStack
+import subprocess
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
 from tests.compat.release import install
 from tests.support.fakes.nvml_library.library import NvmlLibrary, uuid_of
 from tests.support.harness.agents import (
+    clean_environment,
+    esnode_command,
     eventually,
     needs_root,
+    private_mounts,
     run_esnode,
     running_agent,
     wait_until,
@@ -239,6 +243,74 @@ def test_older_agent_is_named_and_blocks_a_removal(rack, tmp_path):
 
     restart(rack)
     wait_until(lambda: not unmet(rack) and markers(rack, NODE), seconds=30, why="the upgrade")
+
+
+@pytest.mark.slow
+def test_node_that_the_setting_holds_is_named_with_the_right_advice(rack):
+    rack.form()
+    rack.create_budget()
+    run(rack, "power budget remove r01 --yes")
+    wait_for_node(rack, is_open=True, limits=DEFAULT)
+    rack.run("job", "submit", "--name=train", "--gpus=2", "--", "sleep", "600", on=NODE)
+    try:
+        restart(rack, ESNODE_POWER_BUDGET_RACKS="r01")
+        wait_for_node(rack, is_open=False, limits=LOWEST)
+
+        def check():
+            shown = run(rack, "cluster status", code=1)
+            assert f"{NODE}: The power gate is closed: power_budget_racks names r01" in shown
+            assert "take the rack out of that setting and restart the agent" in shown
+
+        eventually(check)
+        assert "rack's power budget" not in run(rack, "why train", on=NODE)
+    finally:
+        run(rack, "job cancel train", on=NODE)
+
+
+@needs_root
+@pytest.mark.slow
+def test_root_agent_fails_closed_while_its_state_disk_is_not_mounted(tmp_path):
+    nvml = NvmlLibrary(tmp_path)
+    for name in ("var-lib", "disk", "empty", "sys/class"):
+        (tmp_path / name).mkdir(parents=True)
+    environment = nvml.environment | {
+        "ESNODE_STATE_DIR": "/mnt/esnode",
+        "ESNODE_SYSFS_PATH": str(tmp_path / "sys"),
+        "ESNODE_CLUSTER_BIND": "127.0.0.1:0",
+        "ESNODE_ENABLE_IPMI": "false",
+    }
+
+    def machine(disk):
+        binds = (("var-lib", "/var/lib"), (disk, "/mnt"))
+        return private_mounts(" && ".join(f"mount --bind '{tmp_path / a}' {b}" for a, b in binds))
+
+    def esnode(line, disk="disk"):
+        words = line.split()
+        return run_esnode(tmp_path, *words, timeout_seconds=90, within=machine(disk), **environment)
+
+    @contextmanager
+    def agent(disk):
+        command = [*machine(disk), *esnode_command("agent", "--listen-address=127.0.0.1:0")]
+        variables = clean_environment(tmp_path, **environment)
+        with subprocess.Popen(command, env=variables, cwd=tmp_path) as process:
+            try:
+                yield
+            finally:
+                process.terminate()
+
+    esnode("cluster init lab --name n1")
+    with agent("disk"):
+        assert esnode("power gate").returncode == 0
+        assert esnode("power budget set r01 5kW --yes").returncode == 0
+    assert len(list((tmp_path / "var-lib/esnode-budget").iterdir())) == 1
+
+    with agent("empty"):
+        wait_until(lambda: nvml.limits_watts() == LOWEST, seconds=60, why="the lowest limits")
+        assert "delete /var/lib/esnode-budget/" in esnode("power gate --timeout 1s", "empty").stderr
+
+    with agent("disk"):
+        assert esnode("power gate").returncode == 0
+        wait_until(lambda: nvml.limits_watts() == DEFAULT, seconds=60, why="the ample budget")
 
 
 @needs_root

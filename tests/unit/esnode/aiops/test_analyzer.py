@@ -87,6 +87,7 @@ def test_benign_changes_raise_no_incident(seconds, changes):
         ("temporary", Cause.POWER, "by a temporary power limit"),
         ("fallback", Cause.POWER, "by the fallback budget"),
         ("emergency", Cause.POWER, "by the rack's emergency throttle"),
+        ("gate", Cause.POWER, "while its power gate is closed"),
         ("other", Cause.POWER, "other than esnode"),
         ("thermal", Cause.THERMAL, "by thermal management"),
     ],
