@@ -30,6 +30,10 @@ class UnmetKind(StrEnum):
     BUDGET_RACKS_MISMATCH = "budget_racks_mismatch"
     NODE_METER = "node_meter"
     RACK_METER = "rack_meter"
+    OUTSIDE_CIRCUIT = "outside_circuit"
+    PHASES_UNSTATED = "phases_unstated"
+    ABOVE_RATING = "above_rating"
+    UNLISTED_NODE = "unlisted_node"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

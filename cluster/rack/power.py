@@ -92,6 +92,8 @@ class RackPower:
         self._constraint: Constraint | None = None
         self._required: list[PowerDomainId] = []
         """The domains that apply to every machine in the rack, member or not."""
+        self._circuits: Collection[PowerDomainId] = ()
+        """The phases and banks that this node is plugged into, member or not."""
         self._retired_from: PowerDomainId | None = None
         self._reason = ""
         self._tick_seconds: float | None = None
@@ -409,16 +411,26 @@ class RackPower:
         return self._settle(now)
 
     def apply_configs(
-        self, charters: Mapping[PowerDomainId, DomainConfig], now: float, *, are_kept: bool = True
+        self,
+        charters: Mapping[PowerDomainId, DomainConfig],
+        now: float,
+        *,
+        are_kept: bool = True,
+        circuits: Collection[PowerDomainId] = (),
     ) -> list[Effect]:
-        """Apply domain configurations. No retirement is signed until `are_kept` (durable)."""
+        """Apply domain configurations. No retirement is signed until `are_kept` (durable).
+
+        The node is parked until it is a member of each of its `circuits`, which need not exist yet.
+        """
         was_outside, self._awaits_configs = self._is_outside, False
+        self._circuits = circuits
         rack = domain_argument(self._rack_domain_id)
         self._required = [
             domain_id
             for domain_id, config in charters.items()
             if domain_id == self._rack_domain_id or rack in contained_racks(config, self._racks)
         ]
+        self._required += circuits
         for domain_id, config in charters.items():
             if domain_id not in self._domains:
                 if not _includes_node(config, self._own):
@@ -514,6 +526,8 @@ class RackPower:
     def _usable_demand(self, domain: PowerDomain, now: float) -> PowerDemand:
         """Return the demand, less what the node's other domains would not let it use."""
         wants = self._demand
+        if self._unlisted_in in self._circuits:  # parked, perhaps until an operator acts
+            return _at_most(wants, 0)
         caps = [
             self._busy_cap_watts(other, watts, now)
             for other in self._domains.values()
@@ -742,6 +756,12 @@ class RackPower:
                     reason = (
                         f"this node was retired from {self._retired_from} as powered off, and its "
                         "watts were redistributed; power it off, or join it with a new identity"
+                    )
+                    self._effects.append(hardware.GateClosed(reason=reason))
+                case hardware.GateOpened() if self._unlisted_in in self._circuits:
+                    reason = (
+                        f"this node has no slot in {self._unlisted_in}, which the rack's wiring "
+                        "requires; run `esnode power site apply`"
                     )
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case hardware.GateOpened() if self._is_outside:

@@ -3,12 +3,13 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
+from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from esnode.display._folding import TROUBLED_MAX, names_line
 from esnode.display.cluster_text import cell_text, long_watts, whole_figure
 from esnode.display.text import UNKNOWN, table
 from esnode.inputs.errors import BadValue, shortened
 from esnode.inputs.names import fold_name
+from esnode.power._wiring.domains import rack_tag, rack_tag_in
 from esnode.power.site.names import domain_id_in_file, name_in_file
 from esnode.power.site.nesting import infer_parts
 from esnode.readings.schemas.cluster import DomainSummary, SiteRow
@@ -23,12 +24,18 @@ def site_rows(cluster: Mapping[str, Any], top: str | None = None) -> list[SiteRo
     """
     above: dict[str, DomainSummary] = {one["id"]: one for one in cluster.get("domains", ())}
     racks_of = {key: one["racks"] for key, one in above.items()}
-    parts = {key: one.get("parts") or infer_parts(key, racks_of) for key, one in above.items()}
+    # A phase or bank has no parts, and a large site has thousands of them.
+    racks_of = {key: racks for key, racks in racks_of.items() if racks}
+    parts = {key: above[key].get("parts") or infer_parts(key, racks_of) for key in racks_of}
     known: dict[str, Any] = above | {
         rack_domain_id(one["id"]): _rack(one) for one in cluster["racks"]
     }
     emptied = {rack for one in above.values() for rack in one["racks"]}
     known = {rack_domain_id(rack): _rack_without_nodes(rack) for rack in emptied} | known
+    racks = {rack_tag(rack["id"]): rack_domain_id(rack["id"]) for rack in cluster["racks"]}
+    for key in above:
+        if rack_id := racks.get(rack_tag_in(key)):
+            parts.setdefault(rack_id, []).append(key)
     inner = {part for some in parts.values() for part in some}
     tops = sorted(known.keys() - inner, key=lambda key: (-len(known[key]["racks"]), key))
     shown: set[str] = set()
@@ -141,9 +148,27 @@ def indented_name(row: SiteRow) -> str:
 
 
 def overview_rows(cluster: Mapping[str, Any]) -> list[SiteRow]:
-    """Return the domains above racks, and the racks whose own budget binds; none without rows."""
-    rows = site_rows(cluster) if cluster.get("domains") else ()
-    return [row for row in rows if row["is_binding"] or not is_rack_domain(row["id"])]
+    """Return the domains above racks, the racks whose budget binds, and the notable circuits.
+
+    A phase or bank is shown, below its rack, only if it binds or has a problem.
+    """
+    rows = site_rows(cluster) if cluster.get("domains") else []
+    circuits = {
+        row["id"]
+        for row in rows
+        if rack_tag_in(row["id"]) and (row["is_binding"] or is_in_trouble(row))
+    }
+    parents = set(map(rack_tag_in, circuits))
+    has_rows = any(not (is_rack_domain(row["id"]) or rack_tag_in(row["id"])) for row in rows)
+
+    def is_shown(row: SiteRow) -> bool:
+        if rack_tag_in(row["id"]):
+            return row["id"] in circuits
+        if not is_rack_domain(row["id"]):
+            return True
+        return (has_rows and row["is_binding"]) or rack_tag(domain_argument(row["id"])) in parents
+
+    return list(filter(is_shown, rows))
 
 
 def _cells(row: SiteRow) -> list[str]:

@@ -22,6 +22,7 @@ from esnode.federation.condition_flags import conditions_of
 from esnode.federation.status import ClusterSnapshot
 from esnode.federation.status_domains import domain_summary
 from esnode.federation.status_rows import DEPARTED_STATES, STALE_SECONDS
+from esnode.power._wiring.domains import rack_tag_in
 from esnode.readings.schemas.cluster import DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime._steps import Steps, mapped
@@ -101,7 +102,7 @@ def cleared(
         before_cut = known.cuts.get(key, 0)
         return {
             "id": key,
-            "racks": sorted(racks),
+            "racks": [] if rack_tag_in(key) else sorted(racks),  # a phase contains no whole rack
             "budget_watts": config.budget_watts,
             "peak_watts": config.peak_watts,
             "limit_watts": latest.limit_watts,

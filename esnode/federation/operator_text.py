@@ -37,6 +37,8 @@ from cluster.rack.migration.commands import KINDS as WORK_KINDS
 from cluster.rack.migration.commands import Drain, Reclaim, decode_workload_command
 from cluster.rack.units import WATTS_MAX
 from esnode.federation import profile_records
+from esnode.power._wiring.domains import rack_tag_in
+from esnode.power._wiring.record import WIRING_KIND, decode_wiring
 from esnode.runtime.times import utc_text
 
 NodeNameLookup = Callable[[NodeId], str]
@@ -100,6 +102,8 @@ def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
             return _describe_declaration(body)
         case OpaqueCommand(kind=kind, body=body) if kind == FALLBACK_KIND:
             return _describe_fallback(body)
+        case OpaqueCommand(kind=kind, body=body) if kind == WIRING_KIND:
+            return _describe_wiring(body)
         case OpaqueCommand(kind=kind) if kind == MERGE_KIND:
             return "concurrent commands were merged"
         case OpaqueCommand(kind=profile_records.KIND, body=body):
@@ -132,7 +136,8 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
         case RetireCommand(currency=domain_id, out=out, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
             if evidence == RELEASE_EVIDENCE:
-                return f"the rack of {gone} left {domain_id}"
+                subject = gone if rack_tag_in(domain_id) else f"the rack of {gone}"
+                return f"{subject} left {domain_id}"
             return f"{gone} decommissioned from {domain_id} as powered off{_note_suffix(evidence)}"
         case ChangePrepared(currency=domain_id):
             return f"change to {domain_id} prepared: {change_text(command)}"
@@ -146,6 +151,14 @@ def _describe_fallback(body: bytes) -> str:
     except Malformed as error:
         return f"malformed {FALLBACK_KIND}, ignored ({error})"
     return f"the fallback of {domain_id} is {fallback or 'removed'}"
+
+
+def _describe_wiring(body: bytes) -> str:
+    try:
+        rack, wiring = decode_wiring(body)
+    except Malformed as error:
+        return f"malformed {WIRING_KIND}, ignored ({error})"
+    return f"the wiring of rack:{rack} was recorded: {wiring.summary()}"
 
 
 def _describe_declaration(body: bytes) -> str:

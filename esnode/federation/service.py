@@ -48,7 +48,7 @@ from esnode.inputs.names import fold_name
 from esnode.power.controller import PowerController
 from esnode.power.report._fixed_racks import all_fixed_racks
 from esnode.power.report.status_rack import describe_domain
-from esnode.power.view import power_status_of, rack_power_of
+from esnode.power.view import _other_circuits_of, power_status_of, rack_power_of
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 
 log = structlog.get_logger("esnode.cluster")
@@ -305,6 +305,7 @@ class ClusterService:
             if is_paced(racks_count) and self._power is not None:
                 status = power_status_of(self._power)
                 domains = [describe_domain(status, key) for key in status.charters]
+                domains += _other_circuits_of(self._power, status)
             rack = own_summary(host, state, self.rack_power, domains)
             is_fixed = rack.rack in all_fixed_racks(host.peer.roster.log)
             if self._summary_pace.take_turn(rack, racks_count, host.now) or is_fixed:

@@ -5,8 +5,8 @@ An unresponsive rack is shown from its last gossiped summary. Documents are buil
 
 import math
 from collections import Counter, deque
-from collections.abc import Collection, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import cache, partial
 from typing import Any
 
 import trio
@@ -53,6 +53,7 @@ from esnode.federation.status import (
     disagreements,
 )
 from esnode.federation.status_warnings import ClusterFaults
+from esnode.power._wiring.domains import NO_WIRING, SignedWiring, rack_tag_in, signed_wiring
 from esnode.power.admin.cuts import budgets_before_cuts
 from esnode.power.report.status_rack import slots_of
 from esnode.power.report.status_remote import SCHEMA as POWER_SCHEMA
@@ -143,15 +144,18 @@ class ClusterView:
         racks = _by_rack(host.peer.gossip.queries.members_in(names, host.now))
         reports = self._reports(host, racks, await self._reader.read(host, racks))
         limits, now = roster.limit_log.limits, unix_seconds()
+        wiring = partial(signed_wiring, roster.log)
         if above:
-            domains = [_nested(key, names, configs, reports, limits, now) for key in above]
+            domains = [_nested(key, names, configs, reports, limits, now, wiring) for key in above]
             return {
                 "schema": POWER_SCHEMA, "rack": rack, "is_answered": True, "rack_meter": None,
                 "is_governed": True, "currencies": domains,
             }  # fmt: skip
         if (nodes := reports.get(RackId(rack))) is None:
             return None
-        document = describe_remote_rack_power(RackId(rack), configs, nodes, limits, now)
+        document = describe_remote_rack_power(
+            RackId(rack), configs, nodes, limits, now, wiring(rack)
+        )
         freeze = freeze_of(active_freezes(roster.log), rack)
         return document if freeze is None else {**document, "freeze": describe_freeze(freeze)}
 
@@ -189,7 +193,8 @@ class ClusterView:
         racks = {one: racks[one] for one in (*order, *racks) if one in wanted}
         known = replace(known, told=await self._reader.read(host, racks))
         reports = self._reports(host, racks, known.reported)
-        return await in_turns(_with_power(known, configs, racks_of, reports, limits))
+        wiring = cache(partial(signed_wiring, roster.log))
+        return await in_turns(_with_power(known, configs, racks_of, reports, limits, wiring))
 
     def _snapshot(self, host: ClusterHost) -> ClusterSnapshot:
         """Return the members and the local faults."""
@@ -334,10 +339,12 @@ def _nested(
     reports: _Reports,
     limits: Sequence[TemporaryLimit],
     now: float,
+    wiring: Callable[[str], SignedWiring],
 ) -> DomainStatus:
     parts = {one: configs[one] for one in (key, *map(rack_domain_id, racks)) if one in configs}
     inside = {rack: reports[rack] for rack in sorted(racks) if rack in reports}
-    return describe_nested_domains(parts, inside, limits, now)[0]
+    own = wiring(min(racks)) if racks and rack_tag_in(key) else NO_WIRING
+    return describe_nested_domains(parts, inside, limits, now, own)[0]
 
 
 def _with_power(
@@ -346,6 +353,7 @@ def _with_power(
     racks_of: Mapping[PowerDomainId, set[RackId]],
     reports: _Reports,
     limits: Sequence[TemporaryLimit],
+    wiring: Callable[[str], SignedWiring],
 ) -> Steps[ClusterSnapshot]:
     """Grade each domain of which every rack was read."""
     slots, racks, domains, ungraded = {}, {}, [], set()
@@ -358,9 +366,9 @@ def _with_power(
             ungraded |= racks_of[key]
             continue
         if not is_rack_domain(key):
-            domains.append(_nested(key, racks_of[key], configs, reports, limits, now))
+            domains.append(_nested(key, racks_of[key], configs, reports, limits, now, wiring))
         elif nodes := reports.get(rack):
-            power: Any = describe_remote_rack_power(rack, configs, nodes, limits, now)
+            power: Any = describe_remote_rack_power(rack, configs, nodes, limits, now, wiring(rack))
             racks[rack] = power["currencies"][0]
         yield
     caps = {

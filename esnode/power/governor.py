@@ -44,6 +44,7 @@ from cluster.rack.power_effects import (
 from cluster.rack.units import PowerDomainId
 from esnode.power._handover import Handover
 from esnode.power._mode import NOT_SET, Budget
+from esnode.power._wiring.domains import required_domains
 from esnode.power.dependencies import PowerDependencies, log
 from esnode.power.enforce.cap_link import REBALANCE_SECONDS, CapLink
 from esnode.power.enforce.cap_writer import CapWriter
@@ -129,7 +130,8 @@ class PowerGovernor:
             public_key_of=self._public_key_of,
             rng=random.Random(deps.rng.getrandbits(64)),
             decide_seconds=DECIDE_SECONDS,
-            awaits_configs=not all(map(is_rack_domain, deps.rack_state.domain_configs)),
+            awaits_configs=bool(self._circuits())
+            or not all(map(is_rack_domain, deps.rack_state.domain_configs)),
             confirmations=deps.confirmations.of(deps.rack_state.domain_configs.values()),
         )
         self._link = CapLink(
@@ -145,6 +147,9 @@ class PowerGovernor:
             on_write=self._audit_write,
         )
         self._read_freeze()
+
+    def _circuits(self) -> list[PowerDomainId]:
+        return required_domains(self._host.peer.roster.log, self.identity.rack, self.identity.name)
 
     def _public_key_of(self, node_id: NodeId) -> bytes | None:
         identity = self._host.peer.roster.identity_of(node_id)
@@ -316,7 +321,9 @@ class PowerGovernor:
         now = self._deps.clock()
         self.power.set_racks(rack_state.racks)
         self._execute_all(
-            self.power.apply_configs(rack_state.domain_configs, now, are_kept=are_kept)
+            self.power.apply_configs(
+                rack_state.domain_configs, now, are_kept=are_kept, circuits=self._circuits()
+            )
         )
         self._apply_limits()
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from functools import partial
 
-from cluster.base.ids import NodeId
+from cluster.base.ids import NodeId, RackId
 from cluster.rack.actuator import ActuatorView
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -13,6 +13,7 @@ from cluster.rack.power_effects import PowerView
 from cluster.rack.units import PowerDomainId
 from esnode.power._mode import Mode
 from esnode.power._unmet.kinds import TRAITS
+from esnode.power._wiring.domains import NO_WIRING, signed_wiring
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.report._fixed_racks import gossiped_fixed_racks
@@ -26,6 +27,8 @@ from esnode.power.report.status_rack import (
     grade,
     stranded_watts,
 )
+from esnode.power.report.status_remote import RemoteNodeReport, describe_nested_domains
+from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.clock import unix_seconds
 
 _STATES = {Mode.OBSERVING: "observing", Mode.UNABLE: "static", Mode.HELD_LOWEST: "unavailable"}
@@ -119,6 +122,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         )
         if host
         else {},
+        wiring=signed_wiring(host.peer.roster.log, host.keys.identity.rack) if host else NO_WIRING,
         confirmations=partial(deps.confirmations.of, deps.rack_state.domain_configs.values()),
         name_of=partial(_name_of, controller),
         domain_limits=deps.rack_state.domain_limits,
@@ -164,6 +168,21 @@ def observable_configs(controller: PowerController) -> Mapping[PowerDomainId, Do
         or is_rack_domain(domain_id)
         or len(set(map(rack_state.racks.get, config.holders))) <= 1
     }
+
+
+def _other_circuits_of(controller: PowerController, status: PowerStatus) -> list[DomainStatus]:
+    """Describe the rack's phases and banks that this node is not on, from its peers' gossip."""
+    circuits = status.wiring.configs.values()
+    configs = {one.domain_id: one for one in circuits if one.domain_id not in status.charters}
+    if not configs or controller.host is None:
+        return []
+    nodes = {
+        node_id: RemoteNodeReport(name=node.name, state=node.state, age_seconds=node.age_seconds)
+        for node_id, node in controller.deps.rack_state.nodes(controller.deps.clock()).items()
+    }
+    limits = controller.host.peer.roster.limit_log.limits
+    racks = {RackId(status.rack): nodes}
+    return describe_nested_domains(configs, racks, limits, unix_seconds(), status.wiring)
 
 
 def rack_power_of(powering: PowerController) -> RackBudgetSummary:

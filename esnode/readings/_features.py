@@ -70,6 +70,11 @@ class Feature(Enum):
         "report",
         "Status and previews name it; `budget remove` is refused during the upgrade",
     )  # fmt: skip
+    WIRING = (
+        "Phases and banks", (0, 7),
+        "Obeys those that it has joined, but is not parked until it has joined them",
+        "A warning. Refused for a rack with an agent before 0.4.0",
+    )  # fmt: skip
 
     def __init__(self, title: str, release: Release, older_agent: str, handling: str) -> None:
         self.title, self.release = title, release

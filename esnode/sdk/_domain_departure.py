@@ -1,4 +1,4 @@
-"""Takes racks out of a row, feed or site while their nodes keep running.
+"""Takes racks out of a row, feed or site, or nodes off a phase or bank, while they keep running.
 
 1. The removal of their slots is prepared.
 2. Their nodes are released, which ends the epoch and gives their shares to the remaining nodes.
@@ -97,8 +97,6 @@ def plan_departure(
     change = ChangePrepared(
         currency=domain_id, removed=tuple(one.name for one in config.slots if one.name in names)
     )
-    if change not in config.layout.pending.values():
-        check_no_pending_change(config)
     lifts = (Kind.FREEZE,) if has_left(context, config, racks) else tuple(Kind)
     compare_bounds(session, context, _departure(domain_id, lifts))
     if older := sorted(older_racks(context).intersection(racks, slots)):
@@ -106,19 +104,30 @@ def plan_departure(
             f"upgrade {shortened_list(older)} first: an older agent stays parked after its rack "
             f"has left {domain_id}"
         )
+    line = f"take {shortened_list(racks)} out of {domain_id}"
+    return plan_slot_release(session, context, change, line, subject="a rack")
+
+
+def plan_slot_release(
+    session: Session, context: PowerContext, change: ChangePrepared, line: str, *, subject: str
+) -> DeparturePlan:
+    """Plan the removal of slots whose nodes keep running. `subject` is what leaves the domain."""
+    config = context.domain_configs[change.domain_id]
+    if change not in config.layout.pending.values():
+        check_no_pending_change(config)
     up = {node.node_id for node in context.machines if node.is_reporting}
     up.update(_holders(config, change))
     if down := [context.names.get(one, one.short) for one in config.holders if one not in up]:
         advice = udp_advice(context.machines, set(config.holders) - up) or (
             f"Start {shortened_list(down)}, or run `esnode cluster recover NODE --powered-off`"
         )
-        raise Rejected(f"a rack can leave only while the remaining nodes are up. {advice}")
+        raise Rejected(f"{subject} can leave only while the remaining nodes are up. {advice}")
     if leaving := _holders(config, change):
         check_ledgers_run(
             session, context, config, [one for one in config.holders if one not in leaving]
         )
     return DeparturePlan(
-        steps=(f"take {shortened_list(racks)} out of {domain_id}",),
+        steps=(line,),
         log_heads=log_heads(context.log),
         context=context,
         change=change,

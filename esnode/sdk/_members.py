@@ -7,6 +7,7 @@ from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from cluster.rack.ledger.commands import ChangePrepared, JoinCommand, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.inputs.names import fold_name
+from esnode.power._wiring.domains import circuit_configs
 from esnode.power.admin import memberships
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
@@ -226,8 +227,11 @@ def plan_retirement(
     notes += tuple(
         f"{machine.name} keeps its watts in {above.domain_id}; `esnode cluster recover "
         f"{machine.name} --powered-off` frees them at every level"
-        for above in configs_above(context, config)
-        if machine.node_id in above.holders
+        for above in (
+            *configs_above(context, config),
+            *circuit_configs(machine.rack, context.domain_configs),
+        )
+        if above.domain_id != config.domain_id and machine.node_id in above.holders
     )
     return RetirementPlan(
         steps=(f"retire {machine.name} from {config.domain_id}",),

@@ -229,18 +229,20 @@ class Operator:
     @translated()
     def export_site(self) -> str:
         """Return the present budgets as the text of a site file."""
+        from esnode.power._wiring.record import wiring_of
         from esnode.power.site.export import site_text
         from esnode.sdk._context import fetch_context
 
         context = fetch_context(self._session)
-        return site_text(context.domain_configs, context.divided_domains, context.machines)
+        wirings = {rack: wiring_of(context.log.log, rack) for rack in context.rack_domains}
+        return site_text(context.domain_configs, context.divided_domains, context.machines, wirings)
 
     @translated()
     def plan_budget_removal(self, rack: str) -> "BudgetRemovalPlan":
-        """Plan the removal of a rack's budget. Nothing then protects its breaker."""
-        from esnode.sdk._budgets import plan_budget_removal
+        """Plan the removal of a rack's budget. Nothing then protects its breakers."""
+        from esnode.sdk._breakers import plan_removal_with_circuits
 
-        return plan_budget_removal(self._session, rack)
+        return plan_removal_with_circuits(self._session, rack)
 
     @translated()
     def plan_slot(
@@ -264,6 +266,7 @@ class Operator:
             exists: fail unless the slot exists (True) or is new (False).
         """
         from esnode.sdk._slots import plan_slot
+        from esnode.sdk._wired_slots import wired_layout
 
         if (floor_watts is None) == (static_watts is None):
             raise InvalidRequest("a slot needs exactly one of floor_watts and static_watts")
@@ -273,16 +276,18 @@ class Operator:
             if is_static
             else _watts("floor_watts", floor_watts)
         )
-        return plan_slot(
+        plan = plan_slot(
             self._session, rack, slot, watts, is_static=is_static, node=node, exists=exists
         )
+        return wired_layout(self._session, plan)
 
     @translated()
     def plan_slot_removal(self, rack: str, slot: str) -> "LayoutPlan":
         """Plan the removal of an empty slot or a static load, which releases its watts."""
         from esnode.sdk._slots import plan_slot_removal
+        from esnode.sdk._wired_slots import wired_layout
 
-        return plan_slot_removal(self._session, rack, slot)
+        return wired_layout(self._session, plan_slot_removal(self._session, rack, slot))
 
     @translated()
     def plan_margin(self, rack: str, ratio: float | Fraction) -> "LayoutPlan":
@@ -308,9 +313,10 @@ class Operator:
         member of its budget.
         """
         from esnode.sdk._members import plan_join
+        from esnode.sdk._wired_slots import wired_join
 
         floor = None if floor_watts is None else _watts("floor_watts", floor_watts)
-        return plan_join(self._session, node, slot, floor, domain)
+        return wired_join(self._session, plan_join(self._session, node, slot, floor, domain))
 
     @translated()
     def plan_limit(

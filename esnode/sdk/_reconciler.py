@@ -11,6 +11,8 @@ from cluster.rack.ledger._fallback import encode_fallback
 from cluster.rack.ledger.commands import ChangePrepared, GenesisCommand, PowerCommand
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentForbids, AgentRefused, AgentUnreachable
+from esnode.power._wiring.record import wiring_of
+from esnode.power._wiring.table import StatedWiring
 from esnode.power.admin.declared import DeclaredRack
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import find_domain, read_domains
@@ -108,18 +110,26 @@ class Reconciler:
         return bool(run.records)
 
     def _step_domains(self, context: PowerContext) -> bool:
-        """Apply the domains above racks, once every rack has a budget."""
+        """Apply the wiring and the domains above racks, once every rack has a budget."""
         site = self._site
-        if site is None or all(map(is_rack_domain, site)):
+        if site is None:
+            return False
+        needs_site_key = any(
+            not is_rack_domain(domain.domain_id)
+            or domain.wiring.over(wiring_of(context.log.log, domain.racks[0]))[0].circuits
+            for domain in site.values()
+        )
+        if not needs_site_key and all(one.wiring == StatedWiring() for one in site.values()):
             return False
         run = Run(self._session, _DOMAIN_SECONDS)
         try:
             with translated():
                 own = self._session.keys.operator_keys
-                if own is not None and own.operator.permissions.racks:
+                if needs_site_key and own is not None and own.operator.permissions.racks:
                     raise Rejected(
-                        "rows and feeds need a key that is not restricted to racks; with Helm, "
-                        "run `esnode cluster kubernetes secrets --site-key` and restart this pod"
+                        "rows, feeds, phases and banks need a key that is not restricted to racks; "
+                        "with Helm, run `esnode cluster kubernetes secrets --site-key` and restart "
+                        "this pod"
                     )
                 if any(rack.domain_id not in context.domain_configs for rack in self._racks):
                     raise Rejected("waiting for every rack to have a budget")

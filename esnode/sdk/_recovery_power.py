@@ -8,14 +8,20 @@ from functools import partial
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
-from cluster.rack.ledger.commands import JoinCommand, RetireCommand, Slot
+from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
+from esnode.power._wiring.domains import rack_tag_in
+from esnode.power._wiring.steps import removal_step
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.memberships import SlotAssignment, plan_join, plan_retire
+from esnode.power.site.changes import occupied_layout
 from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._bounds import Kind
+from esnode.sdk._circuits import apply_steps, check_bounds, removal_command, steps_for_layout
 from esnode.sdk._context import PowerContext, fetch_context, member_state
+from esnode.sdk._errors import EsnodeError
 from esnode.sdk._plan import Run
 from esnode.sdk._progress import POLL_SECONDS
 from esnode.sdk._session import Session
@@ -53,7 +59,7 @@ def plan_power_recovery(
     """
     steps = []
     for domain_id, config in context.removed_configs.items():
-        if node_id in config.holders:
+        if node_id in config.holders and not rack_tag_in(domain_id):
             session.note(
                 f"the node keeps its shares of {domain_id}, whose budget is removed. Once a "
                 f"budget is set again, run `esnode cluster recover {node_id.short} --powered-off`"
@@ -70,7 +76,12 @@ def plan_power_recovery(
             continue
         assignment, line = None, f"finish the retirement in {domain_id}"
         misfit = _why_too_large(replacement, slot, domain_id) if slot and replacement else ""
-        if slot is not None and replacement is not None and not misfit:
+        is_circuit = bool(rack_tag_in(domain_id))
+        if is_circuit:
+            misfit = ""  # the rack's step reports it
+        if slot is not None and is_circuit:
+            line = _circuit_line(config, slot, off)
+        elif slot is not None and replacement is not None and not misfit:
             assignment = SlotAssignment(machine=replacement, slot=slot.name)
             new = f"{replacement.name} ({replacement.node_id.short})"
             line = f"give slot {slot.name} of {domain_id} to {new}"
@@ -91,6 +102,18 @@ def plan_power_recovery(
         line += f". {misfit}" if misfit else ""
         steps.append(step(replacement=assignment, line=line, error=error, misfit=misfit))
     return steps
+
+
+def _circuit_line(config: DomainConfig, slot: Slot, off: Set[NodeId]) -> str:
+    """A replacement does not inherit a phase or bank: it joins those that list its name."""
+    if _is_deserted(config, off):
+        return f"remove the budget of {config.domain_id}, which has no other node"
+    return f"retire from {config.domain_id}, which keeps the floor of {slot.name} reserved"
+
+
+def _is_deserted(config: DomainConfig, off: Set[NodeId]) -> bool:
+    """Whether no member is left to take the shares."""
+    return bool(config.holders) and set(config.holders) <= off
 
 
 def _why_too_large(node: InventoryNode, slot: Slot, domain_id: PowerDomainId) -> str:
@@ -122,7 +145,9 @@ def recover_power(
 
     def check(step: PowerRecovery) -> None:
         context = fetch_context(session)
-        config = context.domain_configs[step.domain_id]
+        config = context.domain_configs.get(step.domain_id)
+        if config is None:
+            return
         known = member_state(session, context, config)
         if known.epoch is None or step.node_id in config.members_of(known.epoch):
             absent = ", ".join(known.absent) or "the remaining nodes"
@@ -134,7 +159,22 @@ def recover_power(
         error or _retry(partial(check, step), seconds)
         for step, error in zip(steps, errors, strict=True)
     ]
+    if not any(errors):
+        errors = [_admit_to_circuits(run, step) for step in steps]
     return list(dict.fromkeys(filter(None, [*errors, *(step.misfit for step in steps)])))
+
+
+def _admit_to_circuits(run: Run, step: PowerRecovery) -> str:
+    """Add the replacement in a rack to its phases and banks; return why it stays parked."""
+    if step.replacement is None or not is_rack_domain(step.domain_id):
+        return ""
+    context = fetch_context(run.session)
+    config = context.domain_configs[step.domain_id]
+    try:
+        apply_steps(run, steps_for_layout(run.session, context, config, occupied_layout(config)))
+    except (PowerCommandError, EsnodeError) as error:
+        return f"{step.replacement.machine.name} is parked: {error}"
+    return ""
 
 
 def _retry(action: Callable[[], None], seconds: float) -> str:
@@ -169,14 +209,21 @@ def _is_closing(
 
 def _next_command(
     session: Session, context: PowerContext, step: PowerRecovery, evidence: str
-) -> RetireCommand | JoinCommand | None:
+) -> RetireCommand | JoinCommand | BudgetSet | None:
     """Return the record that the step still needs. Raises `PowerCommandError`."""
-    config, new = context.domain_configs[step.domain_id], step.replacement
+    config, new = context.domain_configs.get(step.domain_id), step.replacement
+    if config is None:  # the step of another node has removed this circuit
+        return None
+    if rack_tag_in(config.domain_id) and _is_deserted(config, step.off):
+        # A freeze follows the rack to the circuit's next domain, but a cut or a limit would not.
+        removal = removal_step("", config.domain_id, step.line)
+        check_bounds(session, context, removal, lifts=(Kind.LIMIT, Kind.CUT))
+        return removal_command(context, config)
     if new is not None and not config.has_slot(step.node_id):
         new = None  # another run has given the slot away
     if _is_retired(config, step.node_id) and new is None:
         return None
-    if config.holders and set(config.holders) <= step.off:
+    if _is_deserted(config, step.off):
         name, nodes = domain_argument(config.domain_id), config.holders
         dead = " ".join(f"--powered-off {context.names.get(one, one.short)}" for one in nodes)
         raise PowerCommandError(

@@ -42,6 +42,7 @@ from esnode.sdk._bounds import (
     compare_bounds,
     minority_refusals,
 )
+from esnode.sdk._circuits import apply_step
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._domain_departure import has_left, plan_departure
 from esnode.sdk._domains import older_racks, plan_domain
@@ -56,6 +57,7 @@ from esnode.sdk._rollout import (
     SiteGoal,
 )
 from esnode.sdk._session import Session
+from esnode.sdk._site_wiring import plan_site_wiring
 from esnode.sdk._slots import plan_slot
 from esnode.sdk._text import budget_text
 
@@ -135,6 +137,9 @@ class SitePlan(Plan):
         session.report("status", describe(change) + place * (len(self.changes) > 9))
         if change.action is Action.FALLBACK:
             self._apply_fallback(run, change)
+            return
+        if change.wiring_step is not None:
+            apply_step(run, change.wiring_step)
             return
         with session.snapshot():  # a cut must not arrive between this check and the step's plan
             context = fetch_context(session)
@@ -298,6 +303,10 @@ def plan_site(
         fallback_ceiling=partial(_fallback_ceiling, log=context.log.log),
         undo_cuts=undo_cuts,
     )
+    wiring = plan_site_wiring(
+        session, context, site, state, prune=prune, is_unattended=not has_racks
+    )
+    site = {**site, **wiring.kept}
     with _budgets.explaining_floors(session, context):
         changes, warnings = compare_site(site, state, prune=prune)
     changes = [one for one in changes if has_racks or not is_rack_domain(one.domain_id)]
@@ -305,17 +314,19 @@ def plan_site(
     warnings += _compare_all_bounds(session, context, site, plans.values())
     raise_if_any(first_errors(_refusals(session, context, site, changes)))
     warnings += _fallback_warnings(session, context, site, changes, plans)
+    warnings += wiring.warnings
     for change in changes:
         if change.layout and change.after and change.action is not Action.LOWER:
             slots, noun = change.layout.slots, domain_kind(change.domain_id)
             notes = oversized_notes(change.after.watts, slots, context.machines, noun)
             warnings += (f"{name_in_file(change.domain_id)}: {line}" for line in notes)
+    changes = sorted([*changes, *wiring.changes], key=lambda change: change.stage)
     return SitePlan(
         steps=tuple(map(describe, changes)),
         warnings=(*context.warnings, *dict.fromkeys(warnings)),
         log_heads=log_heads(context.log),
         context=context,
-        site=site,
+        site={**site, **wiring.created},
         changes=tuple(changes),
     )
 
@@ -529,6 +540,8 @@ def _refusals(
 
 def describe(change: SiteChange) -> str:
     """Return a step as one line."""
+    if change.wiring_step is not None:
+        return change.wiring_step.line
     name = name_in_file(change.domain_id)
     before, after = (budget_text(*one) if one else "" for one in (change.before, change.after))
     racks, (load, watts) = shortened_list(change.racks, 8), change.load

@@ -13,7 +13,7 @@ from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator, print_result
-from esnode.cli.shared.text import echo
+from esnode.cli.shared.text import echo, fitted
 from esnode.sdk._text import budget_text
 
 if TYPE_CHECKING:
@@ -33,13 +33,16 @@ def budget() -> None:
 @budget.command("set")
 @click.argument("rack")
 @click.argument("watts", required=False)
-@click.option("--breaker", metavar="AMPS", help="Instead of WATTS: use 80% of this rating.")
+@click.option("--breaker", metavar="AMPS", help="The rating; WATTS defaults to 80% of it.")
 @click.option(
     "--volts",
     metavar="VOLTS",
     help="With --breaker: 208, 400LL (line to line) or 230LN (line to neutral).",
 )
 @click.option("--phases", type=click.Choice(["1", "3"]), help="With --breaker: number of phases.")
+@click.option(
+    "--spread", is_flag=True, help="With --phases 3: every node draws equally from all phases."
+)
 @click.option("--power-factor", metavar="RATIO", help="With --breaker: 0.5 to 1; 1 by default.")
 @click.option(
     "--breaker-factor",
@@ -100,6 +103,7 @@ def set_(
     racks: str | None = None,
     fallback: str | None = None,
     feeds: str | None = None,
+    spread: bool = False,
     **keys: str | None,
 ) -> None:
     """Set the power budget of RACK to WATTS, e.g. 52000 or 52kW.
@@ -109,32 +113,36 @@ def set_(
     If two operators set a budget at the same time, the lower budget applies until the next change.
     Exits with 1 if the budget does not hold when --wait ends; the budget stays signed.
 
-    With --peak, WATTS is a continuous rating, as for a breaker. Nodes with a power meter then do
-    more work. Without it, any earlier peak is removed.
-
     With --breaker, --volts and --phases, the budget is 80% of the breaker's rating, or
-    --breaker-factor of it. The preview shows the arithmetic.
+    --breaker-factor of it. WATTS is then optional, for a contract below that. The preview shows the
+    arithmetic, and warns if one phase could be overloaded.
+
+    With --peak, the budget bounds each minute's mean, and the nodes do more work. Without it, the
+    budget is strict, as a UPS may require, and any earlier peak is removed.
 
     RACK is a rack, or the full name of another power domain, e.g. row:a. With --racks, such a
     domain is created from racks that have budgets, or extended by them.
 
     \b
-    esnode power budget set r01 48kW
+    esnode power budget set r01 --breaker 60A --volts 208 --phases 3 --peak breaker
+    esnode power budget set r01 15kW --breaker 60A --volts 208 --phases 3 --peak breaker
     esnode power budget set r01 48kW --dry-run
     esnode power budget set r01 32kW --peak 40kW
     esnode power budget set r01 40kW --fallback 32kW --feeds pdu-a,pdu-b
-    esnode power budget set r01 --breaker 60A --volts 208 --phases 3
     esnode power budget set row:a 90kW --racks r01,r02
     """
     from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_budget, preview_genesis, preview_restored_budget
     from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
+    from esnode.sdk._breakers import BreakerPlan, plan_breaker
     from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan, planned_setting
     from esnode.sdk._domain_growth import DomainGrowthPlan
 
     circuit = _read_circuit(watts, breaker, volts, phases, power_factor, breaker_factor)
-    requested_watts = circuit.continuous_watts if circuit else watts_option("WATTS", watts or "")
-    peak_watts, is_stderr = _read_peak(peak, circuit), as_json or not dry_run
+    if spread and (circuit is None or circuit.phases != 3):
+        fail("--spread needs --breaker with --phases 3", code=EXIT_USAGE)
+    requested_watts = _read_budget(watts, circuit)
+    peak_watts, is_stderr = _read_peak(peak, circuit, requested_watts), as_json or not dry_run
     fallback_watts = _read_fallback(fallback)
     if circuit:
         echo(f"{circuit.arithmetic()}\n", err=is_stderr)
@@ -157,6 +165,9 @@ def set_(
     endpoint, context = operator.agent.endpoint, plan.context
     reader = endpoint if dry_run or not is_sure else None  # a cut must not wait for other racks
     rating_watts = circuit.rating_watts if circuit else None
+    wiring = BreakerPlan(steps=())
+    if not isinstance(plan, DomainGrowthPlan):
+        wiring = plan_breaker(plan, circuit, is_spread=spread)
     if isinstance(plan, FirstBudgetPlan):
         name = domain_argument(rack)
         slowdown = genesis_slowdown(
@@ -174,9 +185,14 @@ def set_(
         question = f"Extend {plan.domain_id}?"
     elif plan.effect is None and plan.steps:
         question = f"Change the fallback of {plan.config.domain_id}?"
+    elif plan.effect is None and wiring.steps:
+        echo("\n".join(wiring.steps), err=is_stderr)
+        question = f"Record the breaker of {plan.config.domain_id}?"
     else:
         config, text = plan.config, budget_text(plan.watts, plan.peak_watts)
         if plan.effect is None:
+            for line in wiring.warnings:
+                note(f"! {line}")
             wait_seconds = seconds_of("--wait", wait)
             print_result(
                 f"the budget of {config.domain_id} is already {text}",
@@ -199,9 +215,13 @@ def set_(
     if (step := plan.fallback) and step.after and step.layout and step.after != step.before:
         effect = _fallback_effect(endpoint, context.machines, step.layout, step.after.watts)
         echo(f"\n{effect}", err=is_stderr)
+    for line in wiring.warnings:
+        echo(fitted(f"! {line}", indent=2), err=is_stderr)
     if not dry_run:
         confirm(question, is_sure=is_sure)
         wait_seconds, step_seconds = seconds_of("--wait", wait), seconds_of("--timeout", TIMEOUT)
+        if wiring.steps:
+            apply_plan(operator, wiring, as_json=as_json)
         apply_plan(
             operator, plan, as_json=as_json, wait_seconds=wait_seconds, step_seconds=step_seconds
         )
@@ -257,18 +277,31 @@ def _read_circuit(
     power_factor: str | None,
     breaker_factor: str | None,
 ) -> "Breaker | None":
-    """Parse the breaker options; None if the budget is given in watts."""
+    """Parse the breaker options; None if there are none."""
     from esnode.power.admin.breakers import read_breaker
 
     if watts is not None and (amps, volts, phases, power_factor, breaker_factor) == (None,) * 5:
         return None
-    if watts is not None or amps is None or volts is None or phases is None:
+    if amps is None or volts is None or phases is None:
         fail(
-            "pass either WATTS, or --breaker with --volts and --phases, e.g. `48kW` or "
+            "pass either WATTS, or --breaker with --volts and --phases, or both, e.g. `48kW` or "
             "`--breaker 60A --volts 208 --phases 3`",
             code=EXIT_USAGE,
         )
     return read_breaker(amps, volts, int(phases), power_factor, breaker_factor)
+
+
+def _read_budget(watts: str | None, circuit: "Breaker | None") -> int:
+    if circuit is not None and watts is None:
+        return circuit.continuous_watts
+    budget_watts = watts_option("WATTS", watts or "")
+    if circuit is not None and budget_watts > circuit.continuous_watts:
+        fail(
+            f"{budget_watts:,} W is above the breaker's continuous rating of "
+            f"{circuit.continuous_watts:,} W; lower WATTS, or leave it out",
+            code=EXIT_USAGE,
+        )
+    return budget_watts
 
 
 def _read_fallback(text: str | None) -> int | Literal["none"] | None:
@@ -277,13 +310,13 @@ def _read_fallback(text: str | None) -> int | Literal["none"] | None:
     return "none" if text.strip().lower() == "none" else watts_option("--fallback", text)
 
 
-def _read_peak(peak: str | None, circuit: "Breaker | None") -> int | None:
+def _read_peak(peak: str | None, circuit: "Breaker | None", budget_watts: int) -> int | None:
     if peak is None:
         return None
     if peak.lower() == "breaker":
         if circuit is None:
             fail("--peak breaker needs --breaker; otherwise give watts", code=EXIT_USAGE)
-        if circuit.continuous_watts >= circuit.rating_watts:
+        if budget_watts >= circuit.rating_watts:
             fail("--breaker-factor leaves no room for a peak; omit --peak", code=EXIT_USAGE)
         return circuit.rating_watts
     watts = watts_option("--peak", peak)

@@ -51,10 +51,26 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
         echo(textwrap.fill(entry, width, break_on_hyphens=False, break_long_words=False))
 
 
+def _other_circuits(
+    endpoint: AgentEndpoint, cluster: dict[str, Any], own: dict[str, Any]
+) -> list[dict[str, Any]]:
+    """Return the phases and banks of the agent's rack that the agent's node is not on."""
+    from esnode.power._wiring.domains import rack_tag, rack_tag_in
+    from esnode.sdk._context import read_rack_power
+
+    known = {domain["currency"] for domain in own["currencies"]}
+    return [
+        domain
+        for summary in cluster.get("domains", ())
+        if rack_tag_in(summary["id"]) == rack_tag(own["rack"]) and summary["id"] not in known
+        for domain in read_rack_power(endpoint, summary["id"], own["rack"])["currencies"]
+    ]
+
+
 def _document_of(
     ctx: click.Context, endpoint: AgentEndpoint, own: dict[str, Any], text: str
 ) -> dict[str, Any]:
-    """Return the power document of a node in another rack; for any other text, `own`."""
+    """Return a power document with every domain of a node; for any other text, `own`."""
     from esnode.cli.power.rack_reader import relay_endpoint
     from esnode.power.admin.errors import PowerCommandError
     from esnode.power.admin.inventory import read_machines
@@ -68,7 +84,7 @@ def _document_of(
     except (AgentRefused, PowerCommandError):
         return own
     if machine.rack == own["rack"]:
-        return own
+        return own | {"currencies": [*own["currencies"], *_other_circuits(endpoint, cluster, own)]}
     with suppress(AgentRefused, AgentUnreachable):
         read = node_reader(endpoint, relay_endpoint(ctx), machine)
         return read("/v1/power", schema="esnode.power/")

@@ -98,6 +98,29 @@ TRAITS: dict[str, Traits] = {
         "power_budget_racks is set, but does not name this rack",
         f"Run {_REQUIRE_BUDGET}",
     ),
+    UnmetKind.OUTSIDE_CIRCUIT: Traits(
+        Effect.BLOCKS_WORK,
+        "not included in the budget of its phase or bank, so no job starts there",
+        "Run `esnode power site apply` with the site file.",
+    ),
+    UnmetKind.PHASES_UNSTATED: Traits(
+        Effect.RISK,
+        "the wiring is not stated, so moving watts between nodes can overload one phase",
+        "List the nodes of each phase under `phases` in the site file. If every node draws from "
+        'all three, write phases = "spread" there, or add --spread to `esnode power budget set`.',
+    ),
+    UnmetKind.ABOVE_RATING: Traits(
+        Effect.RISK,
+        "a budget or peak is above the rating of its recorded breaker",
+        "Lower it. If the breaker was replaced, state the new one in the site file or with "
+        "--breaker.",
+    ),
+    UnmetKind.UNLISTED_NODE: Traits(
+        Effect.RISK,
+        "on no listed phase or bank, so each of them counts the node in full, which leaves less "
+        "for the others",
+        "Add the node to the wiring in the site file, and run `esnode power site apply`.",
+    ),
     UnmetKind.NODE_METER: Traits(
         Effect.RISK,
         "a meter is unusable, so the peak may gain less",

@@ -43,6 +43,8 @@ class RackFacts:
     nodes: Sequence[RackNodeFacts]
     meter: Mapping[str, Any] | None = None
     """The `rack_meter` of a power document."""
+    wiring: Sequence["UnmetCondition"] = ()
+    """From `esnode.power._wiring.conditions`, which is in a higher layer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,6 +115,7 @@ def summary_text(summary: UnmetSummary, rack: str) -> str:
 def unmet_conditions(rack: RackFacts) -> list[UnmetCondition]:
     """Return every condition that is known to be unmet, faults first."""
     conditions = [condition for source in _SOURCES for condition in source(rack)]
+    conditions += rack.wiring
     return sorted(conditions, key=lambda one: (not one.is_fault, list(UnmetKind).index(one.kind)))
 
 

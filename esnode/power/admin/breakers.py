@@ -65,7 +65,7 @@ class Breaker:
             f"continuous  {rating} x {percent:f}% = {watts_text(self.continuous_watts)}{rule}",
         ]
         if self.phases == 3:
-            lines += ["", "This assumes balanced phases: esnode limits the total, not each phase."]
+            lines.append(f"each phase  {watts_text(self.continuous_watts // 3)} continuously")
         return "\n".join(lines)
 
 

@@ -310,6 +310,7 @@ class RackStateCache:
                 domain_meters=state.domain_meters,
                 checks=state.power_checks,
                 needed_floor_watts=state.power_lowest_watts,
+                highest_watts=state.power_highest_watts,
                 has_left=node_id in self._departed,
                 reading_age_seconds=0.0
                 if state.is_power_draw_estimated

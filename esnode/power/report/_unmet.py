@@ -3,11 +3,13 @@
 from msgspec import to_builtins
 
 from cluster.base.ids import NodeId
+from cluster.base.structs import replace
 from cluster.rack._unmet import UnmetKind
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.power._unmet.node import Finding
 from esnode.power._unmet.rack import RackFacts, RackNodeFacts
+from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
 from esnode.power.report.status import PowerStatus
 
 
@@ -20,10 +22,14 @@ def rack_facts(
         for slot in config.slots
         if not slot.is_static and slot.node_id not in config.retired_nodes
     }
-    nodes = []
+    nodes, wired = [], {}
     for node_id, report in status.peer_reports.items():
         if report.age_seconds is None or not (node_id in floors or node_id in outside):
             continue
+        is_reporting = report.age_seconds <= fresh_seconds
+        if node_id in floors:
+            is_enforcing = is_reporting and not report.is_observing
+            wired[node_id] = WiredNode(report.name, report.highest_watts, is_enforcing)
         unmet = report.checks.unmet if report.checks else frozenset()
         gossiped = [Finding(kind) for kind in UnmetKind if kind in unmet]
         nodes.append(
@@ -31,13 +37,27 @@ def rack_facts(
                 name=report.name,
                 findings=status.findings if node_id == status.node_id else gossiped,
                 is_older_agent=report.checks is None,
-                is_reporting=report.age_seconds <= fresh_seconds,
+                is_reporting=is_reporting,
                 is_observing=report.is_observing,
                 has_slot=node_id in floors,
                 slot_floor_watts=floors.get(node_id),
                 needed_floor_watts=report.needed_floor_watts,
             )
         )
+    slots = (
+        slot if slot.node_id in floors else replace(slot, node_id=None) for slot in config.slots
+    )
+    wiring = WiringFacts(
+        rack=domain_argument(config.domain_id),
+        signed=status.wiring,
+        layout=replace(config.layout, slots=tuple(slots)),
+        budget_watts=config.budget_watts,
+        peak_watts=config.peak_watts,
+        nodes=wired,
+    )
     return RackFacts(
-        rack=domain_argument(config.domain_id), nodes=nodes, meter=to_builtins(status.rack_meter)
+        rack=wiring.rack,
+        nodes=nodes,
+        meter=to_builtins(status.rack_meter),
+        wiring=wiring_conditions(wiring),
     )

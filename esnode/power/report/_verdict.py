@@ -3,6 +3,10 @@
 from collections.abc import Mapping
 from typing import Any
 
+from cluster.rack._unmet import UnmetKind
+
+_OUTSIDE_CIRCUIT = UnmetKind.OUTSIDE_CIRCUIT.value
+
 
 def bound_problem(domain: Mapping[str, Any]) -> str:
     """Say why a domain's budget or temporary limit is not known to hold; empty if both do."""
@@ -14,7 +18,9 @@ def bound_problem(domain: Mapping[str, Any]) -> str:
         return fallback_problem(fallback)
     if (limit := domain.get("limit")) and limit["is_met"] is False:
         return f"temporary limit {limit['id']} is not met: {limit['cause']}"
-    return ""
+    # A phase without any member has no grade that could show a node outside its budget.
+    faults = (one for one in domain.get("unmet_conditions") or () if one["severity"] != "info")
+    return next((str(one["text"]) for one in faults if one["kind"] == _OUTSIDE_CIRCUIT), "")
 
 
 def fallback_problem(fallback: Mapping[str, Any]) -> str:

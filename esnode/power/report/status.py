@@ -23,6 +23,7 @@ from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
 from esnode.power._unmet.node import Finding
+from esnode.power._wiring.domains import NO_WIRING, SignedWiring
 from esnode.power.measure.demand.serving_reserve import ReserveView
 from esnode.power.measure.external_meters.rack_total import RackTotal
 from esnode.power.measure.settling import ObservedSettleTime
@@ -97,6 +98,7 @@ class PeerPowerReport:
     checks: NodeChecks | None = None
     """None if the agent is too old to report them."""
     needed_floor_watts: float | None = None
+    highest_watts: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -197,6 +199,7 @@ class PowerStatus:
     )
     fixed_racks: Mapping[str, FixedRack] = field(repr=False, default_factory=dict)
     """The racks that count as static loads, by slot name."""
+    wiring: SignedWiring = field(repr=False, default=NO_WIRING)
     confirmations: Callable[[], Confirmations] = dict
     name_of: Callable[[NodeId], str] = lambda node_id: node_id.short
     """Names a member that has not reported since this agent started."""

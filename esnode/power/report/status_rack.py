@@ -113,13 +113,21 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
         return status if is_own else replace(status, limits=(), limit_compliance=None)
     listed = {slot.node_id for slot in config.slots}
     racks = contained_racks(config, status.racks)
+    wired = {
+        node_id
+        for node_id, report in status.peer_reports.items()
+        if status.wiring.counts(config.domain_id, report.name)
+    }
     return replace(
         status,
         mates={
             node_id: report
             for node_id, report in {**status.remote_reports, **status.peer_reports}.items()
             if node_id in listed
-            or (status.racks.get(node_id) in racks and (report.age_seconds or 0) <= SILENT_SECONDS)
+            or (
+                (node_id in wired or status.racks.get(node_id) in racks)
+                and (report.age_seconds or 0) <= SILENT_SECONDS
+            )
         },
         limits=status.domain_limits.get(config.domain_id, ()),
         limit_compliance=status.limit_compliances.get(config.domain_id),

@@ -9,7 +9,7 @@ from dataclasses import field
 from msgspec import to_builtins
 
 from cluster.base.ids import NodeId, RackId
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.identity.limit_records import TemporaryLimit
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
@@ -18,6 +18,7 @@ from cluster.rack.ledger.nesting import fixed_racks
 from cluster.rack.limit_schedule import rack_limits
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
+from esnode.power._wiring.domains import NO_WIRING, SignedWiring
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotalTracker
 from esnode.power.report._fallback import fallback_limits, gossiped_fallbacks
 from esnode.power.report._fixed_racks import FixedRack
@@ -46,10 +47,11 @@ def describe_remote_rack_power(
     nodes: Mapping[NodeId, RemoteNodeReport],
     limits: Iterable[TemporaryLimit] = (),
     unix_seconds: float = 0.0,
+    wiring: SignedWiring = NO_WIRING,
 ) -> Document:
     """Describe another rack's power. No domain is listed until one of its nodes reports."""
     domain_id = rack_domain_id(rack)
-    status = _rack_status(rack, charters, nodes, limits, unix_seconds)
+    status = replace(_rack_status(rack, charters, nodes, limits, unix_seconds), wiring=wiring)
     return {
         "schema": SCHEMA,
         "rack": rack,
@@ -67,8 +69,12 @@ def describe_nested_domains(
     racks: Mapping[RackId, Mapping[NodeId, RemoteNodeReport]],
     limits: Sequence[TemporaryLimit],
     unix_seconds: float,
+    wiring: SignedWiring = NO_WIRING,
 ) -> list[DomainStatus]:
-    """Describe every domain that is not a rack, from the reports of all racks."""
+    """Describe every domain that is not a rack, from the reports of all racks.
+
+    `wiring` is for the phases and banks of one rack, when `racks` has only that rack.
+    """
     if not (nested := [domain_id for domain_id in configs if not is_rack_domain(domain_id)]):
         return []
     parts = [_rack_status(rack, configs, nodes, (), unix_seconds) for rack, nodes in racks.items()]
@@ -80,6 +86,7 @@ def describe_nested_domains(
         detail="",
         unix_seconds=unix_seconds,
         charters=configs,
+        wiring=wiring,
         rows={key: row for part in parts for key, row in part.rows.items()},
         mates={key: report for part in parts for key, report in part.peer_reports.items()},
         racks={node_id: rack for rack, nodes in racks.items() for node_id in nodes},
@@ -158,6 +165,7 @@ def _rack_status(
                 domain_meters=node.state.domain_meters,
                 checks=node.state.power_checks,
                 needed_floor_watts=node.state.power_lowest_watts,
+                highest_watts=node.state.power_highest_watts,
             )
             for node_id, node in nodes.items()
         },

@@ -23,6 +23,8 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import fixed_racks, nested_slot_name
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import first_errors
+from esnode.power._wiring.domains import rack_tag_in
+from esnode.power._wiring.steps import WiringStep
 from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit, raise_if_any
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import floor_for, slot_name
@@ -74,6 +76,8 @@ class Action(IntEnum):
     FLOOR = 12
     """Applied with the static loads."""
     END_CUT = 13
+    WIRING = 14
+    """Applied with the new domains or, if a phase or bank needs a raise first, the new racks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,12 +100,15 @@ class SiteChange:
     is_late: bool = False
     fallback: Fallback | None = None
     ends_cut: bool = False
+    wiring_step: WiringStep | None = None
 
     @property
     def stage(self) -> int:
         """The position in the order of changes."""
         if self.action is Action.FLOOR:
             return Action.STATIC_LOAD
+        if self.wiring_step is not None:
+            return Action.CHANGE_RACKS if self.is_late else Action.CREATE_DOMAIN
         return Action.REMOVE + 1 if self.is_late else self.action
 
 
@@ -164,6 +171,8 @@ def compare_site(
         for one in changes
     ]
     for domain_id in (one for one in state.budgeted if one not in site):
+        if rack_tag_in(domain_id):  # a phase or bank follows its rack's wiring
+            continue
         present = state.divided.get(domain_id) or state.configs[domain_id]
         if prune and not is_rack_domain(domain_id):
             change = SiteChange(action=Action.REMOVE, domain_id=domain_id)

@@ -8,6 +8,10 @@ from cluster.rack.declarations import Declaration, leaves_of
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
+from esnode.power._wiring.domains import rack_tag_in
+from esnode.power._wiring.export import wiring_keys
+from esnode.power._wiring.model import Wiring
+from esnode.power.admin.breakers import Breaker
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import floor_for
 from esnode.power.admin.nested_domains import racks_under
@@ -19,10 +23,13 @@ def site_text(
     configs: Mapping[PowerDomainId, DomainConfig],
     divided: dict[PowerDomainId, Declaration],
     machines: Sequence[InventoryNode],
+    wirings: Mapping[str, Wiring] | None = None,
 ) -> str:
     """Return TOML that changes nothing when it is applied. Racks without a budget are comments."""
     racks = {domain_argument(key): one for key, one in configs.items() if is_rack_domain(key)}
-    above = {key: one for key, one in configs.items() if not is_rack_domain(key)}
+    above = {
+        key: one for key, one in configs.items() if not (is_rack_domain(key) or rack_tag_in(key))
+    }
     racks_of: dict[str, frozenset[str]] = {}
     for domain_id, config in above.items():
         inside = racks_under(config, machines)
@@ -46,14 +53,35 @@ def site_text(
         if config.meters:
             members["meters"] = _list(config.meters)
         tables.append(_table("domains", name(key), config, **members))
-    tables += [
-        _table("racks", rack, one, **dict(_slots(one, machines))) for rack, one in racks.items()
-    ]
+    for rack, config in racks.items():
+        wiring = (wirings or {}).get(rack, Wiring())
+        keys = dict([*_wiring(config, wiring), *_slots(config, machines)])
+        tables.append(_table("racks", rack, config, **keys))
     tables += [
         f'# [racks.{rack}]\n# budget = "? kW"  # this rack has no budget yet'
         for rack in sorted({node.rack for node in machines} - racks.keys())
     ]
     return "\n\n".join(tables) + "\n"
+
+
+def _wiring(config: DomainConfig, wiring: Wiring) -> Iterator[tuple[str, str]]:
+    """A breaker below the budget would make the file invalid, and so becomes a comment.
+
+    Phases and banks never do, because `--prune` would then remove their protection.
+    """
+    if wiring.breaker is not None and not wiring.circuits and _exceeds(config, wiring.breaker):
+        for key, value in wiring_keys(wiring):
+            yield f"# {key}", f"{value}  # the budget or peak is above the breaker's rating"
+        return
+    if wiring.breaker is not None and config.peak_watts is None:
+        yield "peak", '"none"'
+    yield from wiring_keys(wiring)
+
+
+def _exceeds(config: DomainConfig, breaker: Breaker) -> bool:
+    return (
+        config.budget_watts > breaker.continuous_watts or config.limit_watts > breaker.rating_watts
+    )
 
 
 def _slots(config: DomainConfig, machines: Sequence[InventoryNode]) -> Iterator[tuple[str, str]]:

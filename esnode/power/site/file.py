@@ -16,6 +16,8 @@ from esnode.inputs.errors import BadDocument, BadValue, first_errors, shortened
 from esnode.inputs.files import parse_document, read_file
 from esnode.inputs.names import fold_name, parse_name
 from esnode.inputs.scalars import scalar_text
+from esnode.power._wiring.ratings import rating_of, resolve_budget
+from esnode.power._wiring.table import StatedWiring, read_allowance, read_stated_wiring
 from esnode.power.admin._fallback import read_fallback
 from esnode.power.admin.declared import (
     DeclaredRack,
@@ -27,8 +29,19 @@ from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.site.names import domain_id_in_file
 
 _KEYS = {
-    "racks": ("budget", "peak", "nodes", "static", "floor", "fallback", "feeds"),
-    "domains": ("budget", "peak", "contains", "nodes", "meters", "fallback", "feeds"),
+    "racks": (
+        "breaker",
+        "phases",
+        "banks",
+        "budget",
+        "peak",
+        "nodes",
+        "static",
+        "floor",
+        "fallback",
+        "feeds",
+    ),
+    "domains": ("breaker", "budget", "peak", "contains", "nodes", "meters", "fallback", "feeds"),
 }
 _SYNONYMS = {
     "power": "budget",
@@ -36,6 +49,8 @@ _SYNONYMS = {
     "rack": "racks",
     "domain": "domains",
     "meter": "meters",
+    "phase": "phases",
+    "bank": "banks",
 }
 _EXAMPLE = 'write tables such as [racks.r01], each with budget = "44 kW"'
 
@@ -62,6 +77,8 @@ class SiteDomain:
     meters: tuple[str, ...] = ()
     """Sorted IDs of [[drivers]] tables."""
     fallback: Fallback | None = None
+    wiring: StatedWiring = field(default_factory=StatedWiring)
+    """Of a rack. The breaker of any other domain only gives its budget and peak."""
 
     @property
     def limit_watts(self) -> int:
@@ -170,7 +187,9 @@ def _read_table(
 ) -> tuple[SiteDomain, tuple[str, ...]]:
     """Return a domain without its links, and the names of its parts."""
     values = _values(table, _KEYS[section])
-    budget, peak = read_budget("budget", values["budget"], values.get("peak"))
+    wiring = read_stated_wiring(values)
+    rating = None if wiring.breaker is None else rating_of(wiring.breaker)
+    budget, peak = resolve_budget(read_allowance(values, has_breaker=rating is not None), rating)
     is_rack, nodes = section == "racks", values.get("nodes")
     is_counted = is_rack and nodes is not None and not isinstance(nodes, list)
     listed = () if is_counted or nodes is None else _names("nodes", nodes)
@@ -186,6 +205,7 @@ def _read_table(
         static_watts=read_static_loads(values.get("static")),
         meters=_meters(values.get("meters")),
         fallback=read_fallback(values.get("fallback"), values.get("feeds"), peak or budget),
+        wiring=wiring,
     )
     if not is_rack and ("contains" in values) == ("nodes" in values):
         raise BadValue('needs one list of its racks or domains, such as contains = ["r01", "r02"]')
@@ -205,8 +225,11 @@ def _values(table: object, keys: tuple[str, ...]) -> dict[str, object]:
         if key in values:
             raise BadValue(f"sets {key} twice; remove {shortened(str(written))}")
         values[key] = value
-    if "budget" not in values:
-        raise BadValue('needs a budget, such as budget = "44 kW"')
+    if "budget" not in values and "breaker" not in values:
+        raise BadValue(
+            'needs a budget, such as budget = "44 kW", or a breaker, such as '
+            "breaker = { amps = 32, volts = 400, phases = 3 }"
+        )
     return values
 
 

@@ -20,6 +20,8 @@ def name_in_file(domain_id: str) -> str:
     """Return the shortest name that stands for this domain."""
     if is_rack_domain(domain_id):
         return domain_argument(domain_id)
+    if "." in domain_id:  # a phase or bank, which has no table of its own
+        return domain_id
     short = domain_id.removesuffix(f":{_ONLY}").replace(":", "-")
     return short if short == short.lower() and domain_id_in_file(short) == domain_id else domain_id
 

@@ -32,11 +32,29 @@ def test_breaker_sets_the_continuous_budget_and_a_peak_only_on_request(rack, opt
     assert "21,615 W x 80% = 17,292 W" in result.stderr
 
 
+def test_contract_is_the_budget_and_the_breaker_its_peak(rack):
+    run, agent = rack
+
+    run(f"15kW {BREAKER} --peak breaker")
+
+    assert (charter(agent).budget_watts, charter(agent).peak_watts) == (15_000, 21_615)
+
+
+@pytest.mark.parametrize(("option", "is_warned"), [("", True), ("--spread", False)])
+def test_preview_warns_that_one_phase_could_be_overloaded(rack, option, is_warned):
+    run, _ = rack
+
+    result = run(f"{BREAKER} {option} --dry-run")
+
+    assert ("one phase carries 5,764 W" in " ".join(result.stdout.split())) == is_warned
+
+
 @pytest.mark.parametrize(
     ("line", "text"),
     [
         ("", "pass either WATTS"),
-        (f"10kW {BREAKER}", "pass either WATTS"),
+        (f"17.3kW {BREAKER}", "above the breaker's continuous rating of 17,292 W"),
+        ("10kW --spread", "needs --breaker with --phases 3"),
         ("10kW --power-factor 0.9", "pass either WATTS"),
         ("--breaker 60A --volts 208", "pass either WATTS"),
         ("--breaker 32A --volts 230 --phases 3", "230LN"),

@@ -1,0 +1,130 @@
+"""The wiring's entries in a rack's list of unmet conditions, for its status and for previews."""
+
+import math
+from collections.abc import Iterator, Mapping
+from dataclasses import field
+from typing import NamedTuple
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.rack._unmet import UnmetKind
+from cluster.rack.ledger.layout import Layout
+from esnode.power._unmet.kinds import TRAITS
+from esnode.power._unmet.rack import UnmetCondition
+from esnode.power._wiring.domains import SignedWiring
+from esnode.power._wiring.ratings import Rating, phase_rating, rating_of
+from esnode.power.admin.quantities import watts_text
+
+
+class WiredNode(NamedTuple):
+    """A node with a capped slot."""
+
+    name: str
+    highest_watts: float | None
+    is_enforcing: bool = False
+    """The node reports, and is not in shadow mode."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WiringFacts:
+    """A rack under its present or a planned budget and wiring."""
+
+    rack: str
+    signed: SignedWiring
+    layout: Layout
+    """With the node in each slot."""
+    budget_watts: int
+    peak_watts: int | None
+    nodes: Mapping[NodeId, WiredNode] = field(default_factory=dict)
+
+
+def wiring_conditions(facts: WiringFacts) -> list[UnmetCondition]:
+    """Return the conditions that the wiring leaves unmet."""
+    sources = (_unstated_phases, _budgets_above_rating, _nodes_outside, _unlisted_nodes)
+    return [condition for source in sources for condition in source(facts)]
+
+
+def _condition(
+    facts: WiringFacts,
+    kind: UnmetKind,
+    nodes: list[str],
+    details: list[str],
+    *,
+    is_fault: bool = False,
+) -> UnmetCondition:
+    return UnmetCondition(
+        kind=kind,
+        nodes=tuple(sorted(set(nodes))),
+        problem=TRAITS[kind].problem,
+        remedy=TRAITS[kind].remedy.format(rack=facts.rack),
+        details=tuple(details),
+        is_fault=is_fault,
+    )
+
+
+def _unstated_phases(facts: WiringFacts) -> Iterator[UnmetCondition]:
+    """Assume an even wiring, and that the rack's watts move to the largest third of its nodes."""
+    wiring = facts.signed.wiring
+    if wiring.breaker is None or wiring.breaker.phases != 3 or wiring.states_phases:
+        return
+    layout = facts.layout
+    slots = [slot for slot in layout.slots if slot.node_id is not None and not slot.is_static]
+    nodes = [facts.nodes.get(slot.node_id) for slot in slots if slot.node_id is not None]
+    count = math.ceil(len(slots) / 3)
+    highest = sorted((node and node.highest_watts) or math.inf for node in nodes)
+    floors = sorted(slot.floor_watts for slot in slots)
+    # The other nodes keep their floors. Under a peak, the budget still bounds the mean.
+    shared_watts = layout.shared_watts(facts.peak_watts or facts.budget_watts)
+    most_watts = min(sum(highest[-count:]), sum(floors[-count:]) + shared_watts, facts.budget_watts)
+    rating_watts = phase_rating(wiring.breaker).continuous_watts
+    if slots and most_watts > rating_watts:
+        detail = (
+            f"one phase carries {watts_text(rating_watts)} continuously, and {count} of the "
+            f"{len(slots)} nodes can draw {watts_text(round(most_watts))}"
+        )
+        names = [node.name for node in nodes if node is not None]
+        yield _condition(facts, UnmetKind.PHASES_UNSTATED, names, [detail])
+
+
+def _budgets_above_rating(facts: WiringFacts) -> Iterator[UnmetCondition]:
+    """`esnode power budget set` may raise a budget without naming the breaker."""
+    wiring, details = facts.signed.wiring, list[str]()
+    if wiring.breaker is not None:
+        rating = rating_of(wiring.breaker)
+        details += _excess(facts.rack, facts.budget_watts, facts.peak_watts, rating)
+    for circuit, config in facts.signed.configs.items():
+        if (own_rating := wiring.rating(circuit)) is not None:
+            details += _excess(config.domain_id, config.budget_watts, config.peak_watts, own_rating)
+    if details:
+        yield _condition(facts, UnmetKind.ABOVE_RATING, [], details)
+
+
+def _excess(name: str, budget_watts: int, peak_watts: int | None, rating: Rating) -> Iterator[str]:
+    if budget_watts > rating.continuous_watts:
+        yield (
+            f"{name} has {watts_text(budget_watts)}, and its breaker carries "
+            f"{watts_text(rating.continuous_watts)} continuously"
+        )
+    elif peak_watts is not None and peak_watts > rating.full_watts:
+        yield (
+            f"{name} has a peak of {watts_text(peak_watts)}, and its breaker is rated for "
+            f"{watts_text(rating.full_watts)}"
+        )
+
+
+def _nodes_outside(facts: WiringFacts) -> Iterator[UnmetCondition]:
+    signed, names, details = facts.signed, list[str](), list[str]()
+    members = {circuit: set(config.holders) for circuit, config in signed.configs.items()}
+    for node_id, node in facts.nodes.items():
+        for circuit in signed.wiring.circuits_counting([node.name]) if node.is_enforcing else ():
+            if node_id not in members.get(circuit, ()):
+                names.append(node.name)
+                details.append(f"{node.name} on {circuit.label}")
+    if names:
+        yield _condition(facts, UnmetKind.OUTSIDE_CIRCUIT, names, sorted(details), is_fault=True)
+
+
+def _unlisted_nodes(facts: WiringFacts) -> Iterator[UnmetCondition]:
+    wiring = facts.signed.wiring
+    if names := [node.name for node in facts.nodes.values() if wiring.unlisted_groups([node.name])]:
+        yield _condition(facts, UnmetKind.UNLISTED_NODE, names, [])

@@ -1,0 +1,73 @@
+"""Derives a budget and a peak from a breaker's rating and from what the site states besides."""
+
+from typing import Final, NamedTuple
+
+from esnode.inputs.errors import BadValue
+from esnode.power.admin.breakers import Breaker
+from esnode.power.admin.quantities import watts_text
+
+NO_PEAK: Final = 0
+
+
+class Rating(NamedTuple):
+    """What a breaker carries."""
+
+    continuous_watts: int
+    full_watts: int
+
+
+class Allowance(NamedTuple):
+    """A stated budget and peak. None leaves either to the rating."""
+
+    budget_watts: int | None = None
+    peak_watts: int | None = None
+    """`NO_PEAK` makes the budget strict."""
+
+
+def rating_of(breaker: Breaker) -> Rating:
+    """Return the rating of a whole breaker."""
+    return Rating(breaker.continuous_watts, breaker.rating_watts)
+
+
+def phase_rating(breaker: Breaker) -> Rating:
+    """Return the rating of one phase, or one pair of phases, of a three-phase breaker.
+
+    A third is right for both. A line of a delta circuit carries the currents of two pairs, which
+    are 60 degrees apart: at a third of the power each, they add up to exactly the rated current.
+    """
+    return Rating(breaker.continuous_watts // 3, breaker.rating_watts // 3)
+
+
+def resolve_budget(
+    stated: Allowance, rating: Rating | None, *, is_strict: bool = False
+) -> tuple[int, int | None]:
+    """Return the budget and the peak, or raise `BadValue`. `is_strict` omits a default peak."""
+    budget_watts = stated.budget_watts
+    if rating is None:
+        if budget_watts is None:
+            raise BadValue(
+                'needs a budget or a breaker, such as budget = "4 kW" or '
+                "breaker = { amps = 20, volts = 230, phases = 1 }"
+            )
+    elif budget_watts is None:
+        budget_watts = rating.continuous_watts
+    elif budget_watts > rating.continuous_watts:
+        raise BadValue(
+            f"the budget of {watts_text(budget_watts)} is above the breaker's continuous rating of "
+            f"{watts_text(rating.continuous_watts)}; lower it, or leave it out"
+        )
+
+    if stated.peak_watts == NO_PEAK:
+        return budget_watts, None
+    if stated.peak_watts is None:
+        if rating is None or is_strict or rating.full_watts <= budget_watts:
+            return budget_watts, None
+        return budget_watts, rating.full_watts
+    if stated.peak_watts <= budget_watts:
+        raise BadValue("peak must be above budget")
+    if rating is not None and stated.peak_watts > rating.full_watts:
+        raise BadValue(
+            f"the peak of {watts_text(stated.peak_watts)} is above the breaker's rating of "
+            f"{watts_text(rating.full_watts)}; lower it, or leave it out"
+        )
+    return budget_watts, stated.peak_watts

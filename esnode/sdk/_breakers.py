@@ -1,0 +1,147 @@
+"""Adds a rack's wiring to the plans that set or remove its budget."""
+
+from dataclasses import dataclass
+
+from cluster.base.structs import replace
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.ledger.layout import Layout
+from esnode.power._unmet.rack import UnmetCondition
+from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
+from esnode.power._wiring.domains import SignedWiring, circuit_configs, rack_tag_in
+from esnode.power._wiring.model import CircuitKind, Wiring
+from esnode.power._wiring.record import wiring_of
+from esnode.power._wiring.steps import WiringStep, record_step, removal_step
+from esnode.power.admin.breakers import Breaker
+from esnode.sdk._budgets import (
+    BudgetChangePlan,
+    BudgetRemovalPlan,
+    FirstBudgetPlan,
+    plan_budget_removal,
+    planned_setting,
+)
+from esnode.sdk._circuits import apply_steps, check_bounds
+from esnode.sdk._context import PowerContext
+from esnode.sdk._errors import InvalidRequest, Rejected
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._release import check_release
+from esnode.sdk._session import Session
+
+
+def planned_wiring_conditions(
+    context: PowerContext, rack: str, wiring: Wiring, layout: Layout, budget: tuple[int, int | None]
+) -> list[UnmetCondition]:
+    """Return what a rack's wiring would leave unmet, once its circuits follow the wiring."""
+    capped = {slot.node_id for slot in layout.slots if not slot.is_static}
+    return wiring_conditions(
+        WiringFacts(
+            rack=rack,
+            signed=SignedWiring(wiring, {}),
+            layout=layout,
+            budget_watts=budget[0],
+            peak_watts=budget[1],
+            nodes={
+                node.node_id: WiredNode(node.name, node.highest_watts)
+                for node in context.machines
+                if node.node_id in capped
+            },
+        )
+    )
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class BreakerPlan(Plan):
+    """Records a rack's breaker, so that agents can check later budgets against it."""
+
+    record: WiringStep | None = None
+
+    def _execute(self, run: Run) -> bool:
+        apply_steps(run, [self.record] if self.record else [])
+        return False
+
+
+def plan_breaker(
+    budget: FirstBudgetPlan | BudgetChangePlan, breaker: Breaker | None, *, is_spread: bool
+) -> BreakerPlan:
+    """Plan what `power budget set` adds to a budget: the stated breaker, and the warnings."""
+    domain, setting = planned_setting(budget)
+    if not is_rack_domain(domain.domain_id):
+        if is_spread:
+            raise InvalidRequest("--spread describes the nodes of a rack; leave it out")
+        return BreakerPlan(steps=())
+    context, rack = budget.context, domain_argument(domain.domain_id)
+    wiring = signed = wiring_of(context.log.log, rack)
+    warnings = []
+    if breaker is not None and signed.circuits_of(CircuitKind.PHASE):
+        # The phases' budgets follow from the breaker, and only a site file changes them together.
+        if is_spread or not _has_same_rating(breaker, signed.breaker):
+            warnings.append(
+                f"{rack} keeps the breaker and the phases of its site file; change them there, and "
+                "run `esnode power site apply`"
+            )
+    elif breaker is not None:
+        is_spread = breaker.phases == 3 and (is_spread or signed.is_spread)
+        wiring = replace(signed, breaker=breaker, is_spread=is_spread)
+    planned = setting.budget_watts, setting.peak_watts
+    conditions = planned_wiring_conditions(context, rack, wiring, setting.layout, planned)
+    warnings += (condition.text for condition in conditions)
+    if wiring == signed:
+        return BreakerPlan(steps=(), warnings=tuple(warnings))
+    record = record_step(rack, wiring)
+    return BreakerPlan(steps=(record.line,), warnings=tuple(warnings), record=record)
+
+
+def _has_same_rating(first: Breaker, second: Breaker | None) -> bool:
+    return second is not None and (first.phases, first.rating_watts, first.continuous_watts) == (
+        second.phases,
+        second.rating_watts,
+        second.continuous_watts,
+    )
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class RackRemovalPlan(BudgetRemovalPlan):
+    """The removal of a rack's budget, together with those of its phases and banks."""
+
+    circuits: tuple[WiringStep, ...]
+
+    def _execute(self, run: Run) -> bool:
+        apply_steps(run, self.circuits)
+        if self.command is not None:
+            run.append_power("remove", self.command, self.context)
+        return False
+
+
+def plan_removal_with_circuits(session: Session, name: str) -> BudgetRemovalPlan:
+    """Plan the removal of a budget. A rack's circuits would otherwise keep its nodes capped."""
+    plan = plan_budget_removal(session, name)
+    context, domain_id = plan.context, plan.config.domain_id
+    if rack_tag_in(domain_id) and plan.steps:
+        raise Rejected(
+            f"{domain_id} belongs to a rack's wiring, and its nodes would be parked without it. "
+            "Remove it from the site file, and run `esnode power site apply --prune`"
+        )
+    rack = domain_argument(domain_id)
+    signed = wiring_of(context.log.log, rack)
+    configs = circuit_configs(rack, context.domain_configs) if is_rack_domain(domain_id) else []
+    if not (configs or signed.circuits):
+        return plan
+    session.require_operator()
+    steps = [record_step(rack, replace(signed, circuits=()))] if signed.circuits else []
+    steps += (removal_step(rack, config.domain_id, "with its rack") for config in configs)
+    for step in steps:
+        check_bounds(session, context, step)
+    removed = [domain_id, *(config.domain_id for config in configs)]
+    notes = (
+        *check_release(session, context, removed),
+        "the rack's phases and banks lose their budgets too. To restore them, apply the site file",
+    )
+    return RackRemovalPlan(
+        steps=(*(step.line for step in steps), *plan.steps),
+        warnings=(*plan.warnings, *notes),
+        log_heads=plan.log_heads,
+        context=context,
+        config=plan.config,
+        command=plan.command,
+        notes=(*plan.notes, *notes),
+        circuits=tuple(steps),
+    )

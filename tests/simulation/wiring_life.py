@@ -1,0 +1,364 @@
+"""The life of a rack on phases and banks: whole agents and real commands, in virtual time.
+
+Run as a program, because the sandbox cannot be undone. It prints each command and its output.
+"""
+
+import os
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+
+from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.client import socket_endpoint
+from esnode.drivers.simulated.physics import chassis_power_watts
+from esnode.power.site.file import declared_racks, load_site
+from esnode.sdk._reconciler import Reconciler
+from esnode.sdk._session import Session
+from simulations.life.cluster import ADMIN, Cluster
+from simulations.life.invariants import limit_watts, wall_watts
+from tests.simulation.row_life import SEED
+from tests.simulation.site_life import Site
+
+BREAKER = "breaker = { amps = 8, volts = 400, phases = 3 }"
+PHASE_BUDGET_WATTS, PHASE_PEAK_WATTS = 1477, 1847
+"""Room for the floors of two nodes, but not for both at their maximum."""
+LOWEST_LIMIT_WATTS = 200
+
+
+class WiredRack(Site):
+    """One rack. After every write, the limits of each given set of nodes must be within a bound."""
+
+    def __init__(self, folder, count):
+        self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
+        self.bounds = {}
+        self.life.on_join = self._watch
+        self.life._observing_ratio = 0
+        for number in range(1, count + 1):
+            self.life.add(f"n{number}", "r01")
+        self.wait(5)
+
+    def _check(self):
+        for names, watts in self.bounds.items():
+            servers = (self.life.servers[name] for name in names.split())
+            gpus = (gpu for server in servers if server.is_powered for gpu in server.hardware.gpus)
+            if (caps := wall_watts(map(limit_watts, gpus))) > watts:
+                self.life.fail("bound", f"{names}: {caps:.0f} W of {watts} W")
+
+    def keep_phases(self, *phases):
+        self.keep(dict.fromkeys(phases, PHASE_PEAK_WATTS))
+
+    def write(self, *lines):
+        Path("site.toml").write_text("\n".join(["[racks.r01]", *lines, ""]))
+
+    def wire(self, l1, l2, l3, *more):
+        lists = (f"phases.L{n} = {names.split()}" for n, names in enumerate((l1, l2, l3), 1))
+        self.write(BREAKER, *lists, *more)
+
+    def actions(self, file="site.toml"):
+        steps = self.keyed("n1", f"power site plan {file} --json").document["steps"]
+        return [step["line"] for step in steps]
+
+    def check_export(self, options="--prune"):
+        Path("exported.toml").write_text(self.keyed("n1", "power site export").stdout)
+        assert self.actions(f"exported.toml {options}") == []
+
+    def members(self):
+        """Return the names of the nodes in each phase and bank."""
+        return {
+            domain: " ".join(sorted(server.name for server in self.life.rack(domain)))
+            for domain in self.life.domains
+        }
+
+    def unmet(self, name="n1"):
+        domains = self.run(name, "power status --json").document["currencies"]
+        rack = next(domain for domain in domains if domain["currency"] == "rack:r01")
+        return {condition["kind"]: condition for condition in rack["unmet_conditions"]}
+
+    def is_open(self, name):
+        return self.life.servers[name].agent.power.deps.gate.is_open
+
+    def minute_watts(self, names):
+        servers = [self.life.servers[name] for name in names.split()]
+        joules = 0
+        for _ in range(60):
+            self.wait(1)
+            joules += sum(chassis_power_watts(server.hardware.machine) for server in servers)
+        print(f"{names} drew {joules / 60:.0f} W for a minute")
+        return joules / 60
+
+    def destroy(self, name):
+        server = self.life.servers.pop(name)
+        server.power_off()
+        self.life.destroyed[name] = server
+        self.wait(15)
+
+
+def unstated(folder):
+    """Without the wiring, a preview and the status warn. Stating it ends the overload."""
+    rack = WiredRack(folder, 3)
+    command = "power budget set r01 --breaker 4A --volts 400 --phases 3 --peak breaker"
+    preview = " ".join(rack.sign("n1", command).output.split())
+    assert "one phase carries 738 W continuously" in preview
+    assert rack.run("n2", "power status").exit_code == 0
+    assert rack.unmet("n2")["phases_unstated"]["severity"] == "info"
+    rack.until(lambda: "can overload one phase" in rack.run("n3", "cluster alerts").output)
+    rack.check_export()
+    rack.load(1.0, "n1")
+    rack.wait(20)
+    assert rack.minute_watts("n1") > 923  # the full rating of its phase
+
+    assert "one phase carries" not in rack.sign("n1", f"{command} --spread").output
+    assert "phases_unstated" not in rack.unmet()
+    rack.sign("n1", "power budget set r01 3kW")
+    assert "2,216 W continuously" in rack.unmet()["above_rating"]["text"]
+    rack.check_export(options="")
+
+    breaker = "breaker = { amps = 4, volts = 400, phases = 3 }"
+    rack.write(breaker, 'phases = { L1 = "n1", L2 = "n2", L3 = "n3" }')
+    rack.apply()
+    rack.keep({"n1": 923, "n2": 923, "n3": 923})
+    assert 0.9 * 738 < rack.minute_watts("n1") <= 738
+    assert not rack.unmet()
+    assert "keeps the breaker" in rack.sign("n1", command.replace("4A", "3.9A")).output
+
+
+def operate(folder):
+    """One apply protects the phases. Nodes swap phases, and removing the budget frees them."""
+    rack = WiredRack(folder, 6)
+    rack.load(1.0, "n1", "n2")
+    rack.wire("n1 n2 n3", "n4 n5", "n6")
+    refusal = rack.apply(exit_code=1)
+    assert "line 1: r01: phase L1 of r01 has 1,477 W, but n1, n2, n3 would need" in refusal
+    rack.wire("n1 n2", "n3 n4", "n5")
+    assert "No phase lists n6" in rack.apply(exit_code=1)
+    assert rack.life.config("r01") is None
+
+    rack.wire("n1 n2", "n3 n4", "n5 n6 switch", "static = { switch = 50 }")
+    rack.apply()
+    rack.keep_phases("n1 n2", "n3 n4", "n5 n6")
+    assert "Nothing to change" in rack.apply("n6")
+    rack.check_export()
+    assert 0.9 * PHASE_BUDGET_WATTS < rack.minute_watts("n1 n2") <= PHASE_BUDGET_WATTS
+    tree = rack.run("n6", "power site status").output
+    assert "\n  phase:r01.l3 " in tree
+    overview = rack.run("n6", "cluster status").output
+    assert "phase:r01.l1" in overview
+    assert "phase:r01.l2" not in overview  # it neither binds nor has a problem
+    assert "phase:r01.l1" in rack.run("n6", "power explain n1").output
+    assert rack.run("n6", "power status phase:r01.l1").exit_code == 0
+
+    rack.sign("n1", "power budget set phase:r01.l1 1400W")
+    rack.wire("n1 n3", "n2 n4", "n5 n6 switch", "static = { switch = 50 }")
+    assert "would escape the cut" in rack.apply(exit_code=1)
+    rack.keep_phases("n5 n6")
+    rack.apply(options="--undo-cuts")
+    rack.keep_phases("n1 n3", "n2 n4", "n5 n6")
+    assert rack.members() == {
+        "phase:r01.l1": "n1 n3",
+        "phase:r01.l2": "n2 n4",
+        "phase:r01.l3": "n5 n6",
+    }
+    rack.until(lambda: rack.limit("n2") > 400 and rack.is_open("n2") and rack.is_open("n3"))
+
+    rack.sign("n1", "power slot add r01 pump --static 40W")
+    rack.sign("n1", "power slot set r01 u01 --floor 600")
+    slots = {slot.name: slot.floor_watts for slot in rack.life.config("phase:r01.l1").slots}
+    assert slots == {"n1": 600, "n3": 550, "pump": 40}
+    assert "no room" not in rack.sign("n1", "power slot add r01 x --static 400W", 1).output
+    rack.sign("n1", "power slot remove r01 pump")
+    assert rack.actions() == []
+
+    rack.write('budget = "4 kW"')
+    assert "omits breaker and phases" in rack.apply()
+    assert len(rack.members()) == 3
+    assert "would be parked" in rack.sign("n1", "power budget remove phase:r01.l2", 1).output
+    rack.keep({})
+    rack.sign("n1", "power budget remove r01")
+    rack.until(lambda: {rack.limit(name) for name in rack.life.servers} == {700})
+    rack.sign("n1", "power budget set r01 4400W")
+    rack.until(lambda: all(map(rack.is_open, rack.life.servers)))
+    rack.wire("n1 n2", "n3 n4", "n5 n6 switch")
+    rack.apply(options="--undo-cuts")
+    rack.keep_phases("n1 n2", "n3 n4", "n5 n6")
+    assert "phase:r01.l1.2" in rack.members()
+    rack.check_export()
+
+
+def membership(folder):
+    """Nodes join, die and are replaced on phases that have one node each."""
+    rack = WiredRack(folder, 3)
+    life = rack.life
+    rack.load(1.0, "n1", "n2", "n3")
+    rack.wire("n1", "n2", "n3")
+    rack.apply()
+
+    life.add("n4", "r01")
+    rack.wait(5)
+    assert "on no listed phase" in rack.sign("n1", "power join n4 --slot u04").output
+    rack.load(1.0, "n4")
+    rack.keep_phases("n1 n4", "n2 n4", "n3 n4")
+    rack.wait(20)
+    assert rack.unmet()["unlisted_node"]["nodes"] == ["n4"]
+    assert rack.is_open("n4")
+    life.add("n5", "r01")
+    rack.wait(5)
+    assert "No phase lists n4, n5" in rack.sign("n1", "power join n5 --slot u05", 1).output
+
+    rack.keep_phases("n1 n4")
+    rack.wire("n1 n4", "n2 n5", "n3")
+    # The rack has grade C until n5 has a slot.
+    assert "lists n5, but" in rack.apply(options="--wait 20s", exit_code=1)
+    rack.sign("n1", "power join n5 --slot u05")
+    rack.load(1.0, "n5")
+    rack.keep_phases("n1 n4", "n2 n5")
+    assert list(rack.members().values()) == ["n1 n4", "n2 n5", "n3"]
+    assert rack.actions() == []
+
+    # The only node of L3 is replaced by one that the file does not know.
+    rack.destroy("n3")
+    life.add("n6", "r01")
+    rack.wait(5)
+    recovery = rack.sign("n1", "cluster recover n3 --powered-off --replace-with n6", exit_code=1)
+    assert "n6 is parked" in recovery.output
+    rack.load(1.0, "n6")
+    rack.wait(10)
+    assert rack.limit("n6") == LOWEST_LIMIT_WATTS
+    assert not rack.is_open("n6")
+    assert rack.unmet()["outside_circuit"]["nodes"] == ["n6"]
+    assert rack.run("n1", "power status").exit_code == 1
+    assert rack.tree()["phase:r01.l1"]["grade"] == "C"
+    rack.wire("n1 n4", "n2 n5", "n6")
+    rack.apply()
+    rack.until(lambda: rack.limit("n6") > 500 and rack.is_open("n6"))
+
+    # A spare that the file lists takes over at once.
+    rack.keep_phases("n1 n4")
+    rack.destroy("n5")
+    rack.sign("n1", "cluster recover n5 --powered-off")
+    rack.wire("n1 n4", "n2 n7", "n6")
+    rack.apply()
+    life.add("n7", "r01")
+    rack.wait(5)
+    rack.sign("n1", "power join n7 --slot u05")
+    rack.load(1.0, "n7")
+    rack.keep_phases("n1 n4", "n2 n7")
+
+    # A node is plugged into another phase while it is off.
+    life.servers["n4"].power_off()
+    rack.wait(15)
+    rack.wire("n1", "n2 n7", "n4 n6")
+    assert "n4 is down" in rack.apply()
+    rack.keep_phases("n2 n7")
+    life.start(life.servers["n4"])
+    rack.wait(15)
+    rack.keep_phases("n2 n7", "n4 n6")
+    assert not rack.is_open("n4")
+    rack.apply()
+    rack.until(lambda: rack.is_open("n4"))
+    assert not rack.unmet()
+    rack.check_export()
+
+
+def feeds_and_banks(folder):
+    """Two feeds are wired differently, between lines, and a bank has its own breaker."""
+    rack = WiredRack(folder, 4)
+    rack.load(1.0, "n1", "n2", "n3", "n4")
+    rack.write(
+        'breaker = { amps = "15A", volts = 208, phases = 3 }',
+        'phases.a = { XY = "n[1-2]", YZ = "n3", ZX = "n4" }',
+        'phases.b = { L1-L2 = "n1", L2-L3 = "n[2-3]", L3-L1 = "n4" }',
+        'banks.b1 = { nodes = "n[1-3]", breaker = { amps = 16, volts = 208, phases = 1 } }',
+        'banks.b2 = { nodes = "n4", budget = "800 W" }',
+    )
+    rack.apply()
+    rack.keep({"n1 n2": 1801, "n2 n3": 1801, "n1 n2 n3": 3328, "n4": 800})
+    assert rack.minute_watts("n1 n2") <= 1440
+    assert 0.9 * 1440 < rack.minute_watts("n2 n3") <= 1440
+    rack.check_export()
+    rack.keep({})
+    rack.write('budget = "4 kW"', 'phases = "spread"')
+    rack.apply(options="--prune")
+    assert rack.members() == {}
+    rack.until(lambda: all(map(rack.is_open, rack.life.servers)))
+
+
+def shadow_mode(folder):
+    """The wiring can be stated and corrected before any node enforces it."""
+    rack = WiredRack(folder, 4)
+
+    def restart(*, is_observing):
+        for server in rack.life.servers.values():
+            server.stop()
+            server.is_observing = is_observing
+            rack.life.start(server)
+        rack.wait(10)
+
+    restart(is_observing=True)
+    rack.load(1.0, "n1", "n2", "n3", "n4")
+    rack.wire("n1 n2", "n3", "n4")
+    rack.apply()
+    rack.wire("n1", "n2 n3", "n4")
+    rack.apply()
+    assert rack.limit("n2") == 700
+    restart(is_observing=False)
+    rack.keep_phases("n2 n3")
+    rack.until(lambda: all(map(rack.is_open, rack.life.servers)))
+    assert rack.actions() == []
+
+
+def reconcile(folder):
+    """The reconciler of the Helm chart creates the phases, and admits new nodes to them."""
+    rack = WiredRack(folder, 3)
+    server = rack.life.servers["n1"]
+
+    def settle(steps):
+        declared, lines = load_site("site.toml"), []
+        session = Session(
+            socket_endpoint(server.folder / SOCKET_NAME),
+            operator_dir=rack.life.key_folder(ADMIN),
+            on_progress=lambda progress: lines.append(str(progress)),
+        )
+        reconciler = Reconciler(session, declared_racks(declared), declared)
+        for _ in range(steps):
+            reconciler.step()
+            rack.wait(1)
+        print(*lines, sep="\n")
+        return "\n".join(lines)
+
+    rack.load(1.0, "n1", "n2", "n3")
+    rack.wire("n1 n4", "n2 n5", "n3", "nodes = 6")
+    assert "lists n4, n5, but" in settle(12)
+    rack.life.add("n4", "r01")
+    rack.load(1.0, "n4")
+    settle(20)
+    rack.keep_phases("n1 n4")
+    assert rack.is_open("n4")
+
+    rack.life.add("n6", "r01")
+    assert "No phase lists n6" in settle(20)
+    assert rack.limit("n6") == LOWEST_LIMIT_WATTS
+    assert not rack.is_open("n6")
+    rack.wire("n1 n4", "n2 n5", "n3 n6", "nodes = 6")
+    settle(10)
+    rack.until(lambda: rack.is_open("n6"))
+    assert rack.actions() == []
+
+
+SCENARIOS = (unstated, operate, membership, feeds_and_banks, shadow_mode, reconcile)
+
+
+def main(name):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            next(scenario for scenario in SCENARIOS if scenario.__name__ == name)(Path(folder))
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(sys.argv[1]))
