@@ -9,6 +9,7 @@ from simulations.life import (  # noqa: F401  # they register
     _feed_operations,
     _incidents,
     _operator_operations,
+    _rack_meter_operations,
 )
 from simulations.life.operations import OPERATIONS
 
@@ -16,7 +17,13 @@ Step = tuple[str, ...]
 """An operation's name and its arguments."""
 
 _FEATURE_RATIO = 0.35
-_RARE_FEATURES = {"feeds": 0.2, "maintenance": 0.2, "operators": 0.25, "rows": 0.3}
+_RARE_FEATURES = {
+    "feeds": 0.2,
+    "rack-meter": 0.15,
+    "maintenance": 0.2,
+    "operators": 0.25,
+    "rows": 0.3,
+}
 _JOINT_FEATURES = (
     "base", "calibration", "heat", "jobs", "join", "keys", "ledgers", "limits", "losses", "modes",
     "partitions", "policies", "reboots", "remove", "restarts", "usage",
