@@ -57,7 +57,7 @@ class TracePdu:
         self._polls: dict[NodeId, tuple[float | None, float]] = {}
         self._gossiped: dict[NodeId, tuple[NodeState, float]] = {}
         self._configs = rack.operator.charters(rack.operator.count).values()
-        self._sample()
+        self._world.after(0.0, self._sample)
         for reader in sorted(self._nodes)[:READERS]:
             self._world.after(self._chance.uniform(0, _POLL_SECONDS), self._poll, reader)
         for node_id, node in self._nodes.items():

@@ -14,7 +14,7 @@ from esnode.power.measure.external_meters.rack_total import RackNode, RackTotal
 from esnode.power.measure.uncapped_bound import EFFICIENCY
 from esnode.readings.snapshot import NodePower
 
-_STATIC_RATIO_MAX = 0.05
+_STATIC_RATIO_MAX = 0.03
 """Static loads are subtracted from the meter up to this part of the budget. Whatever they leave
 unused goes to the nodes, and the margin must cover it until the meter shows that it is needed."""
 _RESERVE_RATIO_MIN = 0.05
@@ -49,6 +49,8 @@ class RackSample:
     """The sum of the feeds, less the static loads; None unless every feed has a value."""
     problem: str = ""
     """Completes "the rack meter ..."; empty unless the sample is known to be unusable."""
+    is_implausible: bool = False
+    """The meter answers, but disagrees with the draws that the nodes report."""
 
 
 def sample_rack(
@@ -91,6 +93,7 @@ def sample_rack(
         members={} if missing else members,
         reading=_reading(total, static_watts),
         problem=problem,
+        is_implausible=total.state in (MeterState.IMPLAUSIBLE, MeterState.FROZEN),
     )
 
 

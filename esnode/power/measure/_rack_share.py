@@ -19,6 +19,9 @@ from esnode.power.measure.node_meter_check import NodeMeterCheck
 _RESERVE_RATIO_MIN = 0.3
 """Nodes use at least this part of their reserves. A lower total suggests a missing feed."""
 _DISTRUST_SECONDS = 60.0
+"""A faulty meter may look plausible at another load, or once the nodes report other draws."""
+_STEADY_RATIO = 0.005
+"""A stuck meter misleads every node at once, and lets the rack creep up by about this much."""
 _LOWEST_LIMIT_RATIO = 0.29
 """A GPU's lowest limit as a part of its highest, as on an H100. Peers do not report it."""
 _READING_AGE_SECONDS = 0.5
@@ -40,8 +43,8 @@ class RackShare:
     """Yields this node's line only while the rack's meter is fresh and plausible."""
 
     def __init__(self) -> None:
-        self._check = NodeMeterCheck(subject="rack")
-        self._distrusted_seconds = -inf
+        self._check = NodeMeterCheck(subject="rack", steady_ratio=_STEADY_RATIO)
+        self._distrusted_seconds, self._fault = -inf, ""
         self.problem = _NO_METER
         """Completes "the rack meter ..."; empty while the meter can be used."""
 
@@ -53,11 +56,12 @@ class RackShare:
         members = sample.members
         estimate = self._estimate(sample, now)
         lowest_watts = sum(member.draw_watts(_RESERVE_RATIO_MIN) for member in members.values())
-        if estimate is not None and estimate.watts < lowest_watts:
-            # The same meter may look plausible at another load.
-            self._distrusted_seconds = now + _DISTRUST_SECONDS
-        is_too_low = now < self._distrusted_seconds
-        self.problem = sample.problem or (_TOO_LOW if is_too_low else self._check.problem)
+        if sample.is_implausible:
+            self._distrusted_seconds, self._fault = now + _DISTRUST_SECONDS, sample.problem
+        elif estimate is not None and estimate.watts < lowest_watts:
+            self._distrusted_seconds, self._fault = now + _DISTRUST_SECONDS, _TOO_LOW
+        is_distrusted = now < self._distrusted_seconds
+        self.problem = sample.problem or (self._fault if is_distrusted else self._check.problem)
         if self.problem or estimate is None:
             return None
         slope = self._check.estimator.fit.slope

@@ -1,8 +1,14 @@
 """Checks the node's meter against its devices' draw before anything may rely on it. No I/O."""
 
+from functools import partial
 from math import inf
 
-from esnode.power.measure.node_estimate.estimator import DevicesDraw, DrawEstimate, DrawEstimator
+from esnode.power.measure.node_estimate.estimator import (
+    _STEADY_RATIO,
+    DevicesDraw,
+    DrawEstimate,
+    DrawEstimator,
+)
 from esnode.power.measure.supply import Chassis
 from esnode.readings.power import METER_AGE_SECONDS_MAX
 from esnode.readings.snapshot import NodePower, PowerState
@@ -23,10 +29,11 @@ _STUCK = "does not follow the devices' draw"
 class NodeMeterCheck:
     """Yields an estimate of the draw only while the meter is fresh and plausible."""
 
-    def __init__(self, *, subject: str = "node") -> None:
-        """`subject` is what the meter measures."""
+    def __init__(self, *, subject: str = "node", steady_ratio: float = _STEADY_RATIO) -> None:
+        """`subject` is what the meter measures. `DrawEstimator` explains `steady_ratio`."""
         self._subject = subject
-        self.estimator = DrawEstimator()
+        self._new_estimator = partial(DrawEstimator, steady_ratio=steady_ratio)
+        self.estimator = self._new_estimator()
         self.source = ""
         """The meter that the estimator has been fitted to."""
         self._partial_source = ""
@@ -75,7 +82,8 @@ class NodeMeterCheck:
         if devices is not None:
             if (source, names) != (self.source, self._devices):
                 history = self.estimator.history if names == self._devices else None
-                self.estimator, self.source, self._devices = DrawEstimator(history), source, names
+                self.estimator = self._new_estimator(history)
+                self.source, self._devices = source, names
             self.estimator.record_devices(devices, now)
         if meter is None:
             self.problem = "is missing or does not answer"

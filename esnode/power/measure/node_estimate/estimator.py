@@ -78,8 +78,14 @@ class LoadEvidence:
 class DrawEstimator:
     """Estimates one node's draw from one meter and one set of devices."""
 
-    def __init__(self, history: DrawHistory | None = None) -> None:
-        """Pass the `history` of an earlier estimator of the same devices."""
+    def __init__(
+        self, history: DrawHistory | None = None, *, steady_ratio: float = _STEADY_RATIO
+    ) -> None:
+        """Pass the `history` of an earlier estimator of the same devices.
+
+        An unchanged value counts as current until the devices move by `steady_ratio` of it.
+        """
+        self._steady_ratio = steady_ratio
         self.history = history or DrawHistory()
         self.timing = MeterTiming()
         self._noise = MeterNoise()
@@ -123,7 +129,10 @@ class DrawEstimator:
             if self.timing.is_slow and not was_slow:
                 self._forget_repeats()
             is_repeat = self.timing.changed_seconds < at
-            if not is_repeat or self._moved_watts(self._devices.watts) <= _STEADY_RATIO * watts:
+            if (
+                not is_repeat
+                or self._moved_watts(self._devices.watts) <= self._steady_ratio * watts
+            ):
                 self._pending.append((watts, at, is_repeat))  # otherwise it is late or stuck
             elif self._earlier and not self.timing.is_period_assumed:
                 self._earlier.add(watts, at)  # or the main fit has the wrong timing
@@ -267,7 +276,7 @@ class DrawEstimator:
         """
         timing, last, meter_watts = self.timing, self.fit.last, self._meter_watts
         assert last is not None
-        since, steady = timing.changed_seconds + _SKEW_SECONDS, _STEADY_RATIO * meter_watts
+        since, steady = timing.changed_seconds + _SKEW_SECONDS, self._steady_ratio * meter_watts
         if now <= since:
             return fitted_watts
         moved = self._devices.watts - self.history.mean_watts(since, 0)
