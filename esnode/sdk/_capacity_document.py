@@ -8,7 +8,13 @@ from cluster.base.ids import NodeId
 from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
-from esnode.power.capacity._outlook import GROWTH_SPEED_RATIO, Outlook, calibrated, lifted
+from esnode.power.capacity._outlook import (
+    GROWTH_SPEED_RATIO,
+    Outlook,
+    calibrated,
+    lifted,
+    with_meters,
+)
 from esnode.power.capacity._track import RackDraw
 from esnode.power.capacity.comparison import FULL_SPEED_RATIO, Comparison, Method
 from esnode.power.capacity.rack import (
@@ -28,6 +34,11 @@ from esnode.sdk._demand import NodeReading, known_demands
 
 _ROWS_MAX = 17
 _DRAWS_MAX = 400
+_CALIBRATION = (
+    "`esnode power calibrate --self-test --apply` on one drained node of each kind, and give the "
+    'printed settings to the others. That node needs `power_control = "enforce"`, no GPU caps, and '
+    "a circuit that carries its full load."
+)
 _PAIRS: tuple[tuple[Method, Method], ...] = (
     ("strict", "static"),
     ("strict", "tuned_static"),
@@ -83,7 +94,8 @@ def describe_capacity(
         "rack": rack,
         "budget_watts": budget_watts,
         "peak_watts": peak_watts,
-        "is_peak_usable": None if peak_watts is None else is_metered(demands),
+        "is_peak_usable": None if peak_watts is None else True,
+        "has_meters": is_metered(demands),
         "added_nodes_max": max(_fitting(layout, budget_watts), default=None),
         "is_full_load_assumed": is_idle,
         "enforcement_problem": enforcement_problem,
@@ -172,7 +184,11 @@ def _describe_outlook(
     prepare = at_full_load if is_idle else thinned
     plain = {key: one.demand for key, one in readings.items() if one.demand}
     kept = prepare(known_demands(readings))
-    uncalibrated = {key: one for key, one in kept.items() if readings[key].is_calibrated is False}
+    uncalibrated = {
+        key: node
+        for key, node in kept.items()
+        if readings[key].is_calibrated is False and not readings[key].follows_rack_meter
+    }
 
     lowest_watts = calibrated(layout, kept, uncalibrated)[0].lowest_budget_watts
     can_calibrate = lowest_watts < layout.lowest_budget_watts
@@ -197,29 +213,34 @@ def _describe_outlook(
         others["limits_kept"] = outlook(kept, best.peak_watts)
     if any(one.is_limit_guessed for one in readings.values()):
         others["never_capped"] = outlook(prepare(plain), best.peak_watts)
-    chosen = best.best_method(is_peak_allowed=peak_watts is not None)
-    shown: Method = "peak" if best.has_peak and (peak_watts or chosen == "peak") else "strict"
+    if not is_metered(kept):
+        others["metered"] = outlook(with_meters(lifted(kept)), peak_watts)
+    chosen = best.best_method()
+    shown: Method = "peak" if peak_watts or chosen == "peak" else "strict"
     busy = Comparison(best.layout, budget_watts, best.peak_watts, at_full_load(best.demands))
     command = f"esnode power budget set {shlex.quote(rack or 'RACK')} {budget_watts}W"
+    breaker_command = f"{command} --breaker AMPS --volts V --phases N --peak breaker"
     command += f" --peak {best.peak_watts}W" * (chosen == "peak")
     limit_watts = (chosen == "peak" and best.peak_watts) or budget_watts
     lost_watts = min(fallback_watts or limit_watts, limit_watts)
     if has_fallback := lost_watts < limit_watts:
-        command += f" --fallback {lost_watts}W --feeds {shlex.quote(','.join(feeds) or 'A,B')}"
+        fallback = f" --fallback {lost_watts}W --feeds {shlex.quote(','.join(feeds) or 'A,B')}"
+        command, breaker_command = command + fallback, breaker_command + fallback
     is_feasible = chosen and lost_watts >= best.layout.lowest_budget_watts
     steps = {
-        "Check that the breaker and the feed can carry the peak, and that every node has a "
-        "power meter.": chosen == "peak",
-        "Run `esnode power calibrate --self-test --apply` on one drained node of each kind, and "
-        'give the printed settings to the others. That node needs `power_control = "enforce"`, '
-        "no GPU caps, and a circuit that carries its full load.": can_calibrate,
+        f"Run {_CALIBRATION}": must_calibrate,
         "Configure a meter for each feed, and use their IDs for A,B below.": has_fallback
         and not feeds,
         f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
         "the fallback applies.": limit_watts > BREAKER_RATIO * lost_watts,
-        f"Run `{command}`.": True,
+        f"Run `{command}`.": chosen != "peak",
+        f"Run `{breaker_command}`, with the figures of the circuit. The prediction needs a rating "
+        f"of {best.peak_watts:,} W or more; `--peak {best.peak_watts}W` in place of those options "
+        "sets exactly that.": chosen == "peak",
         "On every node, set `power_raise_limits = true` along with "
         '`power_control = "enforce"`.': "limits_kept" in others,
+        f"Later, to check the default reserve, run {_CALIBRATION}": can_calibrate
+        and not must_calibrate,
     }
     return best, {
         "is_after_calibration": must_calibrate,
@@ -232,9 +253,7 @@ def _describe_outlook(
         "gains": [gain for pair in _PAIRS if (gain := _describe_gain(best, *pair))],
         "recommendation": {
             "method": chosen,
-            "gain": _describe_gain(
-                best, chosen or ("peak" if best.has_peak else "strict"), "tuned_static"
-            ),
+            "gain": _describe_gain(best, chosen or "peak", "tuned_static"),
             "command": command if is_feasible else None,
             "steps": [step for step, is_needed in steps.items() if is_feasible and is_needed],
         },

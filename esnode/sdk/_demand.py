@@ -40,6 +40,7 @@ from esnode.power.capacity.sampling import (
     resample,
 )
 from esnode.power.report._held_demand import demand_steps
+from esnode.readings._feedback import RACK_METER
 from esnode.sdk._errors import parsing_response
 
 _JOB_INFO = "esnode_gpu_job_info"
@@ -77,6 +78,7 @@ class NodeReading:
     """The node's power document, even if its demand is unknown."""
     has_unknown_draw: bool = False
     """A GPU reports no draw, and counts at its limit."""
+    follows_rack_meter: bool = False
 
 
 @dataclass(slots=True, kw_only=True)
@@ -309,9 +311,16 @@ def _job_key(machine: InventoryNode, labels: Mapping[str, str]) -> str:
 
 
 def _meter_line(node: _Node) -> MeterLine | None:
-    if node.machine.draw_watts is None or node.machine.is_draw_estimated or node.has_unknown_draw:
+    if node.machine.draw_watts is None or not node.machine.has_meter or node.has_unknown_draw:
         return None
     present_watts = node.draw_watts or node.machine.draw_watts
+    if slope := ((node.document or {}).get("node_meter") or {}).get("rack_meter_slope"):
+        gpu_watts = sum(gpu["draw_watts"] for gpu in node.gpus)
+        # The node never counts more than its devices' draw plus the whole reserve.
+        room_watts = node.cap["highest_watts"] - present_watts
+        if (rise_watts := sum(gpu["maximum_watts"] for gpu in node.gpus) - gpu_watts) > 0:
+            slope = max(1.0, min(slope, room_watts / rise_watts))
+        return MeterLine(present_watts - slope * gpu_watts, slope)
     gpus = node.recording.values()
     pairs = [
         (sum(samples[at].draw_watts for samples in gpus), watts)
@@ -390,6 +399,7 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         is_calibrated=node.is_calibrated,
         document=node.document,
         has_unknown_draw=node.has_unknown_draw,
+        follows_rack_meter=node.machine.draw_source == RACK_METER,
         floor_parts=node.floor_parts,
         source="history" if times else "present",
         reason="" if times else node.history_error,

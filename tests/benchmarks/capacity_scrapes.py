@@ -18,6 +18,7 @@ from statistics import fmean
 
 import psutil
 
+from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.drivers.simulated.demand_traces import read_demand_trace
@@ -29,6 +30,7 @@ from esnode.recordings.metrics import Quantity
 from esnode.recordings.rack import RackOptions, RecordedRack
 from esnode.recordings.series import SeriesSet
 from esnode.runtime.clock import unix_seconds
+from simulations.power._trace_pdu import METERS
 from simulations.power._trace_processes import TraceProcesses
 from simulations.power.trace_rack import node_watts
 from simulations.replay.demand import evaluate
@@ -38,7 +40,7 @@ from tests.support.harness.prometheus_server import backfill, prometheus_in
 SCRAPE_SECONDS = 15
 
 
-def estimate(trace, budget_watts, peak_watts=None, *, has_job_labels):
+def estimate(trace, budget_watts, peak_watts=None, *, has_job_labels, has_meters=True):
     """Each node is scraped at its own offset. A GPU has a job's label while it has a process."""
     series, every = SeriesSet(), round(SCRAPE_SECONDS / trace.step_seconds)
     rng = random.Random(1)
@@ -55,6 +57,8 @@ def estimate(trace, budget_watts, peak_watts=None, *, has_job_labels):
             for job, points in points_by_job.items():
                 series.add(Quantity.DRAW, labels | ({"hpc_job": job} if job else {}), points)
     nodes = {name: one.demand for name, one in RecordedRack(series, RackOptions()).nodes.items()}
+    if not has_meters:
+        nodes = {name: replace(node, meter=None) for name, node in nodes.items()}
     slots = (Slot(name=n, node_id=n, floor_watts=one.floor_watts) for n, one in nodes.items())
     layout = Layout(margin_ppm=MARGIN_PPM_DEFAULT, slots=tuple(slots))
     comparison = Comparison(layout, budget_watts, peak_watts, nodes)
@@ -70,9 +74,15 @@ def accuracy(options):
         for percent in map(float, options.budgets.split(",")):
             budget = round(highest * percent / 100)
             peak = options.peak and round(options.peak * budget)
-            replayed, _ = evaluate(trace, budget, peak, sensors=REALISTIC)
+            replayed, _ = evaluate(trace, budget, peak, sensors=REALISTIC, meters=options.meters)
             for has_job_labels, found in errors.items():
-                ours, static = estimate(trace, budget, peak, has_job_labels=has_job_labels)
+                ours, static = estimate(
+                    trace,
+                    budget,
+                    peak,
+                    has_job_labels=has_job_labels,
+                    has_meters=options.meters != "none",
+                )
                 ours -= replayed["work_percent"]
                 static -= replayed["static_work_percent"]
                 found.append((ours, static, ours - static))
@@ -149,6 +159,7 @@ def main():
     command = commands.add_parser("accuracy")
     command.add_argument("traces", nargs="+", type=Path)
     command.add_argument("--budgets", default="70,80", help="percent of the maximum draw")
+    command.add_argument("--meters", choices=METERS, default="node", help="of the replay")
     command.add_argument("--peak", type=float, help="as a multiple of the budget")
     command.set_defaults(run=accuracy)
     command = commands.add_parser("cost")

@@ -14,15 +14,21 @@ NEIGHBOURS = {
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("peak_watts", [None, 15_600])
+@pytest.mark.parametrize(
+    ("peak_watts", "meters"), [(None, "node"), (15_600, "node"), (15_600, "rack"), (15_600, "none")]
+)
 @pytest.mark.parametrize("neighbour", NEIGHBOURS)
-def test_predicted_speed_is_near_the_replay(tmp_path, neighbour, peak_watts):
+def test_predicted_speed_is_near_the_replay(tmp_path, neighbour, peak_watts, meters):
     rows = [["seconds", *(f"{node}:{gpu}:{node}" for node in ("n1", "n2") for gpu in range(8))]]
     rows += [[second, *[690] * 8, *[NEIGHBOURS[neighbour](second)] * 8] for second in range(210)]
     (tmp_path / "trace.csv").write_text("".join(",".join(map(str, row)) + "\n" for row in rows))
     trace = read_demand_trace(tmp_path / "trace.csv")
 
-    replayed, _ = evaluate(trace, 12_500, peak_watts, sensors=REALISTIC)
-    predicted, _ = estimate(trace, 12_500, peak_watts, has_job_labels=False)
+    replayed, _ = evaluate(trace, 12_500, peak_watts, sensors=REALISTIC, meters=meters)
+    predicted, _ = estimate(
+        trace, 12_500, peak_watts, has_job_labels=False, has_meters=meters != "none"
+    )
 
-    assert predicted == pytest.approx(replayed["work_percent"], abs=3)
+    # Without a meter, all of this gain is lent, and the model lends without delay.
+    points = 5 if (neighbour, meters) == ("pausing", "none") else 3
+    assert predicted == pytest.approx(replayed["work_percent"], abs=points)

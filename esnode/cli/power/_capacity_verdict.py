@@ -22,6 +22,7 @@ _AMPLE_SPEED_RATIO = 0.985
 _CASES = {
     "uncalibrated": "Without calibration",
     "calibrated": "If calibration confirms the meters",
+    "metered": "With a rack or node meters, if the nodes' other parts draw typical power",
     "limits_kept": "With the present GPU limits kept",
     "never_capped": "If the GPUs with a flat draw were not capped",
 }
@@ -168,9 +169,17 @@ def _no_gain(document: Document) -> Iterator[str]:
             f"{fits[method]} nodes in all, and tuned static caps fit {fits['tuned_static']}."
         )
         return
-    can_calibrate = any(other["case"] == "calibrated" for other in outlook["alternatives"])
-    premise = "With the default reserve, " if can_calibrate else ""
+    cases = {other["case"]: other for other in outlook["alternatives"]}
+    premise = "With the default reserve, " if "calibrated" in cases else ""
+    if (metered := cases.get("metered")) and _gains_with_a_peak(metered):
+        premise = "Without a rack or node meters, "
     yield f"{premise}esnode would not help: tuned static caps are about as fast or faster."
+
+
+def _gains_with_a_peak(case: Document) -> bool:
+    ours, theirs = (case[f"{method}_speed_ratio"] or 0 for method in ("peak", "tuned_static"))
+    added = case["added_nodes"]
+    return round(100 * (ours - theirs)) > GAIN_POINTS_MIN or added["peak"] > added["tuned_static"]
 
 
 def comparisons(document: Document) -> Iterator[str]:

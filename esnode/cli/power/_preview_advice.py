@@ -5,6 +5,7 @@ from math import ceil
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
+from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger.commands import MILLION
 from cluster.rack.units import WATTS_MAX
 from esnode.cli.power.text import sentence_list
@@ -36,7 +37,11 @@ def compute_bound_note(setting: Setting, demands: Demands) -> Iterator[str]:
 
 
 def breaker_note(setting: Setting, demands: Demands, rating_watts: int | None) -> Iterator[str]:
-    """Give the speed with the breaker's rating as the peak, if that is faster."""
+    """Give the speed with the breaker's rating as the peak, or a usual one, if that is faster."""
+    options = "`--peak breaker`"
+    if not rating_watts and not setting.peak_watts:
+        rating_watts = round(BREAKER_RATIO * setting.budget_watts)
+        options = f"`--breaker` and `--peak breaker`, if that is rated for {rating_watts:,} W"
     if not rating_watts or rating_watts <= (setting.peak_watts or setting.budget_watts):
         return
     peaked = setting._replace(peak_watts=rating_watts)
@@ -47,7 +52,7 @@ def breaker_note(setting: Setting, demands: Demands, rating_watts: int | None) -
         if planned is not None and possible is not None and round(possible, 2) < round(planned, 2):
             effects.append(f"{max(0.0, possible):.0%} {load}")
     if effects:
-        yield f"With `--peak breaker`, the slowdown would be {' and '.join(effects)}."
+        yield f"With {options}, the slowdown would be {' and '.join(effects)}."
 
 
 def site_limit_warnings(
@@ -105,7 +110,7 @@ def _peak_advice(
     if rating_watts and peak_watts > rating_watts:
         return f"{opening}; a peak that keeps them would exceed the breaker's rating."
     if not is_metered(demands):
-        return f"{opening}; {option} would permit them, but needs a meter on every node."
+        return f"{opening}; {option} would permit them, but needs a rack or node meters."
     peaked_watts = _busy_watts(setting._replace(peak_watts=peak_watts), demands)
     if peaked_watts >= _KEPT_RATIO * site_watts:
         return f"{opening}; {option} keeps them, if the breaker can carry that."

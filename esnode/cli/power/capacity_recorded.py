@@ -233,6 +233,7 @@ def _add_rollout_steps(outlook: dict[str, Any]) -> None:
     """Extend a recommendation for a site that may have no agents yet."""
     if not (steps := outlook["recommendation"]["steps"]):
         return
+    later = [steps.pop()] if steps[-1].startswith("Later") else []
     if not outlook["are_limits_lifted"]:  # otherwise, the last step already enforces
         steps.append('On every node, set `power_control = "enforce"`.')
     *preparations, set_budget, enforce = steps
@@ -243,6 +244,7 @@ def _add_rollout_steps(outlook: dict[str, Any]) -> None:
         f"Check that every node is in shadow mode, with its usual GPU limits. {set_budget}",
         "Observe a typical week, and check the prediction in `esnode report --since 7d`.",
         f"{enforce} Then resolve any unmet condition that `esnode power status` lists.",
+        *later,
     ]
 
 

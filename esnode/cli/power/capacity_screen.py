@@ -22,7 +22,7 @@ _MEANINGS = {
     "static": "Equal, fixed GPU limits that keep the budget even if fans and CPUs draw their most",
     "strict": "The same guarantee (a strict budget), but unused watts move to busy GPUs",
     "tuned_static": "Equal, fixed GPU limits, raised until a fully busy rack draws the budget",
-    "peak": "The draw may briefly reach {peak}; meters keep each minute's mean within the budget",
+    "peak": "The draw may briefly reach {peak}; each minute's mean stays within the budget",
 }
 _HEADINGS = {
     **{
@@ -269,8 +269,10 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
         )
     if document["is_full_load_assumed"]:
         lines.append("! The GPUs were idle, so full load is assumed instead.")
-    if document["is_peak_usable"] is False:
+    if document["is_peak_usable"] is False:  # saved by an earlier release
         lines.append("! The peak is ignored, because not every node has a power meter.")
+    elif document.get("has_meters") is False:
+        lines.append("Under a peak, nodes without a node or rack meter count their whole reserve.")
     capped = [
         f"{period['node']} ({percent(max(0.01, period['estimated_ratio']))} of samples)"
         for period in nodes

@@ -186,7 +186,7 @@ def _describe(
     if blind := [reading.name for reading in readings.values() if reading.has_unknown_draw]:
         lines.append(f"A GPU of {sentence_list(blind)} reports no draw, and counts at its limit.")
     if after.peak_watts and not is_metered(present):
-        lines.append("The prediction ignores the peak, because not every node has a power meter.")
+        lines.append("Nodes without a node or rack meter count their whole reserve.")
     elif after.peak_watts:
         lines.append("With a peak, these figures rest on one meter reading; use a steady load.")
     slot_node_ids = {slot.node_id for slot in node_slots(after.layout)}

@@ -13,7 +13,6 @@ from esnode.power.capacity.rack import (
     Demands,
     _known_nodes,
     at_full_load,
-    is_metered,
     node_slots,
     thinned,
 )
@@ -44,8 +43,6 @@ def rack_part(
         if slot.node_id is not None
     }
     racks = [rack, *others]
-    if not is_metered(nodes):
-        domain = Setting(domain.layout, domain.budget_watts)
     peak_watts = min(_caps_watts(rack), _part_watts(domain, racks, nodes, is_mean=False))
     budget_watts = min(rack.budget_watts, peak_watts)
     if domain.peak_watts:
@@ -85,9 +82,7 @@ class _Pool:
         self._nodes = list(_known_nodes(setting.layout, demands).values())
         self._is_mean = is_mean
         self.unused_floor_watts = sum(
-            node.floor_watts - node.meter.base_watts
-            for node in self._nodes
-            if is_mean and node.meter
+            node.floor_watts - node.feedback_line.base_watts for node in self._nodes if is_mean
         )
         bound_watts = setting.budget_watts if is_mean else _caps_watts(setting)
         self.watts = max(0.0, setting.layout.spare_watts(bound_watts) + self.unused_floor_watts)
@@ -100,8 +95,8 @@ class _Pool:
 
     def _node_needs(self, node: NodeDemand, step: int) -> list[float]:
         demands = [gpu.steps[step % len(gpu.steps)] for gpu in node.gpus]
-        if self._is_mean and node.meter:
-            return [node.meter.slope * demand.watts for demand in demands]
+        if self._is_mean:
+            return [node.feedback_line.slope * demand.watts for demand in demands]
         ratio = _gpu_watts_ratio([node]) or 1.0
         return [
             max(0.0, max(demand.expected_watts, gpu.reserve_watts) - _limit_at_floor(node, gpu))

@@ -12,8 +12,8 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX
 from esnode.power.capacity.comparison import Comparison, Method
 from esnode.power.capacity.demand import typical_meter
-from esnode.power.capacity.model import NodeDemand, Prediction
-from esnode.power.capacity.rack import Demands, empty_slot_count, is_metered
+from esnode.power.capacity.model import MeterLine, NodeDemand, Prediction
+from esnode.power.capacity.rack import Demands, empty_slot_count
 
 GAIN_POINTS_MIN = 1
 """A smaller difference is within the model's error."""
@@ -43,7 +43,7 @@ class Outlook(Comparison):
         on_predict: Callable[[int], None] = lambda nodes: None,
     ) -> None:
         compare = partial(Comparison, layout, budget_watts, on_predict=on_predict)
-        if peak_watts is None and is_metered(demands):
+        if peak_watts is None:
             *lower, peak_watts = (round(ratio * budget_watts) for ratio in _PEAK_RATIOS)
 
             def speed(watts: int) -> float:
@@ -55,8 +55,8 @@ class Outlook(Comparison):
                 peak_watts = lower.pop()
         super().__init__(layout, budget_watts, peak_watts, demands, on_predict)
         self.layout, self.demands = layout, demands
-        self.peak_watts = peak_watts if self.has_peak else None
-        self._tuned = compare(WATTS_MAX, {key: _metered(node) for key, node in demands.items()})
+        self.peak_watts = peak_watts
+        self._tuned = compare(WATTS_MAX, with_meters(demands))
 
     def predict(self, method: Method, added: int) -> Prediction:
         """Predict `added` more nodes. Tuning never does worse than the static caps it replaces."""
@@ -65,8 +65,8 @@ class Outlook(Comparison):
         both = self._tuned.predict(method, added), super().predict("static", added)
         return max(both, key=lambda one: one.speed_ratio or 0.0)
 
-    def _lacks_peak(self, method: Method) -> bool:
-        return method == "peak" and not self.has_peak
+    def _applies(self, method: Method) -> bool:
+        return True
 
     def gain(self, ours: Method, theirs: Method) -> Gain | None:
         """Return how much faster the present nodes run; None if either method cannot run them."""
@@ -77,10 +77,8 @@ class Outlook(Comparison):
         points = 100 * (first.speed_ratio - second.speed_ratio)
         return Gain(points, tuple(100 * (a - b) for a, b in pairs))
 
-    def added_nodes(self, method: Method) -> int | None:
-        """Return how many more nodes fit at `GROWTH_SPEED_RATIO`; None without a needed peak."""
-        if self._lacks_peak(method):
-            return None
+    def added_nodes(self, method: Method) -> int:
+        """Return how many more nodes fit at `GROWTH_SPEED_RATIO`."""
 
         def is_too_slow(added: int) -> bool:
             return round(self.predict(method, added).speed_ratio or 0, 2) < GROWTH_SPEED_RATIO
@@ -90,30 +88,23 @@ class Outlook(Comparison):
         room = SLOTS_MAX - len(self.layout.slots) + empty_slot_count(self.layout)
         return bisect_left(range(1, room + 1), True, key=is_too_slow)
 
-    def best_method(self, *, is_peak_allowed: bool) -> Method | None:
+    def best_method(self) -> Method | None:
         """Return the set-up that beats tuned static caps, if any.
 
-        It runs the present nodes faster on every curve, or else fits more nodes. A peak that the
-        site has not allowed must double the gain.
+        It runs the present nodes faster on every curve, or else fits more nodes. A peak wins a tie,
+        because a strict budget falls far behind tuned caps once every GPU is busy.
         """
 
-        def points(method: Method) -> float:
+        def is_faster(method: Method) -> bool:
             gain = self.gain(method, "tuned_static")
-            if gain is None or round(gain.points) <= GAIN_POINTS_MIN or min(gain.by_curve) <= 0:
-                return 0.0
-            return gain.points
+            return bool(gain and round(gain.points) > GAIN_POINTS_MIN and min(gain.by_curve) > 0)
 
-        strict = points("strict")
-        if points("peak") > strict + (GAIN_POINTS_MIN if is_peak_allowed else strict):
-            return "peak"
-        if strict:
-            return "strict"
-        tuned_nodes = self.added_nodes("tuned_static") or 0
-        strict_nodes = max(0, (self.added_nodes("strict") or 0) - tuned_nodes)
-        peak_nodes = (self.added_nodes("peak") or 0) - tuned_nodes
-        if peak_nodes > (strict_nodes if is_peak_allowed else 2 * strict_nodes):
-            return "peak"
-        return "strict" if strict_nodes else None
+        def fits_more(method: Method) -> bool:
+            return self.added_nodes(method) > self.added_nodes("tuned_static")
+
+        methods: tuple[Method, ...] = ("peak", "strict")
+        winners = (method for wins in (is_faster, fits_more) for method in methods if wins(method))
+        return next(winners, None)
 
 
 def lifted(demands: Demands) -> Demands:
@@ -151,5 +142,16 @@ def calibrated(layout: Layout, demands: Demands, uncalibrated: Demands) -> tuple
     return replace(layout, slots=tuple(slots)), nodes
 
 
-def _metered(node: NodeDemand) -> NodeDemand:
-    return replace(node, meter=node.meter or typical_meter(len(node.gpus)))
+def with_meters(demands: Demands) -> Demands:
+    """Return the same nodes with a typical meter where they have none."""
+    return {
+        key: replace(node, meter=node.meter or _typical_within_reserve(node))
+        for key, node in demands.items()
+    }
+
+
+def _typical_within_reserve(node: NodeDemand) -> MeterLine:
+    """Return a typical meter, or the node's reserve if a busy typical node would exceed that."""
+    typical, reserve = typical_meter(len(node.gpus)), node.feedback_line
+    busy_watts = sum(gpu.highest_watts for gpu in node.gpus)
+    return min(typical, reserve, key=lambda line: line.base_watts + line.slope * busy_watts)

@@ -42,12 +42,12 @@ class Comparison:
         self._rough_demands = thinned(demands, _ROUGH_GPU_STEPS)
         self._nodes = len(node_slots(layout))
         self._known: dict[tuple[Method, int], Prediction] = {}
-        self.has_peak = peak_watts is not None and is_metered(demands)
+        self.has_peak = peak_watts is not None
 
     def predict(self, method: Method, added: int) -> Prediction:
-        """Predict `added` more nodes. Gives no values without a needed peak or room for floors."""
+        """Predict `added` more nodes. Gives no values without a needed peak, meter or room."""
         needs_peak = method in ("tuned_static", "peak")
-        if spare_watts(self._layout, self._budget_watts, added) < 0 or needs_peak > self.has_peak:
+        if spare_watts(self._layout, self._budget_watts, added) < 0 or not self._applies(method):
             return Prediction(speed_ratio=None, gpu_watts=None)
         if (method, added) not in self._known:
             self._on_predict(self._nodes + added)
@@ -61,12 +61,14 @@ class Comparison:
             )
         return self._known[method, added]
 
-    def _lacks_peak(self, method: Method) -> bool:
-        return method in ("tuned_static", "peak") and not self.has_peak
+    def _applies(self, method: Method) -> bool:
+        if method == "tuned_static":
+            return self.has_peak and is_metered(self._demands)
+        return self.has_peak or method != "peak"
 
     def nodes_at_full_speed(self, method: Method) -> int | None:
-        """Return the most nodes that reach `FULL_SPEED_RATIO`; None without a needed peak."""
-        if self._lacks_peak(method):
+        """Return the most nodes that reach `FULL_SPEED_RATIO`; None if it cannot apply."""
+        if not self._applies(method):
             return None
 
         def is_too_slow(nodes: int) -> bool:

@@ -59,7 +59,7 @@ class NodeDemand:
     highest_watts: float
     gpus: tuple[GpuDemand, ...]
     meter: MeterLine | None = None
-    """None if the node has no power meter."""
+    """None if neither the node nor its rack has a power meter."""
     speed_curve: Points = ()
     """The node's `power_speed_curve`. It counts if all nodes have the same."""
     unthrottled_watts: float = inf
@@ -69,6 +69,16 @@ class NodeDemand:
     def gpu_range_watts(self) -> float:
         """How far the sum of the GPUs' limits can move."""
         return sum(gpu.highest_watts - gpu.lowest_watts for gpu in self.gpus)
+
+    @property
+    def feedback_line(self) -> MeterLine:
+        """The draw that the node holds under a peak. Without a meter, it has the whole reserve."""
+        if self.meter is not None:
+            return self.meter
+        span_watts = self.gpu_range_watts
+        slope = max(1.0, (self.highest_watts - self.lowest_watts) / span_watts if span_watts else 0)
+        lowest_watts = sum(gpu.lowest_watts for gpu in self.gpus)
+        return MeterLine(self.lowest_watts - slope * lowest_watts, slope)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,8 +107,8 @@ def predict(
 ) -> Prediction:
     """Predict the speed of nodes that trade `shared_watts` above their floors.
 
-    Under a peak, `metered_watts` also bounds the total of the nodes' meters. With `is_static`,
-    the limits never move from the values that a fully busy rack would have.
+    Under a peak, `metered_watts` also bounds the total of the nodes' feedback lines. With
+    `is_static`, the limits never move from the values that a fully busy rack would have.
     """
     nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
     gpus = [gpu for node in nodes for gpu in node.gpus]
@@ -189,11 +199,12 @@ def _gpu_watts_ratio(nodes: Sequence[NodeDemand]) -> float:
 
 
 def _metered_pool(nodes: Sequence[NodeDemand], metered_watts: float) -> float:
-    """Return what the GPUs may draw while the nodes' meters total `metered_watts`."""
-    if not (meters := [node.meter for node in nodes if node.meter]):
-        return metered_watts
-    base_watts = sum(meter.base_watts for meter in meters)
-    return (metered_watts - base_watts) / fmean(meter.slope for meter in meters)
+    """Return what the GPUs may draw while the nodes' feedback lines total `metered_watts`."""
+    if metered_watts >= sum(node.unthrottled_watts for node in nodes):
+        return inf
+    base_watts = sum(node.feedback_line.base_watts for node in nodes)
+    slopes = [node.feedback_line.slope for node in nodes if node.gpus]
+    return (metered_watts - base_watts) / fmean(slopes or [1.0])
 
 
 def _equal_limits(gpus: Sequence[GpuDemand], bases: Sequence[float], pool: float) -> list[float]:

@@ -76,7 +76,7 @@ def thinned(demands: Demands, gpu_steps_max: int = _GPU_STEPS_MAX) -> Demands:
 
 
 def is_metered(demands: Demands) -> bool:
-    """Whether every node has a meter, which it needs to use a peak."""
+    """Whether a meter covers every node, so that a peak also frees the unused reserves."""
     return all(node.meter for node in demands.values())
 
 
@@ -103,14 +103,14 @@ def predict_rack(
 ) -> Prediction:
     """Predict the speed of a rack with `added` more nodes, or fewer if that is negative.
 
-    A peak counts only if `is_metered`. `is_static` predicts fixed, equal caps instead; with a peak,
-    those at which a fully busy rack meters its budget.
+    `is_static` predicts fixed, equal caps instead; with a peak, those at which a fully busy rack
+    meters its budget.
     """
     slots = node_slots(layout)
     known = list(_known_nodes(layout, demands).values())
     grown = with_room_for(layout, added)
     scaled = partial(_predict_scaled, known, len(slots) + added, is_static=is_static)
-    if peak_watts is None or not is_metered(demands):
+    if peak_watts is None:
         shared_watts = max(0, spare_watts(layout, budget_watts, added))
         return scaled(shared_watts, inf)
     empty = [slot for slot in grown.slots if slot.node_id is None and not slot.is_static]
@@ -147,9 +147,9 @@ def _predict_scaled(
 def predict_rack_caps(
     layout: Layout, budget_watts: int, demands: Demands, peak_watts: int | None = None
 ) -> dict[str, int]:
-    """Return the cap of each known node, by slot. A peak counts only if `is_metered`."""
+    """Return the cap of each known node, by slot."""
     known = _known_nodes(layout, demands)
-    bound_watts = peak_watts if peak_watts and is_metered(demands) else budget_watts
+    bound_watts = peak_watts or budget_watts
     part = len(known) / len(node_slots(layout))
     floors = sum(node.floor_watts for node in known.values())
     caps = predict_caps(

@@ -176,7 +176,7 @@ class NodeDrawTracker:
             most_watts = sum(part.range.maximum_watts for part in parts) + chassis.rest_watts
             high_watts = sum(estimator.fit.predict(busy_watts, now))
             unused = max(0, round(chassis.efficiency.wall_watts(most_watts) - high_watts))
-        return {
+        status: NodeMeterStatus = {
             "source": self.meter.source or None,
             "problem": self.meter.problem or None,
             "period_seconds": None if period is None else round(period, 1),
@@ -184,6 +184,9 @@ class NodeDrawTracker:
             "noise_ratio": None if period is None else round(estimator.fit.noise_ratio, 3),
             "unused_reserve_watts": unused,
         }
+        if self.feedback_source == RACK_METER and self._line:
+            status["rack_meter_slope"] = round(self._line.slope, 3)
+        return status
 
     def _correct_reserve(
         self,

@@ -65,6 +65,8 @@ class NodeMeterStatus(TypedDict):
     delay_seconds: float | None
     noise_ratio: float | None
     unused_reserve_watts: int | None
+    rack_meter_slope: NotRequired[float]
+    """While the node follows its rack's meter instead: inlet watts for each watt of its GPUs."""
 
 
 class ServingReserveStatus(TypedDict):

@@ -399,7 +399,7 @@ def test_racks_are_ranked_by_gain_and_selected_by_name(folder, url, plain):
     racks = estimate(folder, url, "racks", "--by=rack")["racks"]
 
     chosen = [(one["rack"], one["outlook"]["recommendation"]["method"]) for one in racks]
-    assert chosen == [("r02", "strict"), ("r01", None)]
+    assert chosen == [("r02", "peak"), ("r01", None)]
     assert estimate(folder, url, "racks", "r02", "--select=")["rows"] == plain["rows"]
     assert "rack (r01, r02)" in run(folder, url, "racks", "r09", "--select=", code=2)
 

@@ -67,7 +67,7 @@ def site_limited(meter):
     [
         (METER, None, "already allow 1.3 kW; `--peak 1.3kW` keeps them"),
         (METER, 1290, "would exceed the breaker's rating"),
-        (None, None, "needs a meter on every node"),
+        (None, None, "needs a rack or node meters"),
         (MeterLine(725, 1.25), None, "would still hold them to 420 W"),
     ],
 )
@@ -128,13 +128,57 @@ def test_preview_report_and_capacity_agree_under_a_sites_limits():
     assert reported["slowdown_ratio"] == pytest.approx(0.1, abs=0.01)
 
 
-def test_breaker_is_advised_as_a_peak_only_with_meters():
+def test_breaker_is_advised_as_a_busy_racks_peak_only_with_meters():
     setting = Setting(layout(OWN), 1250)
 
     (note,) = breaker_note(setting, {OWN: replace(node(500), meter=METER)}, 1560)
 
     assert "`--peak breaker`, the slowdown would be 0% at the present load" in note
     assert not list(breaker_note(setting, {OWN: node(500)}, 1560))
+
+
+def test_strict_preview_without_a_breaker_says_what_one_would_gain():
+    demands = {OWN: replace(node(500), meter=METER)}
+
+    (note,) = breaker_note(Setting(layout(OWN), 1250), demands, None)
+
+    assert note.startswith("With `--breaker` and `--peak breaker`, if that is rated for 1,562 W")
+    assert not list(breaker_note(Setting(layout(OWN), 1250, 1300), demands, None))
+    assert not list(breaker_note(Setting(layout(OWN), 2500), demands, None))
+
+
+def test_peak_without_a_meter_gains_nothing_at_full_load():
+    demands = {OWN: node(700), OTHER: node(700)}
+    strict, peaked = (Setting(layout(*demands), 2500, peak) for peak in (None, 3100))
+
+    assert slowdown_ratio(peaked, demands, True) == pytest.approx(
+        slowdown_ratio(strict, demands, True)
+    )
+
+
+def test_capacity_without_meters_says_what_a_meter_would_gain():
+    readings = {OWN: NodeReading(name="n1", demand=node(700))}
+
+    document = describe_capacity("r01", layout(OWN), 1250, None, readings, 0)
+
+    (row,), (metered,) = (document["outlook"][key] for key in ("rows", "alternatives"))
+    assert (document["has_meters"], metered["case"]) == (False, "metered")
+    assert metered["peak_speed_ratio"] > row["peak_speed_ratio"] == row["strict_speed_ratio"]
+
+
+def test_plan_leads_with_the_breaker_and_leaves_calibration_for_later():
+    readings = {
+        key: NodeReading(name="n", demand=replace(node(watts), meter=METER), is_calibrated=False)
+        for key, watts in ((OWN, 700), (OTHER, 70))
+    }
+
+    document = describe_capacity("r01", layout(*readings), 2200, None, readings, 0)
+
+    first, last = document["outlook"]["recommendation"]["steps"]
+    assert first.startswith(
+        "Run `esnode power budget set r01 2200W --breaker AMPS --volts V --phases N --peak breaker`"
+    )
+    assert last.startswith("Later, to check the default reserve, run `esnode power calibrate")
 
 
 def test_compute_bound_work_is_mentioned_only_if_it_slows_more():

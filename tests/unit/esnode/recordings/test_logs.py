@@ -121,8 +121,8 @@ def test_noisy_steady_draw_is_not_taken_for_a_cap(tmp_path):
 @pytest.mark.parametrize(
     ("budget", "advice"),
     [
-        ("3.7kW", "set RACK 3700W`"),
-        ("2.8kW", "set RACK 2800W --peak"),
+        ("3.7kW", "set RACK 3700W --breaker"),
+        ("2.8kW", "set RACK 2800W --breaker"),
         ("9kW", "once you add nodes"),
     ],
 )
@@ -152,7 +152,9 @@ def test_verdict_leads_with_the_nodes_that_can_be_added(tmp_path):
     verdict = " ".join(render_capacity(document).split("\n\n")[1].split())
     assert verdict.startswith("3 more nodes fit at 98% speed with a peak of 87.5 kW")
     assert "tuned static caps fit 1 more at that speed" in verdict
-    assert "`esnode power budget set RACK 70000W --peak 87500W`" in verdict
+    command = "esnode power budget set RACK 70000W"
+    assert f"`{command} --breaker AMPS --volts V --phases N --peak breaker`" in verdict
+    assert outlook["recommendation"]["command"] == f"{command} --peak 87500W"
 
 
 def test_fully_busy_rack_gets_no_recommendation(tmp_path):
