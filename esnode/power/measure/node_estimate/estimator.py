@@ -280,6 +280,9 @@ class DrawEstimator:
         if now <= since:
             return fitted_watts
         moved = self._devices.watts - self.history.mean_watts(since, 0)
+        if moved < -steady and len(self._points) == 1 and now - since > _ANSWER_SECONDS:
+            # The only value outlasts a fall, so it may describe an idle time before the history.
+            return max(fitted_watts, meter_watts)
         if abs(moved) > steady:
             return fitted_watts
         # A known period shows whether the value was measured again, or is one noisy sample.

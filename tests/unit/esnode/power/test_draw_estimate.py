@@ -169,6 +169,17 @@ def test_constant_meter_is_followed_after_a_job_ends_in_the_first_seconds():
     assert node.estimator.draw.watts == pytest.approx(2755, rel=0.05)
 
 
+def test_first_reading_that_outlasts_a_short_job_is_reported():
+    node = Node("period=300")
+    node.run(1, IDLE)
+    node.start_agent()
+
+    node.run(4, 2000)
+    errors = node.run(30, IDLE)
+
+    assert errors[-10:] == pytest.approx([0] * 10, abs=0.02)
+
+
 def test_repeated_reading_is_compared_with_the_draw_before_it_first_appeared():
     estimator = DrawEstimator()
     for second in range(110):  # the meter seems prompt, until it keeps one value after a job
