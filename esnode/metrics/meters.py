@@ -46,7 +46,7 @@ METERS = (
         ("currency",),
         ("rack_meter_up", "gauge", "1 if the meters of the rack, row or feed give a complete and plausible total, else 0; absent while pending or disabled.", _rack(lambda m: m.is_rack_up)),
         ("rack_power_metered_watts", "gauge", "Sum of the meters of the rack, row or feed.", _rack(lambda m: m.rack_watts)),
-        ("rack_power_unaccounted_watts", "gauge", "Metered rack draw minus the nodes' draw and static loads; absent while a node is not reporting.", _rack(lambda m: m.unaccounted_watts)),
+        ("rack_power_unaccounted_watts", "gauge", "Metered rack draw minus the nodes' draw and static loads; absent while a node is not reporting, or if it may hide in the draws that nodes derive from the meter.", _rack(lambda m: m.unaccounted_watts)),
     ),
     *families(
         "meters",
