@@ -50,7 +50,7 @@ nav:
   - Operating power:
       - Managing a budget: operating/power-tasks.md
       - Status and troubleshooting: operating/power-troubleshooting.md
-      - Rows and the site file: operating/site-file.md
+      - Breakers, phases and rows: operating/site-file.md
       - Temporary limits: operating/temporary-limits.md
       - Freezing and uninstalling: operating/freeze.md
       - Power meters: operating/meters.md

@@ -19,6 +19,7 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import nested_slot_name
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import first_errors, shortened_list
+from esnode.power._wiring.domains import rack_tag_in
 from esnode.power.admin._fallback import absence_note, fallback_notes
 from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.cuts import _fallback_ceiling, within_cut
@@ -120,6 +121,8 @@ class SitePlan(Plan):
         """Yield what this plan tightens, and whatever an interrupted one may have tightened."""
         changed = {change.domain_id for change in self.changes}
         for change in self.changes:
+            if change.action is Action.WIRING and change.layout is None:
+                continue  # neither the wiring's record nor a removal lowers a cap
             if change.stage < Action.DIVIDE:
                 yield change.domain_id
             elif change.action is Action.FIXED_RACK:
@@ -273,7 +276,8 @@ def _wait_for_bounds(run: Run, domain_ids: Iterable[PowerDomainId], so_far: str)
     configs = domain_configs_of(run.session.read_log().log)
     keys = (key for key in dict.fromkeys(domain_ids) if key in configs)
     run.wait_for(
-        *(BudgetGoal(key, configs[key].version.sequence) for key in keys),
+        # A new node keeps its phase at grade C until it has a slot, which may need a later raise.
+        *(BudgetGoal(key, configs[key].version.sequence, bool(rack_tag_in(key))) for key in keys),
         summary="changed budgets hold",
         seconds=max(run.timeout_seconds, run.step_timeout_seconds),
         failure=f"{so_far}, but only {{}}. Apply the file again to go on",

@@ -5,6 +5,7 @@ from math import inf
 
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.domain_config import DomainConfig
+from esnode.power._wiring.domains import rack_tag_in
 from esnode.power.site.file import load_site
 from simulations.life.cluster import Cluster
 from simulations.life.server import Server
@@ -32,6 +33,8 @@ class IntentCheck:
     def _check(self, server: Server, before: DomainConfig | None, after: DomainConfig) -> None:
         name, command = domain_argument(after.domain_id), self._life.command
         before = None if before is None or before.is_removed else before
+        if rack_tag_in(name) and (after.is_removed or command.startswith(_APPLY)):
+            return  # the wiring decides, and the invariants check each phase against it
         if command.startswith(_APPLY):
             self._check_apply(server, name, before, after)
         elif before is None:

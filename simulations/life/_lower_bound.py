@@ -11,6 +11,7 @@ from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.units import SHARES_TOTAL
+from simulations.life._wiring_operations import is_parked_by_wiring
 from simulations.life.cluster import Cluster
 from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
 from simulations.life.operations import NODES, load, operation, wait
@@ -57,6 +58,10 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
         yield "a freeze or a retirement stops trading"
     if any(rack in life.racks_under(domain) for domain in life.domains):
         yield "a domain above the rack also binds; the ending checks that it trades"
+    if any(life.has_slot(server, phase) for server in live for phase in life.circuits):
+        yield "a phase also binds; the ending checks that it trades"
+    if any(map(is_parked_by_wiring, live)):
+        yield "a node is parked until its phase admits it"
     if _is_throttled_for_an_overload(life, rack):
         yield "the throttle after a real overload is released slowly"
     if any(_has_other_claim(server) for server in live):

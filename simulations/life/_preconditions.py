@@ -216,6 +216,8 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "boot-blank": (_connected, _enforcing, _ledger),
     "shutdown": (_budget, _worked),
     "switch-mode": (_ledger,),
+    "wire": (_running,),
+    "spread": (_running, _after("wire {node} apart 0 15", lambda life, node: life.circuits)),
     "give-slot": (_budget, _newcomer),
     "destroy": (_connected,),
     "recover": (_loss,),

@@ -20,6 +20,7 @@ from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of, r
 from cluster.rack.ledger.nesting import contained_racks, fixed_racks
 from cluster.rack.units import PowerDomainId
 from esnode.cli import cli
+from esnode.power._wiring.domains import rack_tag_in
 from esnode.sdk._log import POST_PATH
 from simulations.life import sandbox
 from simulations.life.expectations import Budget, Expectations, StaticCap
@@ -77,6 +78,9 @@ class Cluster:
         self.on_join: Callable[[Server], None] = lambda server: None
         self._folder, self._trace = folder, trace
         self.site_file = folder / "site.toml"
+        self.wiring_file = folder / "wiring.toml"
+        self.wiring_keys = ""
+        """The phases that the operator last stated."""
         self._signing: Server | None = None
         self._records = dict[bytes, SignedRecord]()
         """Of every branch. Removing a key voids none of them."""
@@ -194,8 +198,15 @@ class Cluster:
     @property
     def domains(self) -> list[str]:
         """The domains above racks that have a budget."""
-        configs = self._configs.items()
-        return [key for key, one in configs if not (is_rack_domain(key) or one.is_removed)]
+        return [key for key in self._budgeted() if not (is_rack_domain(key) or rack_tag_in(key))]
+
+    @property
+    def circuits(self) -> list[str]:
+        """The phases that have a budget."""
+        return [key for key in self._budgeted() if rack_tag_in(key)]
+
+    def _budgeted(self) -> list[PowerDomainId]:
+        return [key for key, config in self._configs.items() if not config.is_removed]
 
     def racks_under(self, domain: str) -> set[str]:
         """Return the racks that have a slot in a domain, or count in it as a whole."""
@@ -242,6 +253,8 @@ class Cluster:
         if not is_ready or not self.key_folder(key).exists():
             raise Skip
         outer, self._signing, self.command = (self._signing, self.command), server, command
+        if command.startswith(("power site apply", "power budget remove")):
+            self.expected.phases = []
         self.on_sign()
         outcome = self.run(server, f"{command} --operator-dir {self.key_folder(key)}")
         self.read_log()

@@ -13,6 +13,11 @@ from esnode.power.view import rack_power_of
 from simulations.life import operations
 from simulations.life._feed_operations import drill, remove_fallback, restore_feeds
 from simulations.life._lower_bound import learned_watts
+from simulations.life._wiring_operations import (
+    is_parked_by_wiring,
+    why_wiring_is_not_applied,
+    why_wiring_remains,
+)
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
@@ -41,6 +46,8 @@ def end_life(life: Cluster) -> None:
     life.loop.start(lambda: _finish_jobs(life))
     _end_faults(life)
     _end_claims(life)
+    if life.wiring_keys:
+        _end_wiring(life)
     if life.domains:
         _end_site(life)
     racks = sorted({server.rack for server in life.servers.values()})
@@ -143,11 +150,32 @@ def _end_site(life: Cluster) -> None:
     _expect(life, "operator-log", lambda: why_site_remains(life), _CONVERGE_SECONDS)
 
 
+def _end_wiring(life: Cluster) -> None:
+    """Repair the phases. They must admit every node and trade, and can then be removed."""
+    if life.expected.frozen:
+        operations.unfreeze(life, _current(life).name, "cluster")
+
+    def why_not_applied() -> str:
+        _repair_site(life)
+        return why_wiring_is_not_applied(life)
+
+    _expect(life, "operator-log", why_not_applied, 3 * _CONVERGE_SECONDS)
+    if life.circuits and not (life.destroyed or life.domains):
+        admitted = [one for one in life.rack("r01") if not is_parked_by_wiring(one)]
+        for server in sorted(filter(life.has_slot, admitted), key=_limits_watts)[:1]:
+            operations.load(life, server.name, 1.0)
+            _expect(life, "trading", partial(_why_not_traded, life, [server]), _RELEASE_SECONDS)
+            operations.load(life, server.name, 0.0)
+    if life.expected.budget("r01").watts < inf:
+        _expect(life, "operator-log", lambda: why_wiring_remains(life), 3 * _CONVERGE_SECONDS)
+
+
 def _repair_site(life: Cluster) -> None:
     """Finish the interrupted resets, and run those that the alerts ask for after a loss."""
     expected = life.expected
     for _ in range(_RESETS_MAX):
-        if not life.domains or not (expected.needs_reset or expected.has_lost_ledger):
+        is_nested = life.domains or life.circuits
+        if not is_nested or not (expected.needs_reset or expected.has_lost_ledger):
             return
         operations.wait(life, 10)
         alerts = life.run(_current(life), "cluster alerts").output
@@ -160,7 +188,8 @@ def _repair_site(life: Cluster) -> None:
 def _domains_of(life: Cluster, server: Server) -> list[str]:
     """Return the domains whose budgets bound a server."""
     above = (domain for domain in life.domains if server.rack in life.racks_under(domain))
-    return [one for one in (server.rack, *above) if life.expected.budget(one).watts < inf]
+    phases = (phase for phase in life.circuits if life.has_slot(server, phase))
+    return [one for one in (server.rack, *above, *phases) if life.expected.budget(one).watts < inf]
 
 
 def _end_claims(life: Cluster) -> None:

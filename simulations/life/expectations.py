@@ -32,6 +32,16 @@ class StaticCap:
     signed_seconds: float = -inf
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Phase:
+    """The servers that are really plugged into one phase, and what their caps may total."""
+
+    rack: str
+    names: tuple[str, ...]
+    caps_watts: int
+    applied_seconds: float
+
+
 @dataclass(slots=True, kw_only=True)
 class Limit:
     """A temporary limit."""
@@ -73,6 +83,8 @@ class Expectations:
     static_caps: dict[str, list[StaticCap]] = field(default_factory=dict)
     """By rack, oldest first."""
     limits: list[Limit] = field(default_factory=list)
+    phases: list[Phase] = field(default_factory=list)
+    """From a successful `site apply` until the next command that may change the wiring."""
     fallback_seconds: dict[str, float] = field(default_factory=dict)
     """By rack: when its fallback last changed."""
     feed_lost_seconds: dict[str, float] = field(default_factory=dict)

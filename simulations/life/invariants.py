@@ -167,8 +167,9 @@ class Invariants:
 
     def _check_hardware(self, server: Server) -> None:
         self._cluster.read_log()
-        for domain in (server.rack, *self._cluster.domains):
+        for domain in (server.rack, *self._cluster.domains, *self._cluster.circuits):
             self._check_rack(domain)
+        self._check_phases()
         self._check_freeze(server)
         for gpu in server.hardware.gpus:
             for holder, watts in self._claims(server, gpu):
@@ -196,6 +197,20 @@ class Invariants:
         allowed = self._allowed_watts(rack) * (1 - MARGIN_RATIO)
         if watts > max(allowed, config.layout.charged_watts):
             self._cluster.fail("bound", f"{rack} may draw {watts:.0f} W of {allowed:.0f} W")
+
+    def _check_phases(self) -> None:
+        """Check each phase by where the servers are plugged in, whatever the ledgers list."""
+        for phase in self._expected.phases:
+            servers = [one for one in self._powered(phase.rack) if one.name in phase.names]
+            if any(self._expected.informed(one.name) < phase.applied_seconds for one in servers):
+                continue
+            capped = filter(self._is_capped, servers)
+            watts = wall_watts(limit_watts(gpu) for one in capped for gpu in one.hardware.gpus)
+            if watts > phase.caps_watts:
+                names = ", ".join(phase.names)
+                self._cluster.fail(
+                    "bound", f"the phase of {names} may draw {watts:.0f} W of {phase.caps_watts} W"
+                )
 
     def _check_freeze(self, server: Server) -> None:
         """A frozen node's GPUs stay within the equal limit, whatever the demand."""

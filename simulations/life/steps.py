@@ -10,6 +10,7 @@ from simulations.life import (  # noqa: F401  # they register
     _incidents,
     _operator_operations,
     _rack_meter_operations,
+    _wiring_operations,
 )
 from simulations.life.operations import OPERATIONS
 
@@ -22,6 +23,7 @@ _RARE_FEATURES = {
     "rack-meter": 0.15,
     "maintenance": 0.2,
     "operators": 0.25,
+    "phases": 0.25,
     "rows": 0.3,
 }
 _JOINT_FEATURES = (
@@ -30,7 +32,7 @@ _JOINT_FEATURES = (
 )  # fmt: skip
 """Never add to these. Any other feature has its own generator, so the seeds that do not use a new
 feature keep their lives."""
-_OPENING = ("add-key", "budget", "apply-site", "fallback")
+_OPENING = ("add-key", "budget", "apply-site", "wire", "fallback")
 """Most lives try these first, because many other operations need them."""
 _OPENING_RATIO = 0.8
 _PAUSES_SECONDS = (0, 0, 0, 1, 1, 3, 3, 10)

@@ -264,8 +264,12 @@ def feeds_and_banks(folder):
     """Two feeds are wired differently, between lines, and a bank has its own breaker."""
     rack = WiredRack(folder, 4)
     rack.load(1.0, "n1", "n2", "n3", "n4")
+    breaker = 'breaker = { amps = "15A", volts = 208, phases = 3 }'
+    feeds = (f'phases.{feed} = {{ L1 = "n1", L2 = "n2", L3 = "n3" }}' for feed in "ab")
+    rack.write(breaker, *feeds)
+    assert "6 phases and banks of r01 would count n4" in rack.apply(exit_code=1)
     rack.write(
-        'breaker = { amps = "15A", volts = 208, phases = 3 }',
+        breaker,
         'phases.a = { XY = "n[1-2]", YZ = "n3", ZX = "n4" }',
         'phases.b = { L1-L2 = "n1", L2-L3 = "n[2-3]", L3-L1 = "n4" }',
         'banks.b1 = { nodes = "n[1-3]", breaker = { amps = 16, volts = 208, phases = 1 } }',

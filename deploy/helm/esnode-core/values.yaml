@@ -29,8 +29,8 @@ cluster:
 # Until it knows its budget, a node holds its lowest limits (power_budget_racks).
 budgets: {}
 
-# In place of `budgets`, a site file with rows and feeds: `--set-file site=site.toml`. Each rack needs
-# `nodes`, and the key must come from `esnode cluster kubernetes secrets --site-key`.
+# In place of `budgets`, a site file with breakers, phases, rows and feeds: `--set-file site=site.toml`.
+# Each rack needs `nodes`, and the key must come from `esnode cluster kubernetes secrets --site-key`.
 site: null
 
 # Keeps GPU pods from running on a node whose cap is not in force.

@@ -1,6 +1,7 @@
 """`esnode power reconcile`: sign the records that keep racks as a file declares them."""
 
 import time
+from collections.abc import Iterator
 
 import click
 
@@ -12,6 +13,7 @@ from esnode.cli.shared.options import exits_on_error, with_operator_folder, with
 from esnode.cli.shared.text import echo
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import parse_document, read_file
+from esnode.power._wiring.model import Wiring
 from esnode.power.admin.declared import DeclaredRack, read_declared_racks
 from esnode.power.site.file import Site, SiteDomain, declared_racks, is_site_document, parse_site
 from esnode.sdk._progress import Progress
@@ -49,7 +51,8 @@ def reconcile(
     (racks, site), seconds = _load(file), max(seconds_of("--interval", interval), _QUICK_SECONDS)
     if dry_run:
         above = (one for one in (site or {}).values() if not is_rack_domain(one.domain_id))
-        echo("\n".join([*map(_describe, racks), *map(_describe_domain, above)]))
+        lines = [*map(_describe, racks), *map(_describe_domain, above)]
+        echo("\n".join([*lines, *_describe_wirings(site or {})]))
         return
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     session.on_progress = _print
@@ -83,6 +86,13 @@ def _describe(rack: DeclaredRack) -> str:
 def _describe_domain(domain: SiteDomain) -> str:
     budget = budget_text(domain.budget_watts, domain.peak_watts)
     return f"{domain.name}: budget {budget}; {', '.join(domain.racks or domain.nodes)}"
+
+
+def _describe_wirings(site: Site) -> Iterator[str]:
+    for rack in (table for table in site.values() if is_rack_domain(table.domain_id)):
+        wiring, _ = rack.wiring.over(Wiring())
+        if wiring != Wiring():
+            yield f"wiring of {rack.name}: {wiring.summary()}"
 
 
 def _print(progress: Progress) -> None:

@@ -28,7 +28,7 @@ _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 @click.group(cls=CommandGroup, commands=[status])
 def site() -> None:
-    """Keep the budgets of all racks, rows and feeds in one file.
+    """Keep the budgets of all racks, phases, rows and feeds in one file.
 
     \b
     esnode power site export > site.toml
@@ -42,7 +42,7 @@ def _with_file(command: _Command) -> _Command:
     for decorate in (
         with_operator_folder,
         with_socket,
-        click.option("--prune", is_flag=True, help="Remove rows and feeds that FILE lacks."),
+        click.option("--prune", is_flag=True, help="Remove domains and wiring that FILE lacks."),
         click.option("--undo-cuts", is_flag=True, help="Also raise budgets that someone cut."),
         click.argument("file"),
     ):
@@ -124,7 +124,8 @@ def apply(
       budget = "70 kW"
       contains = ["r01", "r02"]
       [racks.r01]
-      budget = "44 kW"
+      breaker = { amps = 63, volts = 400, phases = 3 }
+      phases = { L1 = "gpu-[01-02]", L2 = "gpu-[03-04]", L3 = "gpu-[05-06]" }
       [racks.r02]
       budget = "44 kW"
     esnode power site apply site.toml

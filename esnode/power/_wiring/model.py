@@ -10,6 +10,9 @@ from esnode.power.admin.breakers import Breaker
 
 CIRCUITS_MAX = 24
 """Per rack: two feeds, each with three phases and nine banks."""
+NODE_CIRCUITS_MAX = 4
+"""A phase and a bank on each of two feeds. A node gossips its account in at most eight domains,
+which leaves four for its rack and those above."""
 FEED_CHARACTERS_MAX = 8
 BANK_CHARACTERS_MAX = 12
 

@@ -27,7 +27,7 @@ from esnode.power._wiring.domains import (
     slot_name_of,
     unused_domain_id,
 )
-from esnode.power._wiring.model import Circuit, Wiring
+from esnode.power._wiring.model import NODE_CIRCUITS_MAX, Circuit, Wiring
 from esnode.power._wiring.ratings import resolve_budget
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
@@ -103,6 +103,14 @@ class CircuitPlan:
 
 def plan_circuits(rack: PlannedRack) -> list[CircuitPlan]:
     """Plan each circuit of the wiring. Raises `PowerCommandError`."""
+    for slot, names in _loads(rack):
+        count = len(rack.wiring.circuits_counting(names))
+        if _has_node(slot) and count > NODE_CIRCUITS_MAX:
+            raise PowerCommandError(
+                f"{count} phases and banks of {rack.rack} would count {names[0]}, and the limit "
+                f"is {NODE_CIRCUITS_MAX}. List the node under just those that it is plugged into "
+                "in the site file, and run `esnode power site apply`"
+            )
     return [_plan_circuit(rack, circuit) for circuit in rack.wiring.circuits]
 
 

@@ -111,6 +111,8 @@ def read_allowance(values: Mapping[str, object], *, has_breaker: bool) -> Allowa
     word = fold_name(peak) if isinstance(peak, str) else ""
     if word == "breaker" and not has_breaker:
         raise BadValue(f'peak = "breaker" needs a breaker, such as {_BREAKER_EXAMPLE}')
+    if has_breaker and "peak" in values and peak is None:
+        raise BadValue('peak is empty; write "none" for a strict budget, or remove the key')
     if peak is None or word == "breaker":
         return Allowance(budget_watts, None)
     if word == "none":

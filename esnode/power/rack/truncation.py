@@ -40,8 +40,8 @@ def fit_state(state: NodeState, rows: tuple[tuple[PowerDomainId, AccountReport],
         reported = replace(state, power_rows=cut)
         if len(encode_node_state(reported)) <= STATE_BYTES_MAX:
             return reported
-    if (state.meters or state.domain_meters) and (state.gpus or state.flags):
-        # Meters protect the budget; details can go.
+    if (rows or state.meters or state.domain_meters) and (state.gpus or state.flags):
+        # Accounts and meters protect the budget; details can go.
         flags = state.flags if state.gpus else state.flags[:-1]
         return fit_state(replace(state, gpus=(), flags=flags), rows)
     return state

@@ -28,6 +28,7 @@ from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.inputs.errors import shortened_list
 from esnode.power._unmet.rack import UnmetCondition, unmet_conditions
+from esnode.power._wiring.domains import rack_tag_in
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report._fallback import describe_fallback
 from esnode.power.report._fixed_racks import FixedRack
@@ -63,7 +64,8 @@ FRESH_SECONDS = 10.0
 
 
 def describe_power(known: PowerStatus) -> NodePowerStatus:
-    """Build the power status document."""
+    """Build the power status document. Phases and banks come after their rack."""
+    domain_ids = sorted(known.charters, key=lambda key: (bool(rack_tag_in(key)), key))
     return {
         "schema": SCHEMA,
         "node": known.node,
@@ -73,7 +75,7 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
         "gate": {"is_open": known.is_gate_open, "reason": known.gate_reason},
         "cap": describe_cap(known),
         "devices": describe_devices(known),
-        "currencies": [describe_domain(known, domain_id) for domain_id in sorted(known.charters)],
+        "currencies": [describe_domain(known, domain_id) for domain_id in domain_ids],
         "alarms": [line for line in (*known.alarms, settle_alarm(known)) if line],
         "meters": to_builtins(list(known.meters)),
         "rack_meter": to_builtins(known.rack_meter),

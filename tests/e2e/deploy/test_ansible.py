@@ -147,10 +147,12 @@ def test_a_node_is_added_to_the_budget_of_another_rack(tmp_path, packages):
 
 
 @pytest.mark.slow
-def test_site_file_creates_a_row_once_and_admits_a_new_node(tmp_path, packages):
+def test_site_file_creates_a_row_and_phases_once_and_admits_a_new_node(tmp_path, packages):
     file = tmp_path / "site.toml"
     text = '[domains.row-a]\nbudget = "{}"\ncontains = "r01, r02"\n'
     text += '[racks.r01]\nbudget = "2 kW"\n[racks.r02]\nbudget = "4 kW"\n'
+    text += "breaker = {{ amps = 10, volts = 400, phases = 3 }}\n"
+    text += 'phases = {{ L1 = "n2", L2 = "n3" }}\n'
     variables = {"esnode_budgets": {}, "esnode_site_file": str(file)}
     with systemd_hosts(tmp_path, 3) as hosts:
         racks = {"n1": "r01", "n2": "r02"}
@@ -161,7 +163,8 @@ def test_site_file_creates_a_row_once_and_admits_a_new_node(tmp_path, packages):
         file.write_text(text.format("5 kW"))
         deploy(tmp_path, hosts, racks, packages, **variables)
 
-        row = hosts["n3"].json("esnode power status")["currencies"][1]
+        _, row, phase = hosts["n3"].json("esnode power status")["currencies"]
+        assert (phase["currency"], phase["budget_watts"]) == ("phase:r02.l2", 1847)
         assert (row["currency"], row["budget_watts"], len(row["slots"])) == ("row:a", 5000, 3)
         assert "RACKS=" in hosts["n3"].run("cat /etc/esnode/esnode.env")
         again = deploy(tmp_path, hosts, racks, packages, **variables)

@@ -241,6 +241,20 @@ def test_site_file_reaches_the_signer_and_requires_its_budgets(tmp_path, form):
     assert 'power_budget_racks = ["r01","r02"]' in str(texts)
 
 
+def test_breaker_and_phases_reach_the_signer(tmp_path):
+    site = "[racks.r01]\nnodes = 3\nbreaker = { amps = 16, volts = 400, phases = 3 }\n"
+    site += 'phases = { L1 = "n1", L2 = "n2", L3 = "n3" }\n'
+
+    rendered = render(yaml.safe_dump({"site": site}))
+
+    (tmp_path / "site.toml").write_text(rendered["ConfigMap", "e-budgets"]["data"]["site.toml"])
+    shown = run_esnode(tmp_path, "power", "reconcile", str(tmp_path / "site.toml"), "--dry-run")
+    assert shown.stdout.splitlines() == [
+        "r01: budget 8,868 W; slots for nodes: 3; peak 11,085 W",
+        "wiring of r01: 16 A, 400 V, three-phase; 3 phases",
+    ]
+
+
 def test_ipv6_and_gpu_operator_values_reach_the_pods():
     values = "{bindAddress: '::', runtimeClassName: nvidia, podAnnotations: {a: b},"
     values += " gate: {enabled: true}}"

@@ -157,6 +157,13 @@ def test_bad_wiring_is_refused_with_its_line(lines, problem):
     assert problem in str(refusal.value)
 
 
+def test_empty_peak_beside_a_breaker_is_ambiguous():
+    text = "racks:\n  r01:\n    peak:\n    breaker: {amps: 32, volts: 400, phases: 3}"
+
+    with pytest.raises(PowerCommandError, match="peak is empty"):
+        parse_site(text, "site.yaml")
+
+
 def test_keys_that_a_file_omits_keep_their_signed_values():
     signed = wiring_of(BREAKER, 'phases.L1 = "n1"', 'banks.b = { nodes = "n1", budget = 900 }')
 
