@@ -403,9 +403,9 @@ class PowerController:
     async def _wait_for_budget(self, host: ClusterHost | OfflineHost) -> None:
         """Wait for the rack's budget, with the gate open unless a budget is required."""
         marker, rack_state = self.deps.budget_marker, self.deps.rack_state
-        if marker.exists and self._hold.is_marker_released(host):
-            await marker.delete()
         async with trio.open_nursery() as nursery:
+            if marker.exists and self._hold.is_marker_released(host):
+                nursery.start_soon(marker.delete)  # restoring the limits must not wait for a disk
             if reason := self._hold.why_budget_required(host):
                 nursery.start_soon(self._hold_without_budget, reason)
             elif self.deps.rack_state.removed:
