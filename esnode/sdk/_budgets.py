@@ -42,7 +42,7 @@ from esnode.sdk._errors import InvalidRequest, LogChanged, Rejected
 from esnode.sdk._fallback import PlanWithFallback
 from esnode.sdk._log import VerifiedLog, log_heads
 from esnode.sdk._plan import Plan, Run
-from esnode.sdk._release import check_release
+from esnode.sdk._release import check_release, confirm_release, nodes_to_confirm
 from esnode.sdk._rollout import BudgetGoal
 from esnode.sdk._session import Session
 from esnode.sdk._text import budget_text, parked_warnings
@@ -108,11 +108,13 @@ class BudgetRemovalPlan(Plan):
     command: PowerCommand | None
     """None if the budget is removed already."""
     notes: tuple[str, ...] = ()
+    released_nodes: tuple[InventoryNode, ...] = ()
+    """The reachable nodes whose release is awaited."""
 
     def _execute(self, run: Run) -> bool:
         if self.command is not None:
             run.append_power("remove", self.command, self.context)
-        return False
+        return confirm_release(run, self.released_nodes)
 
 
 def plan_budget(
@@ -421,6 +423,7 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
         warnings=(*context.warnings, *notes),
         command=command,
         notes=tuple(notes),
+        released_nodes=nodes_to_confirm(context, config.domain_id, documents),
     )
 
 

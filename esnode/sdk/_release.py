@@ -1,6 +1,6 @@
-"""Checks that removing a budget releases every node, and leaves none at its lowest limits."""
+"""Checks, before and after signing, that removing a budget releases every node."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from cluster.base.ids import NodeId
@@ -11,6 +11,7 @@ from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import MEMBER_STATES, InventoryNode
 from esnode.readings._features import Feature, lacks
 from esnode.sdk._context import PowerContext, read_first_power
+from esnode.sdk._plan import Run
 from esnode.sdk._session import Session
 
 _NAMES_MAX = 8
@@ -65,6 +66,44 @@ def check_release(
         f"power_budget_racks of {_names(unknown)} is unknown. If it names the rack, the node "
         f"stays {_HELD}; change that setting first"
     ]
+
+
+def nodes_to_confirm(
+    context: PowerContext, domain_id: PowerDomainId, documents: Mapping[NodeId, Mapping[str, Any]]
+) -> tuple[InventoryNode, ...]:
+    """Return the nodes that a removal releases, and that have just answered as current agents."""
+    return tuple(
+        node
+        for node in context.machines
+        if "requires_budget" in documents.get(node.node_id, {})
+        and _loses_last_budget(context, node, [domain_id])
+    )
+
+
+def confirm_release(run: Run, nodes: Sequence[InventoryNode]) -> bool:
+    """Wait until these nodes have their own limits back, or raise `TimedOut` with their names."""
+    waiting = list(nodes)
+
+    def check() -> tuple[bool, str]:
+        endpoint = run.session.endpoint
+        waiting[:] = [n for n in waiting if not _is_released(read_first_power(endpoint, [n]))]
+        line = f"{len(nodes) - len(waiting)} of {len(nodes)} reachable nodes are released"
+        return not waiting, line + (f"; waiting for {_names(waiting)}" if waiting else "")
+
+    failure = "the budget is removed, but a node may still be capped"
+    return bool(nodes) and run.confirm(check, failure, "see `esnode power status --gpus` there")
+
+
+def _is_released(document: Mapping[str, Any]) -> bool:
+    if "gate" not in document or document["currencies"] or not document["gate"]["is_open"]:
+        return False
+    is_capped = any(
+        device["held_by"] in ("budget", None)
+        and (device["limit_watts"] or 0) < (device["original_watts"] or 0)
+        for device in document["devices"]
+        if device["limit_watts"] is not None
+    )
+    return not is_capped or document["state"] != "ungoverned"  # the others write no limits
 
 
 def _loses_last_budget(

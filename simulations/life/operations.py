@@ -117,7 +117,7 @@ def remove_budget(life: Cluster, node: str) -> None:
     server = life.running(node)
     if life.expected.budget(server.rack).watts == inf:
         raise Skip
-    life.sign(server, f"power budget remove {server.rack} --yes")
+    life.sign(server, f"power budget remove {server.rack} --yes --wait 0s")
 
 
 @operation("base", 1, node=NODES)

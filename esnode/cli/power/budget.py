@@ -232,6 +232,7 @@ def set_(
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
 @with_signing_options
 @with_yes
+@with_wait
 @click.pass_context
 @exits_on_error
 def remove(
@@ -241,12 +242,14 @@ def remove(
     dry_run: bool,
     is_sure: bool,
     as_json: bool,
+    wait: str = "0s",
     **keys: str | None,
 ) -> None:
     """Remove the power budget of RACK. Nothing then protects its breaker.
 
     Devices return to their original power limits, and the gates open. Slots and ledgers are kept,
-    so `esnode power budget set` restores the budget.
+    so `esnode power budget set` restores the budget. Refused if power_budget_racks would keep a
+    node at its lowest limits. Exits with 1 if a reachable node is still capped when --wait ends.
 
     \b
     esnode power budget remove r01
@@ -266,7 +269,7 @@ def remove(
     echo("\n".join([title, "", *(f"! {line}" for line in plan.notes)]), err=as_json or not dry_run)
     if not dry_run:
         confirm(f"Remove the budget of {config.domain_id}?", is_sure=is_sure)
-        apply_plan(operator, plan, as_json=as_json)
+        apply_plan(operator, plan, as_json=as_json, wait_seconds=seconds_of("--wait", wait))
 
 
 def _read_circuit(

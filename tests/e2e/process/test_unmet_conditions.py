@@ -171,6 +171,24 @@ def test_removal_is_refused_while_the_setting_would_hold_a_node(rack):
 
 
 @pytest.mark.slow
+def test_removal_names_a_node_whose_gpus_stay_capped(rack):
+    rack.form()
+    for name in rack.names:
+        rack.load(name, 1.0)
+    rack.create_budget()
+    fault = "simulated", "fault", "all"
+    run_esnode(rack.folder, *fault, "refuse-limit", "--path", str(rack.machine_path(NODE)))
+
+    shown = run(rack, "power budget remove r01 --yes --wait 10s", code=1)
+
+    assert "a node may still be capped" in shown
+    assert NODE in shown.rpartition("waiting for")[2]
+
+    run_esnode(rack.folder, *fault, "clear", "--path", str(rack.machine_path(NODE)))
+    wait_for_node(rack, is_open=True, limits=DEFAULT)
+
+
+@pytest.mark.slow
 def test_risks_are_notices_in_every_view(rack):
     (rack.folder / f"{NODE}-state-budget").touch()  # no folder can be made here
     rack.form()
