@@ -156,7 +156,8 @@ def overview_rows(cluster: Mapping[str, Any]) -> list[SiteRow]:
     circuits = {
         row["id"]
         for row in rows
-        if rack_tag_in(row["id"]) and (row["is_binding"] or is_in_trouble(row))
+        if rack_tag_in(row["id"]) and not row.get("is_shadow")
+        if row["is_binding"] or is_in_trouble(row)
     }
     parents = set(map(rack_tag_in, circuits))
     has_rows = any(not (is_rack_domain(row["id"]) or rack_tag_in(row["id"])) for row in rows)

@@ -11,6 +11,7 @@ from cluster.rack.ledger.commands import MILLION, Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.inputs.errors import shortened_list
+from esnode.power._wiring.domains import rack_tag, rack_tag_in
 from esnode.power.admin.inventory import InventoryNode, number_of, read_machines
 from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.capacity._domain_part import Setting, rack_part
@@ -103,7 +104,19 @@ def read_capacity(
     elif others and chosen["steps"]:
         check = f"Check that the budgets of {shortened_list(others)} leave room for this set-up"
         chosen["steps"].insert(0, f"{check}, with any peak: the gain assumes that they do.")
-    return document | {"is_part_assumed": bool(note), "warnings": [f"{note}."] if note else []}
+    notes = filter(None, (note, circuits_note(rack, domains)))
+    return document | {"is_part_assumed": bool(note), "warnings": [f"{line}." for line in notes]}
+
+
+def circuits_note(rack: str, domains: Sequence[Mapping[str, Any]]) -> str:
+    """Say that a prediction leaves out the rack's phases and banks; empty if it has none."""
+    circuits = [domain["id"] for domain in domains if rack_tag_in(domain["id"]) == rack_tag(rack)]
+    if not circuits:
+        return ""
+    return (
+        f"The prediction for rack {rack} does not include its phases and banks, which can slow "
+        f"work further. Predict each like this: `esnode power capacity {circuits[0]}`"
+    )
 
 
 def _other_budgets(name: str, domains: Sequence[Mapping[str, Any]]) -> list[str]:

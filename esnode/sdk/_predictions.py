@@ -17,7 +17,7 @@ from esnode.power.capacity.model import Prediction, _work_watts
 from esnode.power.capacity.rack import node_slots, predict_rack, predict_rack_caps, thinned
 from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.runtime.times import optional_utc_text
-from esnode.sdk._capacity import DomainParts, layout_of, read_domain, status_setting
+from esnode.sdk._capacity import DomainParts, circuits_note, layout_of, read_domain, status_setting
 from esnode.sdk._demand import NodeReading, known_demands, read_demand
 
 WORK_SECONDS_MIN = 20
@@ -46,8 +46,8 @@ def predict_observed_racks(
             part, note = parts.of_rack(rack, status_setting(domain), cluster)
             equal, _ = parts.of_rack(rack, status_setting(domain), cluster, is_full=True)
             domain |= {"budget_watts": part.budget_watts, "peak_watts": part.peak_watts}
-            if note:
-                on_note(note)
+            for line in filter(None, (note, circuits_note(rack, cluster.get("domains", ())))):
+                on_note(line)
             if names := [one["node"] for one in domain["slots"] if one["state"] == "enforcing"]:
                 on_note(
                     f"only part of rack {rack} enforces ({shortened_list(names)}); the prediction "

@@ -9,6 +9,7 @@ from cluster.rack.ledger.commands import GenesisCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint
+from esnode.power._wiring.domains import rack_tag_in
 from esnode.power.admin._floors import explain_floor
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity._domain_part import Setting, rack_part
@@ -80,6 +81,8 @@ def other_slowdowns(
 
     They are those of a planned `rack` at its part of `config`, or else of all nodes of `config`.
     """
+    if rack_tag_in(config.domain_id):  # a phase or bank is a part of the rack, not above it
+        rack = None
     whole = setting_of(config)
     present = known_demands(read_slots(socket, context.machines, whole.layout))
     own = {slot.node_id for slot in node_slots((rack or whole).layout)}

@@ -4,6 +4,7 @@ Run as a program, because the sandbox cannot be undone. It prints each command a
 """
 
 import os
+import re
 import sys
 import tempfile
 import traceback
@@ -147,6 +148,10 @@ def operate(folder):
     assert "phase:r01.l2" not in overview  # it neither binds nor has a problem
     assert "phase:r01.l1" in rack.run("n6", "power explain n1").output
     assert rack.run("n6", "power status phase:r01.l1").exit_code == 0
+    preview = rack.keyed("n6", "power budget set r01 4kW --peak 5kW --dry-run").output
+    assert re.search(r"phase:r01.l1 +[34]\d% +[34]\d%\nphase:r01.l2 +idle", preview)
+    assert "does not include its phases" in rack.run("n6", "power capacity r01").output
+    assert rack.run("n6", "power capacity phase:r01.l1").exit_code == 0
 
     rack.sign("n1", "power budget set phase:r01.l1 1400W")
     rack.wire("n1 n3", "n2 n4", "n5 n6 switch", "static = { switch = 50 }")
@@ -305,6 +310,8 @@ def shadow_mode(folder):
     rack.wire("n1", "n2 n3", "n4")
     rack.apply()
     assert rack.limit("n2") == 700
+    assert "phase:" not in rack.run("n1", "cluster status").output
+    assert "does not include its phases" in rack.run("n1", "report").output
     restart(is_observing=False)
     rack.keep_phases("n2 n3")
     rack.until(lambda: all(map(rack.is_open, rack.life.servers)))

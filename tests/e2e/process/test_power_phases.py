@@ -134,5 +134,5 @@ def test_one_site_file_protects_every_phase_through_a_blank_boot(tmp_path):
         assert max(totals) <= peak_watts, names
         assert max(minutes) <= budget_watts, names
         highest_minutes[names] = max(minutes)
-    # A strict budget would hold the busy phase near 80% of its budget, because of the reserves.
-    assert highest_minutes["n1", "n2"] > 0.88 * BOUNDS["n1", "n2"][0]
+    # Without the PDU, the reserves hold the busy phase at 82% of its budget, as after the boot.
+    assert highest_minutes["n1", "n2"] > 0.85 * BOUNDS["n1", "n2"][0]

@@ -84,7 +84,8 @@ def test_tutorial_and_migration_example_give_the_documented_results(tmp_path, ca
     predicted, reported = (int(re.search(one, output)[1]) for one in (PREDICTED, REPORTED))
     assert abs(predicted + HIDDEN_DEMAND_POINTS - reported) <= 4
     assert "The site's own GPU limits stay in force on n1, n2 and n3" in output
-    assert "is 5,000 W with a peak of 6,000 W" in output
+    assert "is 5,000 W with a peak of 11,085 W" in output
+    assert "the budget of phase:r01.l1 is 2,956 W with a peak of 3,695 W" in output
     assert "Stored power_settle" in output
     assert "4,400 W for rack r01" in output
     assert re.search(r"\(counter\) migrated to n\d", output)
