@@ -23,7 +23,6 @@ from esnode.sdk._circuits import apply_steps, check_bounds
 from esnode.sdk._context import PowerContext
 from esnode.sdk._errors import InvalidRequest, Rejected
 from esnode.sdk._plan import Plan, Run
-from esnode.sdk._release import check_release
 from esnode.sdk._session import Session
 
 
@@ -106,9 +105,7 @@ class RackRemovalPlan(BudgetRemovalPlan):
 
     def _execute(self, run: Run) -> bool:
         apply_steps(run, self.circuits)
-        if self.command is not None:
-            run.append_power("remove", self.command, self.context)
-        return False
+        return super()._execute(run)
 
 
 def plan_removal_with_circuits(session: Session, name: str) -> BudgetRemovalPlan:
@@ -130,18 +127,15 @@ def plan_removal_with_circuits(session: Session, name: str) -> BudgetRemovalPlan
     steps += (removal_step(rack, config.domain_id, "with its rack") for config in configs)
     for step in steps:
         check_bounds(session, context, step)
-    removed = [domain_id, *(config.domain_id for config in configs)]
-    notes = (
-        *check_release(session, context, removed),
-        "the rack's phases and banks lose their budgets too. To restore them, apply the site file",
-    )
+    note = "the rack's phases and banks lose their budgets too; the site file restores them"
     return RackRemovalPlan(
         steps=(*(step.line for step in steps), *plan.steps),
-        warnings=(*plan.warnings, *notes),
+        warnings=(*plan.warnings, note),
         log_heads=plan.log_heads,
         context=context,
         config=plan.config,
         command=plan.command,
-        notes=(*plan.notes, *notes),
+        notes=(*plan.notes, note),
+        released_nodes=plan.released_nodes,
         circuits=tuple(steps),
     )

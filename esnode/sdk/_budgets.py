@@ -13,6 +13,7 @@ from cluster.rack.ledger.commands import BudgetSet, GenesisCommand, PowerCommand
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX, PowerDomainId
+from esnode.power._wiring.domains import circuit_configs
 from esnode.power.admin import budgets
 from esnode.power.admin.budgets import BudgetPlan
 from esnode.power.admin.cuts import cut_advice, within_cut
@@ -417,13 +418,17 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
         settles=context.unsettled_ends(config.domain_id),
         documents=documents,
     )
-    notes = [*notes, *check_release(session, context, [config.domain_id], documents), *lifted]
+    removed = [config.domain_id]
+    if is_rack:  # `_breakers` removes the rack's phases and banks first
+        circuits = circuit_configs(domain_argument(rack), context.domain_configs)
+        removed += (circuit.domain_id for circuit in circuits)
+    notes = [*notes, *check_release(session, context, removed, documents), *lifted]
     return plan(
         steps=(f"remove the budget of {config.domain_id}",),
         warnings=(*context.warnings, *notes),
         command=command,
         notes=tuple(notes),
-        released_nodes=nodes_to_confirm(context, config.domain_id, documents),
+        released_nodes=nodes_to_confirm(context, removed, documents),
     )
 
 

@@ -69,14 +69,16 @@ def check_release(
 
 
 def nodes_to_confirm(
-    context: PowerContext, domain_id: PowerDomainId, documents: Mapping[NodeId, Mapping[str, Any]]
+    context: PowerContext,
+    removed: Collection[PowerDomainId],
+    documents: Mapping[NodeId, Mapping[str, Any]],
 ) -> tuple[InventoryNode, ...]:
     """Return the nodes that a removal releases, and that have just answered as current agents."""
     return tuple(
         node
         for node in context.machines
         if "requires_budget" in documents.get(node.node_id, {})
-        and _loses_last_budget(context, node, [domain_id])
+        and _loses_last_budget(context, node, removed)
     )
 
 

@@ -68,7 +68,7 @@ class WiredRack(Site):
         """Return the names of the nodes in each phase and bank."""
         return {
             domain: " ".join(sorted(server.name for server in self.life.rack(domain)))
-            for domain in self.life.domains
+            for domain in self.life.circuits
         }
 
     def unmet(self, name="n1"):
@@ -179,7 +179,8 @@ def operate(folder):
     assert len(rack.members()) == 3
     assert "would be parked" in rack.sign("n1", "power budget remove phase:r01.l2", 1).output
     rack.keep({})
-    rack.sign("n1", "power budget remove r01")
+    removal = rack.sign("n1", "power budget remove r01")
+    assert "6 of 6 reachable nodes are released" in removal.output
     rack.until(lambda: {rack.limit(name) for name in rack.life.servers} == {700})
     rack.sign("n1", "power budget set r01 4400W")
     rack.until(lambda: all(map(rack.is_open, rack.life.servers)))
