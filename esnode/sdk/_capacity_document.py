@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_args
 
 from cluster.base.ids import NodeId
+from cluster.base.structs import replace
 from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
@@ -215,6 +216,10 @@ def _describe_outlook(
         others["never_capped"] = outlook(prepare(plain), best.peak_watts)
     if not is_metered(kept):
         others["metered"] = outlook(with_meters(lifted(kept)), peak_watts)
+    if assumed := {
+        key: replace(one, meter=None) for key, one in kept.items() if readings[key].is_meter_assumed
+    }:
+        others["unmetered"] = outlook(lifted({**kept, **assumed}), best.peak_watts)
     chosen = best.best_method()
     shown: Method = "peak" if peak_watts or chosen == "peak" else "strict"
     busy = Comparison(best.layout, budget_watts, best.peak_watts, at_full_load(best.demands))
@@ -229,6 +234,9 @@ def _describe_outlook(
     is_feasible = chosen and lost_watts >= best.layout.lowest_budget_watts
     steps = {
         f"Run {_CALIBRATION}": must_calibrate,
+        "Unless every node has a power meter, configure the rack's PDU as a meter with "
+        '`role = "rack"`. The prediction assumes one or the other.': chosen == "peak"
+        and bool(assumed),
         "Configure a meter for each feed, and use their IDs for A,B below.": has_fallback
         and not feeds,
         f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "

@@ -79,6 +79,8 @@ class NodeReading:
     has_unknown_draw: bool = False
     """A GPU reports no draw, and counts at its limit."""
     follows_rack_meter: bool = False
+    is_meter_assumed: bool = False
+    """A recording lacks the node's draw, so its demand has a typical meter."""
 
 
 @dataclass(slots=True, kw_only=True)

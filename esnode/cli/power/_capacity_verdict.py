@@ -23,6 +23,7 @@ _CASES = {
     "uncalibrated": "Without calibration",
     "calibrated": "If calibration confirms the meters",
     "metered": "With a rack or node meters, if the nodes' other parts draw typical power",
+    "unmetered": "Without a rack or node meters",
     "limits_kept": "With the present GPU limits kept",
     "never_capped": "If the GPUs with a flat draw were not capped",
 }

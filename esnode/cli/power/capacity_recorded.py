@@ -201,6 +201,7 @@ def _describe(
             name=name,
             source="history",
             is_calibrated=bool(options["rest"]) if recorded.has_meter(name) else None,
+            is_meter_assumed=not recorded.has_meter(name),
             limited=recorded.limited(name),
             is_limit_guessed=name in recorded.flat_tops,
             **node._asdict(),

@@ -88,7 +88,7 @@ def test_flat_draw_is_predicted_with_its_cap_kept_and_lifted(tmp_path):
 
     assert "flat at 400 W" in guessed["warnings"][0]
     assert guessed["outlook"]["rows"] == given["rows"]
-    kept, uncapped = guessed["outlook"]["alternatives"]
+    kept, uncapped, _ = guessed["outlook"]["alternatives"]
     assert kept["strict_speed_ratio"] == kept["static_speed_ratio"] < 0.8
     assert given["rows"][0]["strict_speed_ratio"] > 0.95
     assert uncapped["static_speed_ratio"] == 1
@@ -155,6 +155,15 @@ def test_verdict_leads_with_the_nodes_that_can_be_added(tmp_path):
     command = "esnode power budget set RACK 70000W"
     assert f"`{command} --breaker AMPS --volts V --phases N --peak breaker`" in verdict
     assert outlook["recommendation"]["command"] == f"{command} --peak 87500W"
+
+
+def test_plan_for_a_recording_without_node_power_asks_for_a_meter(tmp_path):
+    outlook = estimate_of(tmp_path, eight_servers(6), "--budget=60kW", "--add=0")["outlook"]
+
+    (unmetered,) = outlook["alternatives"]
+    assert unmetered["case"] == "unmetered"
+    assert unmetered["peak_speed_ratio"] < outlook["rows"][0]["peak_speed_ratio"]
+    assert "configure the rack's PDU" in outlook["recommendation"]["steps"][1]
 
 
 def test_fully_busy_rack_gets_no_recommendation(tmp_path):
