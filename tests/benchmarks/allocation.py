@@ -109,17 +109,24 @@ def replay_source(case):
 
 
 def compare_sources(files, sources, peak_ratio, jobs):
-    print("| Meters | Work | Tuned caps | Worst trace | Worst job | Highest minute |")
+    strict = list(run_all(replay_source, [(file, "none", 0) for file in files], jobs))
+    print(f"strict, without a meter: {fmean(result['work_percent'] for result in strict):.1f}")
+    print("| Meters | Work | Tuned | Worst trace | Worst job | Against strict | Highest minute |")
     for meters in sources:
         results = list(run_all(replay_source, [(file, meters, peak_ratio) for file in files], jobs))
         works = [result["work_percent"] for result in results]
         tuned = [result["tuned_static_work_percent"] for result in results]
         worst_trace = min(ours - theirs for ours, theirs in zip(works, tuned, strict=True))
         worst_job = min(result["worst_job_gain_points"] for result in results)
+        against_strict = min(
+            speed - before["jobs_percent"][job]
+            for result, before in zip(results, strict, strict=True)
+            for job, speed in result["jobs_percent"].items()
+        )
         minute = max(result["highest_minute_ratio"] for result in results)
         print(
             f"| {meters} | {fmean(works):.1f} | {fmean(tuned):.1f} | {worst_trace:+.1f} | "
-            f"{worst_job:+.1f} | {minute:.1%} |",
+            f"{worst_job:+.1f} | {against_strict:+.1f} | {minute:.1%} |",
             flush=True,
         )
 
