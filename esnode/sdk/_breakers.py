@@ -7,7 +7,7 @@ from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.layout import Layout
 from esnode.power._unmet.rack import UnmetCondition
 from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
-from esnode.power._wiring.domains import SignedWiring, circuit_configs, rack_tag_in
+from esnode.power._wiring.domains import SignedWiring, circuit_configs
 from esnode.power._wiring.model import CircuitKind, Wiring
 from esnode.power._wiring.record import wiring_of
 from esnode.power._wiring.steps import WiringStep, record_step, removal_step
@@ -19,9 +19,9 @@ from esnode.sdk._budgets import (
     plan_budget_removal,
     planned_setting,
 )
-from esnode.sdk._circuits import apply_steps, check_bounds
+from esnode.sdk._circuits import apply_steps, check_bounds, refuse_circuit
 from esnode.sdk._context import PowerContext
-from esnode.sdk._errors import InvalidRequest, Rejected
+from esnode.sdk._errors import InvalidRequest
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
 
@@ -112,11 +112,12 @@ def plan_removal_with_circuits(session: Session, name: str) -> BudgetRemovalPlan
     """Plan the removal of a budget. A rack's circuits would otherwise keep its nodes capped."""
     plan = plan_budget_removal(session, name)
     context, domain_id = plan.context, plan.config.domain_id
-    if rack_tag_in(domain_id) and plan.steps:
-        raise Rejected(
-            f"{domain_id} belongs to a rack's wiring, and its nodes would be parked without it. "
-            "Remove it from the site file, and run `esnode power site apply --prune`"
-        )
+    refuse_circuit(
+        context,
+        domain_id,
+        "Its nodes would be parked without it, so remove it from the site file, and run "
+        "`esnode power site apply --prune`",
+    )
     rack = domain_argument(domain_id)
     signed = wiring_of(context.log.log, rack)
     configs = circuit_configs(rack, context.domain_configs) if is_rack_domain(domain_id) else []

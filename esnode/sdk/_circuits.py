@@ -4,13 +4,13 @@ from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
 from cluster.base.ids import NodeId
-from cluster.base.structs import replace
 from cluster.rack.domain_ids import domain_argument
-from cluster.rack.ledger.commands import BudgetSet, ChangePrepared, Slot
+from cluster.rack.ledger.commands import BudgetSet, ChangePrepared, JoinCommand, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
-from cluster.rack.units import WATTS_MAX
+from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import shortened_list
+from esnode.power._wiring.domains import rack_tag, rack_tag_in, signed_wiring
 from esnode.power._wiring.model import Wiring
 from esnode.power._wiring.record import encode_wiring, wiring_of
 from esnode.power._wiring.steps import (
@@ -35,13 +35,22 @@ from esnode.sdk._context import (
     read_domain_power,
 )
 from esnode.sdk._domain_departure import plan_slot_release
-from esnode.sdk._errors import LogChanged
+from esnode.sdk._errors import LogChanged, Rejected, TimedOut
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._rollout import MemberGoal
 from esnode.sdk._session import Session
 from esnode.sdk._slots import plan_layout
 
 _RUN_AGAIN = "another command has changed {}; run this again"
+
+
+def refuse_circuit(context: PowerContext, domain_id: PowerDomainId, advice: str) -> None:
+    """Refuse a change by hand to a circuit of a signed wiring, which the next apply would undo."""
+    for rack in context.rack_domains if rack_tag_in(domain_id) else ():
+        if rack_tag(rack) == rack_tag_in(domain_id):
+            configs = signed_wiring(context.log.log, rack).configs.values()
+            if any(config.domain_id == domain_id for config in configs):
+                raise Rejected(f"{domain_id} follows the wiring of rack {rack}. {advice}")
 
 
 def planned_rack(
@@ -191,7 +200,7 @@ def apply_step(run: Run, step: WiringStep) -> None:
         removal = removal_command(context, config)
         run.append_power(f"remove {step.domain_id}", removal, context, is_last=False)
     elif step.kind is StepKind.JOIN:
-        _join(run, context, config, step.slots[0])
+        _join(run, step.domain_id, step.slots[0])
     else:
         _execute(run, plan_slot_change(session, context, config, step))
 
@@ -249,23 +258,43 @@ def _plan_creation(context: PowerContext, step: WiringStep) -> Plan:
     return plan_custom_budget(context, spec, peak_watts)
 
 
-def _join(run: Run, context: PowerContext, config: DomainConfig, slot: Slot) -> None:
-    """No lock is needed, because the slot is named after the only node that may take it."""
+def _join(run: Run, domain_id: PowerDomainId, slot: Slot) -> None:
+    """Sign the join once the members agree on their epoch, which a step before may have ended.
+
+    No lock is needed, because the slot is named after the only node that may take it.
+    """
+
+    def attempt() -> tuple[bool, str]:
+        context = fetch_context(run.session)
+        try:
+            command = _join_command(run.session, context, domain_id, slot)
+        except PowerCommandError as error:
+            return False, str(error)
+        if command is not None:
+            run.append_power(f"join {domain_id} {slot.name}", command, context, is_last=False)
+        return True, f"{slot.name} has a slot in {domain_id}"
+
+    is_done, line = run.poll(attempt, run.step_timeout_seconds)
+    if not is_done:
+        raise TimedOut(f"{slot.name} has not joined {domain_id} ({line}); run this again")
+
+
+def _join_command(
+    session: Session, context: PowerContext, domain_id: PowerDomainId, slot: Slot
+) -> JoinCommand | None:
+    """Return None if the node is a member already."""
+    config = context.domain_configs.get(domain_id)
     machine = next((node for node in context.machines if node.node_id == slot.node_id), None)
-    if machine is None:
-        raise LogChanged(_RUN_AGAIN.format(f"the membership of {slot.name}"))
-    if machine.node_id not in config.holders:
-        known = member_state(run.session, context, config)
-        # A circuit's status describes only its members, so the newcomer's version must do.
-        is_supported = not lacks(Feature.LAYOUT_CHANGES, machine.version)
-        support = {**(known.layout_support or {}), machine.node_id: is_supported}
-        command = memberships.plan_join(
-            config,
-            memberships.SlotAssignment(machine=machine, slot=slot.name),
-            known=replace(known, layout_support=support),
-            machines=context.machines,
-        )
-        run.append_power(f"join {config.domain_id} {slot.name}", command, context, is_last=False)
+    if config is None or machine is None:
+        raise LogChanged(_RUN_AGAIN.format(domain_id))
+    if machine.node_id in config.holders:
+        return None
+    return memberships.plan_join(
+        config,
+        memberships.SlotAssignment(machine=machine, slot=slot.name),
+        known=member_state(session, context, config),
+        machines=context.machines,
+    )
 
 
 def member_goals(steps: Iterable[WiringStep], machine: InventoryNode) -> list[MemberGoal]:

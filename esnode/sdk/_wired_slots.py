@@ -13,7 +13,7 @@ from esnode.power._wiring.record import wiring_of
 from esnode.power._wiring.steps import WiringStep
 from esnode.power.site.changes import budget_of, occupied_layout
 from esnode.sdk._breakers import planned_wiring_conditions
-from esnode.sdk._circuits import apply_steps, member_goals, steps_for_layout
+from esnode.sdk._circuits import apply_steps, member_goals, refuse_circuit, steps_for_layout
 from esnode.sdk._members import JoinPlan
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
@@ -62,6 +62,7 @@ def _notes(steps: Sequence[WiringStep]) -> list[str]:
 def wired_layout(session: Session, plan: LayoutPlan) -> LayoutPlan:
     """Add the same change in the phases and banks that count the load."""
     if not is_rack_domain(plan.config.domain_id):
+        refuse_circuit(plan.context, plan.config.domain_id, "Change the slot in the rack instead")
         return plan
     layout = occupied_layout(plan.config).applying(plan.effect.change)
     steps = steps_for_layout(session, plan.context, plan.config, layout)
@@ -76,6 +77,8 @@ def wired_join(session: Session, plan: JoinPlan) -> JoinPlan:
     context, machine = plan.context, plan.machine
     config = context.domain_configs[plan.command.domain_id]
     if not is_rack_domain(config.domain_id):
+        advice = "List the node in the site file, and run `esnode power site apply`"
+        refuse_circuit(context, config.domain_id, advice)
         return plan
     layout = occupied_layout(config)
     if plan.layout is not None:

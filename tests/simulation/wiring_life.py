@@ -5,6 +5,7 @@ Run as a program, because the sandbox cannot be undone. It prints each command a
 
 import os
 import re
+import shutil
 import sys
 import tempfile
 import traceback
@@ -172,6 +173,12 @@ def operate(folder):
     assert slots == {"n1": 600, "n3": 550, "pump": 40}
     assert "no room" not in rack.sign("n1", "power slot add r01 x --static 400W", 1).output
     rack.sign("n1", "power slot remove r01 pump")
+    by_hand = rack.sign("n1", "power slot add phase:r01.l1 fan --static 9W", exit_code=1)
+    assert "Change the slot in the rack" in by_hand.output
+    added = rack.sign("n1", "power limit add phase:r01.l2 --to 1250W --for 20s --reason test")
+    assert "within the limit" in added.output
+    assert rack.limit("n2") + rack.limit("n4") < 560
+    rack.wait(25)
     assert rack.actions() == []
 
     rack.write('budget = "4 kW"')
@@ -249,6 +256,19 @@ def membership(folder):
     rack.sign("n1", "power join n7 --slot u05")
     rack.load(1.0, "n7")
     rack.keep_phases("n1 n4", "n2 n7")
+
+    # Reimaged nodes return to their phases, also the only node of a phase.
+    rack.keep({})
+    for name in ("n4", "n6"):
+        rack.destroy(name)
+        shutil.rmtree(life.destroyed.pop(name).folder)
+        rack.sign("n1", f"cluster forget {name}")
+        life.add(name, "r01")
+        rack.wait(10)
+        rack.sign("n1", f"cluster recover {name} --powered-off")
+        rack.until(lambda: rack.is_open(name))  # noqa: B023
+    rack.keep_phases("n1 n4", "n2 n7")
+    assert sorted(rack.members().values()) == ["n1 n4", "n2 n7", "n6"]
 
     # A node is plugged into another phase while it is off.
     life.servers["n4"].power_off()

@@ -23,7 +23,11 @@ Configs = Mapping[PowerDomainId, DomainConfig]
 _RACK_CHARACTERS_MAX = 16
 """Leaves room in an ID for the longest names of a feed and a phase, and for a number."""
 _HASH_CHARACTERS = 6
-_CIRCUIT_ID = re.compile(r"(?:phase|bank):([a-z0-9-]+)\.[a-z0-9.-]+")
+_CIRCUIT_ID = re.compile(
+    r"phase:([a-z0-9-]+)(?:\.[a-z0-9-]+)?\.l[123](?:-l[123])?(?:\.\d+)?"
+    r"|bank:([a-z0-9-]+)\.[a-z0-9-]+(?:\.\d+)?"
+)
+"""Narrow, because a domain from `esnode power create --file` can have any name."""
 
 
 def _abbreviated(name: str, characters_max: int) -> str:
@@ -42,7 +46,7 @@ def rack_tag(rack: str) -> str:
 def rack_tag_in(domain_id: str) -> str:
     """Return the `rack_tag` in the ID of a circuit; empty for any other domain."""
     match = _CIRCUIT_ID.fullmatch(domain_id)
-    return match[1] if match else ""
+    return (match[1] or match[2]) if match else ""
 
 
 def slot_name_of(load: str) -> str:
@@ -77,11 +81,12 @@ def unused_domain_id(rack: str, circuit: Circuit, configs: Configs) -> PowerDoma
 
 def circuit_configs(rack: str, configs: Configs) -> list[DomainConfig]:
     """Return a rack's circuits that have a budget, also those that its wiring no longer lists."""
-    prefixes = tuple(f"{kind}:{rack_tag(rack)}." for kind in ("phase", "bank"))
+    tag = rack_tag(rack)
+    prefixes = f"phase:{tag}.", f"bank:{tag}."  # spares a large site most of the matching
     return [
         config
         for domain_id, config in configs.items()
-        if domain_id.startswith(prefixes) and not config.is_removed
+        if domain_id.startswith(prefixes) and rack_tag_in(domain_id) and not config.is_removed
     ]
 
 
