@@ -52,6 +52,7 @@ from esnode.sdk._fallback import check_feeds
 from esnode.sdk._log import log_heads
 from esnode.sdk._members import plan_join
 from esnode.sdk._plan import Plan, Run
+from esnode.sdk._release import check_release
 from esnode.sdk._rollout import (
     BudgetGoal,
     FallbackGoal,
@@ -319,6 +320,8 @@ def plan_site(
     raise_if_any(first_errors(_refusals(session, context, site, changes)))
     warnings += _fallback_warnings(session, context, site, changes, plans)
     warnings += wiring.warnings
+    if removed := [change.domain_id for change in changes if change.action is Action.REMOVE]:
+        warnings += check_release(session, context, removed)
     for change in changes:
         if change.layout and change.after and change.action is not Action.LOWER:
             slots, noun = change.layout.slots, domain_kind(change.domain_id)
