@@ -4,18 +4,21 @@
 run in esnode.
 """
 
-from esnode._instrument.esnode_hook.environment import hook_environment
+from esnode._instrument.esnode_hook.environment import RESUME_ARGUMENTS, hook_environment
 from esnode._instrument.esnode_hook.formats import EXIT_CODE, STATE_FOLDER
 from esnode._instrument.esnode_hook.request_file import write_request
 from esnode._instrument.installation import install
-from esnode._instrument.status import HookStatus, read_status
+from esnode._instrument.status import HookStatus, read_reports, read_status, remove_state
 
 __all__ = [
     "EXIT_CODE",
+    "RESUME_ARGUMENTS",
     "STATE_FOLDER",
     "HookStatus",
     "hook_environment",
     "install",
+    "read_reports",
     "read_status",
+    "remove_state",
     "write_request",
 ]

@@ -1,20 +1,24 @@
-"""Reads the hook's status file. A job writes that file, so nothing in it is trusted."""
+"""Reads the hook's status and reports. A job writes those files, so nothing in them is trusted."""
 
 import contextlib
 import json
 import os
+import shutil
 import stat
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import islice
 from pathlib import Path
 from typing import Any, Literal, get_args
 
 from cluster.base import system
-from esnode._instrument.esnode_hook import formats
+from esnode._instrument.esnode_hook import formats, process_reports
 
 HookState = Literal["training", "between", "exited", "unsupported"]
 
 STATUS_BYTES_MAX = 16_384
-TEXT_CHARACTERS_MAX = 300
+TEXT_CHARACTERS_MAX = formats.TEXT_CHARACTERS_MAX
+_REPORTS_MAX = 1024
+_READS_MAX = 3
 _COUNT_MAX = 2**53
 _UNIX_SECONDS_MAX = 2**33
 
@@ -30,7 +34,7 @@ class HookStatus:
     framework: str | None = None
     """Name and version."""
     reason: str | None = None
-    """Why the hook stands aside."""
+    """Why the hook stands aside, or why its last save failed."""
     step: int | None = None
     """Completed steps. Lags by about a second during training, and is exact after a save."""
     saved_step: int | None = None
@@ -39,6 +43,12 @@ class HookStatus:
     """The step at which this attempt resumed, as the framework reported it."""
     answered_request: str | None = None
     """The last request whose save is complete on all ranks."""
+    failed_request: str | None = None
+    warnings: tuple[str, ...] = ()
+    """Why the job's results may differ from an undisturbed run's; includes earlier attempts."""
+    is_first_rank: bool = True
+    is_alive: bool | None = None
+    """Whether the process runs. Known only for a report."""
 
 
 def read_status(checkpoint_folder: Path, job_id: str) -> HookStatus | None:
@@ -47,6 +57,40 @@ def read_status(checkpoint_folder: Path, job_id: str) -> HookStatus | None:
         return parse_status(_read(checkpoint_folder, job_id))
     except (OSError, ValueError):
         return None
+
+
+def read_reports(folder: Path) -> dict[Path, HookStatus]:
+    """Return the valid reports of a job's training processes. The job cannot replace `folder`."""
+    reports = {}
+    for path in islice(folder.glob(f"*{formats.REPORT_SUFFIX}"), _REPORTS_MAX):
+        with contextlib.suppress(OSError, ValueError):
+            if report := _read_report(path):
+                reports[path] = report
+    return reports
+
+
+def remove_state(checkpoint_folder: Path, job_id: str) -> None:
+    """Remove the hook's files of a job as far as possible. Call this as the job's user."""
+    state = checkpoint_folder / formats.STATE_FOLDER
+    with contextlib.suppress(OSError), contextlib.ExitStack() as opened:
+        folder = os.open(state, os.O_RDONLY | system.DIRECTORY | system.NOFOLLOW)
+        opened.callback(os.close, folder)
+        shutil.rmtree(formats.job_folder_name(job_id), dir_fd=folder)
+        state.rmdir()
+
+
+def _read_report(path: Path) -> HookStatus | None:
+    _require_regular(path.lstat())
+    file = os.open(path, os.O_RDONLY | system.NONBLOCK | system.NOFOLLOW)
+    try:
+        _require_regular(os.fstat(file))
+        is_alive = process_reports.is_locked(file)
+        for _ in range(_READS_MAX):  # the process overwrites its report in place
+            if status := parse_status(os.pread(file, STATUS_BYTES_MAX + 1, 0)):
+                return replace(status, is_alive=is_alive)
+        return None
+    finally:
+        os.close(file)
 
 
 def parse_status(content: bytes) -> HookStatus | None:
@@ -69,6 +113,9 @@ def parse_status(content: bytes) -> HookStatus | None:
             saved_at_unix_seconds=_unix_seconds(fields.get("saved_at_unix_seconds")),
             resumed_step=_count(fields.get("resumed_step")),
             answered_request=_text(fields.get("answered_request")),
+            failed_request=_text(fields.get("failed_request")),
+            warnings=_texts(fields.get("warnings", [])),
+            is_first_rank=fields.get("is_first_rank") is not False,
         )
     except (ValueError, RecursionError):
         return None
@@ -120,3 +167,9 @@ def _text(value: Any) -> str | None:
         raise ValueError("not text")
     characters = value[:TEXT_CHARACTERS_MAX]
     return "".join(character if character.isprintable() else "?" for character in characters)
+
+
+def _texts(value: Any) -> tuple[str, ...]:
+    if not isinstance(value, list):
+        raise ValueError("not a list")
+    return tuple(filter(None, map(_text, value[-formats.WARNINGS_MAX :])))

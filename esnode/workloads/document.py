@@ -127,6 +127,7 @@ def describe_job(view: JobView) -> dict[str, Any]:
         "reason": view.job.reason,
         "checkpoint": _describe_checkpoint(view),
         "memory_limit_warning": _memory_limit_warning(view),
+        "resume_warning": _resume_warning(view),
         "spec": None if spec is None else document_of(spec),
     }
 
@@ -138,6 +139,26 @@ def _memory_limit_warning(view: JobView) -> str | None:
     if container_command(spec.command):
         return None  # the engine applies the limit
     return f"memory is reserved, but not limited on this node: {view.why_no_memory_limit}"
+
+
+def _resume_warning(view: JobView) -> str | None:
+    """Warn of a preemptible job that trains, and has shown no way to resume."""
+    spec, seen = view.job.spec, view.seen
+    if spec is None or seen is None or view.training is None or not view.job.is_live:
+        return None
+    if not (spec.is_preemptible and spec.may_run_again) or spec.resume_arguments:
+        return None
+    if spec.checkpoint != "app":
+        return (
+            "a preemption loses all work, because the job has no checkpoint; add --checkpoint DIR"
+        )
+    is_hooked = seen.training is not None and not seen.training.problem
+    if is_hooked or seen.saves_on_request is not False:
+        return None
+    return (
+        "a preemption loses all work unless the program resumes by itself: it trains without a "
+        "loop that the hook can save. If it resumes with an option, pass that as --resume-args"
+    )
 
 
 def _describe_checkpoint(view: JobView) -> dict[str, Any] | None:

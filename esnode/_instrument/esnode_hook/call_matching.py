@@ -1,79 +1,201 @@
-"""Finds the resume record of a `train()` or `fit()` call among those of earlier attempts.
+"""Finds the record of a `train()` or `fit()` call among those of earlier attempts.
 
-Each attempt runs the job from its beginning, and a job may train several times, in one script
-or in several. A call must resume only from its own checkpoint.
+An attempt may skip, reorder or change the calls of the previous attempt. A call therefore takes a
+record only if the evidence fits, and fits no other record. Otherwise it trains from its start.
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
-import sys
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from .resume_record import Call, ResumeRecord
+from . import older_records
+from .digest import short_hash
+from .evidence import CALLERS, COMMAND_LINE, LOOP_VARIABLE, differences, listed
+from .resume_record import CLAIM_PREFIX, Call, ResumeRecord, load_records
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
     from pathlib import Path
 
+    from .evidence import Evidence
     from .settings import Settings
 
-_claimed_folders: set[Path] = set()
+_ABANDONED_ATTEMPTS_MAX = 2
+"""A script whose evidence changes in every attempt must not fill the disk with checkpoints."""
+
+_used_folders: set[Path] = set()
 """The records that this process has used, including those of calls that raised an error."""
 
 
-def identify(stable: Iterable[object], variable: Iterable[object]) -> tuple[str, str]:
-    """Return the signature and the arguments' hash of a call in this process."""
-    script = os.path.basename(sys.argv[0]) if sys.argv else ""
-    arguments = repr([*sys.argv[1:], *variable])
-    # A private working directory has another path on each node.
-    arguments = arguments.replace(os.path.join(os.getcwd(), ""), "")
-    return _hash(repr([script, *stable])), _hash(arguments)
+class Match(NamedTuple):
+    """A call's record, which is new unless the call ran in an earlier attempt."""
+
+    record: ResumeRecord
+    has_run_before: bool = False
+    refusal: str = ""
+    """Why the call starts over although the job has a checkpoint."""
+    caveats: tuple[str, ...] = ()
+    """Differences from the attempt that saved, which do not rule out a resume."""
+    older_identity: tuple[str, str] | None = None
+    """Set if 0.6.0 could resume this call too."""
 
 
-def claim_record(settings: Settings, signature: str, arguments: str) -> tuple[ResumeRecord, bool]:
-    """Return a call's record, and whether an earlier attempt created it."""
-    folders = sorted(settings.job_folder.glob(f"call-{signature}-*"))
-    loaded = (ResumeRecord.load(settings.checkpoint_folder, folder) for folder in folders)
-    records = [record for record in loaded if record is not None]
-    unused = [
+def claim_record(settings: Settings, evidence: Evidence, older_identity: tuple[str, str]) -> Match:
+    """Return the record that the call continues, or a new record."""
+    is_first_call = not _used_folders and not evidence.is_repeated
+    match = _match(settings, evidence)
+    older, why_not = older_records.read(settings, older_identity, is_first_call=is_first_call)
+    match = match._replace(older_identity=older_identity if is_first_call else None)
+    call = match.record.call
+    saved_at = max((entry.saved_at_unix_seconds for entry in call.checkpoints), default=0.0)
+    if older and older[0].saved_at_unix_seconds > saved_at and not match.refusal:
+        call.checkpoints = older
+        call.is_finished = False
+        return match._replace(has_run_before=True, caveats=(older_records.CAVEAT, *match.caveats))
+    return match._replace(refusal=match.refusal or why_not)
+
+
+def _match(settings: Settings, evidence: Evidence) -> Match:
+    records = [record for record in load_records(settings) if not _is_in_use(settings, record)]
+    fitting = [record for record in records if not evidence.differences(record.call.evidence)]
+    for name in ("folder", "advisory", "start"):
+        wanted = getattr(evidence, name)
+        equal = [record for record in fitting if getattr(record.call.evidence, name) == wanted]
+        fitting = equal or fitting
+    if fitting:
+        refusal = _why_ambiguous(evidence, fitting)
+        if not refusal and _claim(settings, fitting[0]):
+            record = fitting[0]
+            return Match(_take(settings, record), True, caveats=_caveats(evidence, record.call))
+        refusal = refusal or "another process of the job has taken the checkpoint that fits it"
+        for record in fitting:  # the new record replaces them, so that the doubt does not recur
+            if record.call.evidence.folder == evidence.folder and _claim(settings, record):
+                record.delete()
+    else:
+        refusal = _mismatch(evidence, records)
+        _remove_abandoned(evidence, records)
+    folder = settings.job_folder / f"training-{os.urandom(6).hex()}"
+    record = ResumeRecord(settings.checkpoint_folder, folder, Call(evidence))
+    return Match(_take(settings, record), bool(fitting), refusal)
+
+
+def claim_seed(settings: Settings, process_name: str) -> int | None:
+    """Return the seed that this process had when its one training was interrupted.
+
+    A loop gets no seed: it would draw the settings of its finished iterations again.
+    """
+    records = [
+        record
+        for record in load_records(settings)
+        if process_name in record.call.seeds
+        and record.call.returned_in is None
+        and record.call.checkpoints
+    ]
+    if len(records) != 1 or records[0].call.evidence.is_repeated:
+        return None
+    (record,) = records
+    if _is_in_use(settings, record) or not _claim(settings, record, process_name):
+        return None
+    return record.call.seeds[process_name]
+
+
+def _is_in_use(settings: Settings, record: ResumeRecord) -> bool:
+    call = record.call
+    if record.folder in _used_folders:
+        return True
+    if call.started_in != settings.run:
+        return False
+    if call.returned_in == settings.run or call.launcher != settings.launcher:
+        return True
+    try:
+        os.kill(call.pid, 0)
+    except ProcessLookupError:
+        return False  # the script has crashed, and was restarted within the attempt
+    except PermissionError:
+        pass
+    return True
+
+
+def _why_ambiguous(evidence: Evidence, fitting: list[ResumeRecord]) -> str:
+    """Return why none of the records with equal evidence is known to be this call's."""
+    if len(fitting) > 1:
+        return f"the checkpoints of {len(fitting)} earlier calls fit it equally well"
+    call = fitting[0].call
+    if call.returned_in is None:
+        return ""
+    # The script may have skipped the call that returned, and this may be the next call.
+    changed = differences(evidence.advisory, call.evidence.advisory)
+    if evidence.folder != call.evidence.folder:
+        changed.append("the output folder")
+    if changed:
+        return f"it differs from a finished call in {listed(changed)}"
+    if evidence.start != call.evidence.start and (evidence.is_repeated or call.has_script_ended):
+        return "without a fixed seed, it cannot be told from a call that has finished"
+    if not call.is_finished and call.checkpoints:
+        return "it ended early in the previous attempt, for a reason that may have been temporary"
+    return ""
+
+
+def _claim(settings: Settings, record: ResumeRecord, purpose: str = "call") -> bool:
+    """Return True to only one of the processes that want a record from its last user."""
+    name = short_hash(repr([purpose, settings.run, record.call.started_in, record.call.pid]))
+    try:
+        (record.folder / f"{CLAIM_PREFIX}{name}").touch(exist_ok=False)
+    except FileExistsError:
+        return False
+    except OSError:
+        return True  # a full disk must not prevent a resume
+    return True
+
+
+def _take(settings: Settings, record: ResumeRecord) -> ResumeRecord:
+    call = record.call
+    call.started_in, call.launcher, call.pid = settings.run, settings.launcher, os.getpid()
+    _used_folders.add(record.folder)
+    return record
+
+
+def _caveats(evidence: Evidence, call: Call) -> tuple[str, ...]:
+    changed = differences(evidence.advisory, call.evidence.advisory)
+    if evidence.start != call.evidence.start:
+        changed.append("the random initial state (the script sets no fixed seed)")
+    if evidence.folder != call.evidence.folder:
+        changed.append("the output folder (checkpoints stay in the earlier folder)")
+    return (f"this attempt differs from the first in {listed(changed)}",) if changed else ()
+
+
+def _mismatch(evidence: Evidence, records: list[ResumeRecord]) -> str:
+    """Describe the nearest checkpoint that this call might have been expected to load."""
+    nearest = []
+    for record in records:
+        call = record.call
+        names = evidence.differences(call.evidence)
+        is_other_call = any(
+            name.startswith((COMMAND_LINE, CALLERS, LOOP_VARIABLE)) for name in names
+        )
+        if call.checkpoints and not (call.returned_in and is_other_call):
+            nearest.append((len(names), call.checkpoints[0].step, names))
+    if not nearest:
+        return ""
+    _, step, names = min(nearest)
+    return f"it differs from the call that saved at step {step} in {listed(names)}"
+
+
+def _remove_abandoned(evidence: Evidence, records: list[ResumeRecord]) -> None:
+    abandoned = [
         record
         for record in records
-        if record.folder not in _claimed_folders and record.call.returned_in != settings.run
+        if record.call.returned_in is None
+        and record.call.checkpoints
+        and all(
+            record.call.evidence.required.get(name) == found
+            for name, found in evidence.required.items()
+            if name.startswith((COMMAND_LINE, LOOP_VARIABLE))
+        )
     ]
-    position = len(records) - len(unused)
-    earlier = _match(unused, settings.run, arguments, position)
-    if earlier is None:
-        folder = settings.job_folder / f"call-{signature}-{position}-{arguments}"
-        call = Call(signature, arguments, position, started_in=settings.run)
-        record = ResumeRecord(settings.checkpoint_folder, folder, call)
-    else:
-        record = earlier
-        record.call.arguments = arguments
-        record.call.started_in = settings.run
-    _claimed_folders.add(record.folder)
-    record.store()
-    record.remove_leftovers()
-    return record, earlier is not None
-
-
-def _match(
-    records: list[ResumeRecord], run: str, arguments: str, position: int
-) -> ResumeRecord | None:
-    identical = [record for record in records if record.call.arguments == arguments]
-    if identical:
-        return min(identical, key=lambda record: record.call.position)
-    for record in records:
-        if record.call.position != position or record.call.started_in == run:
-            continue
-        # The arguments hold something like a timestamp, or the script skips work that is done.
-        # In both cases an interrupted call continues here, but a call that returned may not.
-        if record.call.returned_in is None:
-            return record
-        record.delete()
-    return None
-
-
-def _hash(text: str) -> str:
-    return hashlib.sha256(text.encode(errors="backslashreplace")).hexdigest()[:10]
+    # Records of one attempt may belong to processes that run side by side.
+    abandoned.sort(key=lambda record: -record.call.checkpoints[0].saved_at_unix_seconds)
+    kept = list(dict.fromkeys(record.call.started_in for record in abandoned))
+    for record in abandoned:
+        if record.call.started_in not in kept[:_ABANDONED_ATTEMPTS_MAX]:
+            record.delete()

@@ -6,9 +6,13 @@ import contextlib
 import hashlib
 import os
 import shutil
+import time
 from pathlib import Path
 
 _SAMPLE_BYTES = 16_384
+NAME_CACHE_SECONDS = 60.0
+"""How long an NFS client remembers that a name is missing. Source: nfs(5), `acdirmax`."""
+_RETRY_SECONDS = 0.5
 
 
 def fingerprint(checkpoint: Path, names: list[str]) -> str | None:
@@ -59,3 +63,19 @@ def relative_to(path: Path, folder: Path) -> Path | None:
     resolved = Path(os.path.realpath(path))
     top = Path(os.path.realpath(folder))
     return resolved.relative_to(top) if resolved.is_relative_to(top) else None
+
+
+def appears(path: Path) -> bool:
+    """Return whether a file or folder that another node has created is visible here."""
+    deadline = time.monotonic() + NAME_CACHE_SECONDS
+    while not path.exists():
+        # Listing a folder makes an NFS client check its cached names.
+        for parent in reversed(path.parents):
+            with contextlib.suppress(OSError):
+                os.listdir(parent)
+        if path.exists():
+            break
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(_RETRY_SECONDS)
+    return True

@@ -8,6 +8,9 @@ CHECKPOINT_FOLDER = "ESNODE_JOB_HOOK_CHECKPOINT"
 JOB_ID = "ESNODE_JOB_HOOK_ID"
 ATTEMPT = "ESNODE_JOB_HOOK_ATTEMPT"
 REQUEST_FILE = "ESNODE_JOB_HOOK_REQUEST"
+REPORT_FOLDER = "ESNODE_JOB_HOOK_REPORTS"
+RESUME_ARGUMENTS = "ESNODE_JOB_HOOK_RESUME_ARGUMENTS"
+"""The arguments that the agent has added to the command, as a JSON list."""
 
 # Set by `esnode instrument` only.
 RUN = "ESNODE_JOB_HOOK_RUN"
@@ -25,6 +28,7 @@ def hook_environment(
     attempt: int | None,
     request_file: str | None,
     python_path: str | None,
+    report_folder: str | None = None,
 ) -> dict[str, str]:
     """Return the variables to add to a job's environment.
 
@@ -42,4 +46,5 @@ def hook_environment(
         JOB_ID: job_id,
         ATTEMPT: "" if attempt is None else str(attempt),
         REQUEST_FILE: request_file or "",
+        REPORT_FOLDER: report_folder or "",
     }

@@ -8,11 +8,16 @@ import re
 STATUS_SCHEMA = "esnode.hook_status/1"
 REQUEST_SCHEMA = "esnode.hook_request/1"
 STEPS_SCHEMA = "esnode.hook_steps/1"
-RESUME_SCHEMA = "esnode.hook_resume/1"
+RESUME_SCHEMA = "esnode.hook_resume/2"
+NOTES_SCHEMA = "esnode.hook_notes/1"
 
 STATE_FOLDER = ".esnode"
 """In the checkpoint folder. Holds one folder per job."""
 STATUS_FILE = "status.json"
+LIGHTNING_FILE = "last.ckpt"
+REPORT_SUFFIX = ".report"
+WARNINGS_MAX = 6
+TEXT_CHARACTERS_MAX = 300
 
 EXIT_CODE = 143
 """The exit code after a requested save: that of a process that SIGTERM ended."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 import inspect
 import os
@@ -10,10 +11,10 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from . import huggingface_state
-from .call_matching import identify
+from . import evidence, huggingface_state, job_notes, older_records, seeds, user_code
+from .hidden_state import hide_state_folder
 from .messages import describe
-from .patching import missing_attribute, model_structure, replaced, version_problem
+from .patching import missing_attribute, replaced, version_problem
 from .responder import Responder, report_unsupported
 from .settings import read_settings
 from .training_call import TrainingCall
@@ -30,9 +31,18 @@ _REQUIRED = (
     "Trainer._get_output_dir",
     "Trainer._load_rng_state",
     "Trainer._save_checkpoint",
+    "Trainer._maybe_log_save_evaluate",
+    "Trainer.get_batch_samples",
     "Trainer.set_initial_training_values",
 )
 _RESUME = "resume_from_checkpoint"
+_DATA = ("train_dataset", "eval_dataset", "data_collator")
+_NOT_SETTINGS = {
+    *_DATA, "args", "model", "model_wrapped", "deepspeed", "state", "control", "callback_handler",
+    "is_in_train", "current_flos", "current_gradient_accumulation_steps", "lr_scheduler",
+    "hub_model_id", "neftune_hook_handle",
+}  # fmt: skip
+"""Attributes of a Trainer that are examined separately, or that only a running call sets."""
 
 
 def patch(module: Any) -> None:
@@ -50,6 +60,7 @@ def patch(module: Any) -> None:
         return run.train(original)
 
     module.Trainer.train = train
+    hide_state_folder()
 
 
 def _attach(
@@ -99,30 +110,92 @@ class _Run:
         self._callback = self._make_callback(module.TrainerCallback)
         self._is_epoch_start = False
         self._first_step = 0
-        identity = _identity(trainer)
+        self._batches: Any = None
+        self._output_dir: str = trainer.args.output_dir
+        self._get_batch_samples = trainer.get_batch_samples
+        began = job_notes.began_unix_seconds(settings) if trainer.is_world_process_zero() else 0.0
+        self._origin = evidence.find_origin(began, trainer.args.output_dir, seeds.process_seed())
         responder = Responder(settings, framework, trainer.args.world_size)
-        responder.before_exit = lambda: huggingface_state.flush_logs(trainer)
-        self._call = TrainingCall(responder, self._write, Path(trainer.args.output_dir))
-        self._call.prepare(identity)
+        responder.before_exit = self._before_exit
+        self._call = TrainingCall(responder, self)
+        self._progress = huggingface_state.Progress(trainer, responder.ranks)
 
     def train(self, original: Callable[..., Any]) -> Any:
         """Run the original method with the hook's callback and checkpoint."""
-        call, trainer = self._call, self._trainer
+        call = self._call
+        call.prepare(self._origin)
         if not call.responder.is_active:
             return original(*self._bound.args, **self._bound.kwargs)
         with contextlib.ExitStack() as stack:
             stack.callback(call.responder.close)
             with call.responder.guard():
                 self._choose_checkpoint()
-                # First, so that no other callback has begun the step when the hook saves.
-                trainer.callback_handler.callbacks.insert(0, self._callback)
-                stack.callback(self._remove_callback)
-                if call.plan.is_finished:
-                    stack.enter_context(huggingface_state.without_epochs(trainer))
+                self._attach(stack)
             output = original(*self._bound.args, **self._bound.kwargs)
             with call.responder.guard():
                 return self._finish(output)
             return output
+
+    def subject(self) -> evidence.Subject:
+        """Return the objects that define the training."""
+        trainer, args = self._trainer, self._trainer.args
+        own = vars(trainer)
+        kind: Any = type(trainer)
+        mentioned = user_code.mentioned_names(kind)
+        settings = {
+            field.name: getattr(args, field.name, None) for field in dataclasses.fields(args)
+        }
+        for name, value in own.items():
+            is_method = inspect.ismethod(value) and value.__self__ is self
+            is_internal = name.startswith("_") and (
+                name not in mentioned or hasattr(type(trainer), name)
+            )
+            if name not in _NOT_SETTINGS and not is_internal and not is_method:
+                settings[f"trainer.{name}"] = value
+        if not own.get("_created_lr_scheduler"):
+            settings["trainer.lr_scheduler"] = own.get("lr_scheduler")
+        settings["the trainer's code"] = type(trainer)
+        settings["the number of ranks"] = args.world_size
+        callbacks = [
+            callback
+            for callback in trainer.callback_handler.callbacks
+            # The integrations hold the sessions of their services.
+            if callback is not self._callback and ".integrations." not in type(callback).__module__
+        ]
+        data = {name: own.get(name) for name in _DATA}
+        state = {
+            name: own[name] for name in mentioned if f"trainer.{name}" in settings and name in own
+        }
+        return evidence.Subject(trainer.model, settings, data, callbacks, args.output_dir, state)
+
+    def older_identity(self) -> tuple[str, str]:
+        """Return the hashes by which esnode 0.6.0 knew the call."""
+        args = self._trainer.args
+        stable = ["transformers", args.max_steps, args.num_train_epochs]
+        variable = [os.path.normpath(args.output_dir), args.learning_rate, args.seed]
+        return older_records.identify(self._trainer.model, stable, variable)
+
+    def write(self, folder: Path) -> Path:
+        """Save a checkpoint outside the script's own, and outside their rotation."""
+        trainer = self._trainer
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(replaced(trainer, _get_output_dir=lambda trial=None: str(folder)))
+            # Without a strategy, Trainer skips a barrier that a rank with a full disk would miss.
+            plain = {"save_only_model": False, "push_to_hub": False, "save_strategy": "no"}
+            stack.enter_context(replaced(trainer.args, **plain))
+            best = trainer.state.best_model_checkpoint  # the save may point it into `folder`
+            stack.enter_context(replaced(trainer.state, best_model_checkpoint=best))
+            trainer._save_checkpoint(trainer.model_wrapped, None)
+        return folder / f"checkpoint-{trainer.state.global_step}"
+
+    def details(self) -> dict[str, Any]:
+        """Return what Trainer's checkpoint leaves out."""
+        return {**self._progress.details(), "is_epoch_start": self._is_epoch_start}
+
+    def best_checkpoint(self) -> str | None:
+        """Return the path of the checkpoint with the best metric."""
+        best: str | None = self._trainer.state.best_model_checkpoint
+        return best
 
     def _choose_checkpoint(self) -> None:
         arguments = self._bound.arguments
@@ -132,27 +205,55 @@ class _Run:
             output_dir = self._trainer.args.output_dir
             arguments[_RESUME] = huggingface_state.avoid_partial(arguments[_RESUME], output_dir)
 
+    def _attach(self, stack: contextlib.ExitStack) -> None:
+        call, trainer = self._call, self._trainer
+        if earlier := (call.plan.folders or {}).get("output"):
+            is_moved = earlier != call.stored_path(self._output_dir)
+            if is_moved and os.path.isdir(call.present_path(earlier)):
+                self._output_dir = call.present_path(earlier)
+                stack.enter_context(
+                    replaced(trainer, _get_output_dir=lambda trial=None: self._output_dir)
+                )
+        call.keep_folders({"output": call.stored_path(self._output_dir)})
+        stack.enter_context(replaced(trainer, get_batch_samples=self._keep_batches))
+        stack.enter_context(self._progress.following(call.plan.details))
+        # First, so that no other callback has begun the step when the hook saves.
+        trainer.callback_handler.callbacks.insert(0, self._callback)
+        stack.callback(self._remove_callback)
+        if call.resume_path is not None:
+            stack.enter_context(huggingface_state.without_first_evaluation(trainer))
+        if call.plan.is_finished:
+            stack.enter_context(huggingface_state.only_loading(trainer))
+
+    def _keep_batches(self, *arguments: Any, **keywords: Any) -> Any:
+        result = self._get_batch_samples(*arguments, **keywords)
+        self._batches = result[0]
+        return result
+
     def _finish(self, output: Any) -> Any:
         call, trainer = self._call, self._trainer
         if call.plan.is_finished:
             trainer._load_rng_state(str(call.resume_path))
             call.has_unsaved_work = False
+            call.check_state()
             output = type(output)(*call.plan.result)
-        elif trainer.args.load_best_model_at_end:
+        elif trainer.args.load_best_model_at_end or self._origin.is_repeated:
+            # The next iteration may overwrite the script's own last checkpoint.
             call.has_unsaved_work = True
+        self._batches = None
         is_finished = call.plan.is_finished or huggingface_state.is_finished(trainer)
         call.finish(trainer.state.global_step, is_finished=is_finished, result=list(output))
         return output
 
-    def _write(self, folder: Path) -> Path:
-        trainer = self._trainer
-        with contextlib.ExitStack() as stack:
-            stack.enter_context(replaced(trainer, _get_output_dir=lambda trial=None: str(folder)))
-            stack.enter_context(replaced(trainer.args, save_only_model=False, push_to_hub=False))
-            best = trainer.state.best_model_checkpoint  # the save may point it into `folder`
-            stack.enter_context(replaced(trainer.state, best_model_checkpoint=best))
-            trainer._save_checkpoint(trainer.model_wrapped, None)
-        return folder / f"checkpoint-{trainer.state.global_step}"
+    def _before_exit(self) -> None:
+        self._check_batch()
+        huggingface_state.flush_logs(self._trainer)
+
+    def _check_batch(self) -> None:
+        if self._call.wants_batch and self._batches:
+            is_known = (self._call.plan.details or {}).get("is_epoch_start", False)
+            has_old_workers = self._trainer.args.dataloader_persistent_workers
+            self._call.check_batch(self._batches, is_order_known=is_known and not has_old_workers)
 
     def _make_callback(self, base: type) -> Any:
         def forward(handler: Callable[[], None]) -> Callable[..., None]:
@@ -179,19 +280,33 @@ class _Run:
 
     def _on_train_begin(self) -> None:
         if self._call.resume_path is not None:
-            huggingface_state.complete_resume(self._trainer)
+            huggingface_state.complete_resume(self._trainer, self._output_dir)
+        self._progress.restore()
         self._first_step = self._trainer.state.global_step
         self._call.start(self._first_step, has_resumed=self._first_step > 0)
 
     def _on_epoch_begin(self) -> None:
+        self._progress.begin_epoch()
+        self._require_own_checkpoint()
         self._is_epoch_start = True
+        if (self._call.plan.details or {}).get("is_epoch_start"):
+            self._call.check_state()
         self._call.between_steps(self._trainer.state.global_step)
 
     def _on_step_begin(self) -> None:
+        is_epoch_start, self._is_epoch_start = self._is_epoch_start, False
+        self._call.check_state()
+        self._check_batch()
         # Starting an epoch draws random numbers, which a resume from here would draw again.
-        if not self._is_epoch_start:
+        if not is_epoch_start:
+            self._require_own_checkpoint()
             self._call.between_steps(self._trainer.state.global_step)
-        self._is_epoch_start = False
+            self._check_batch()
+        self._batches = None
+
+    def _require_own_checkpoint(self) -> None:
+        """The script's checkpoint of this step lacks what the data loader has drawn since."""
+        self._call.has_unsaved_work = self._trainer.state.global_step > self._first_step
 
     def _on_step_end(self) -> None:
         self._call.has_unsaved_work = True
@@ -206,10 +321,3 @@ class _Run:
         if not trainer.args.save_only_model:
             step = trainer.state.global_step
             self._call.script_saved(Path(trainer._get_output_dir(None), f"checkpoint-{step}"), step)
-
-
-def _identity(trainer: Any) -> tuple[str, str]:
-    args = trainer.args
-    stable = ["transformers", args.max_steps, args.num_train_epochs]
-    variable = [os.path.normpath(args.output_dir), args.learning_rate, args.seed]
-    return identify([*stable, *model_structure(trainer.model)], variable)

@@ -2,32 +2,148 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import os
 import re
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from .patching import replaced
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from contextlib import AbstractContextManager
+
+    from .ranks import Ranks
 
 _LAST_FILE = "trainer_state.json"
 """Trainer writes this file of a checkpoint last."""
 
 
-def without_epochs(trainer: Any) -> AbstractContextManager[None]:
+class Progress:
+    """The loss sums and the position in a stream, which Trainer's checkpoint leaves out."""
+
+    def __init__(self, trainer: Any, ranks: Ranks) -> None:
+        self._trainer = trainer
+        self._ranks = ranks
+        self._saved: dict[str, Any] = {}
+        self._loss: Any = None
+        """The tensor in which Trainer sums the loss between two logs."""
+        self._missing_loss = 0.0
+        self._began = time.monotonic()
+        self._epoch = -1
+        self._epoch_first_step = 0
+
+    @contextlib.contextmanager
+    def following(self, saved: dict[str, Any] | None) -> Iterator[None]:
+        """Follow one call of `train()`, which resumes with these details."""
+        trainer = self._trainer
+        self._saved = saved or {}
+        self._began -= self._saved.get("seconds", 0.0)
+        wrappers: dict[str, Any] = {"_maybe_log_save_evaluate": self._log}
+        if self._saved:
+            wrappers.update(_init_training_state=self._position, _finalize_training=self._finalize)
+        methods = {
+            name: functools.partial(wrapper, getattr(trainer, name))
+            for name, wrapper in wrappers.items()
+            if hasattr(trainer, name)  # older versions have one long method
+        }
+        with replaced(trainer, **methods):
+            yield
+
+    def details(self) -> dict[str, Any]:
+        """Return the state to save. Called on all ranks."""
+        trainer = self._trainer
+        return {
+            "losses": self._ranks.gather(0.0 if self._loss is None else self._loss.item()),
+            "total_loss": trainer._total_loss_scalar,
+            "logged_step": trainer._globalstep_last_logged,
+            "seconds": time.monotonic() - self._began,
+            "epoch": self._epoch,
+            "epoch_first_step": self._epoch_first_step,
+        }
+
+    def restore(self) -> None:
+        """Call this when training begins."""
+        trainer, saved = self._trainer, self._saved
+        if not saved:
+            return
+        trainer._total_loss_scalar = saved["total_loss"]
+        trainer._globalstep_last_logged = saved["logged_step"]
+        if hasattr(trainer, "_initial_global_step"):
+            trainer._initial_global_step = 0
+        if hasattr(trainer, "_tr_loss"):
+            trainer._tr_loss += saved["losses"][self._ranks.rank]
+        else:
+            self._missing_loss = saved["losses"][self._ranks.rank]
+
+    def begin_epoch(self) -> None:
+        """Count the passes over the data."""
+        if self._epoch < 0 and self._saved:
+            self._epoch = self._saved["epoch"]
+            self._epoch_first_step = self._saved["epoch_first_step"]
+        else:
+            self._epoch += 1
+            self._epoch_first_step = self._trainer.state.global_step
+
+    def _log(self, original: Any, loss: Any, *arguments: Any, **keywords: Any) -> Any:
+        if self._missing_loss:
+            loss += self._missing_loss
+            self._missing_loss = 0.0
+        self._loss = loss
+        return original(loss, *arguments, **keywords)
+
+    def _position(self, original: Any, *arguments: Any, **keywords: Any) -> Any:
+        """Trainer would skip all trained batches in the first pass over a stream."""
+        position = original(*arguments, **keywords)
+        trainer = self._trainer
+        if hasattr(trainer.train_dataset, "__len__") or trainer.args.ignore_data_skip:
+            return position
+        steps = trainer.state.global_step - self._saved["epoch_first_step"]
+        return self._saved["epoch"], steps * trainer.args.gradient_accumulation_steps
+
+    def _finalize(self, original: Any, trial: Any, samples_count: int, start_time: float) -> Any:
+        """The reported speed counts the steps of all attempts, so it must count their time."""
+        return original(trial, samples_count, start_time - self._saved["seconds"])
+
+
+def without_first_evaluation(trainer: Any) -> AbstractContextManager[None]:
+    """Keep `eval_on_start` from evaluating again after a resume."""
+    original = trainer._evaluate
+
+    def evaluate(*arguments: Any, **keywords: Any) -> Any:
+        return None if keywords.get("skip_scheduler") else original(*arguments, **keywords)
+
+    return replaced(trainer, _evaluate=evaluate)
+
+
+def only_loading(trainer: Any) -> AbstractContextManager[None]:
     """Make `train()` load its checkpoint and return.
 
-    Trainer would otherwise run one more step after `max_steps`, or ignore an early stop.
+    Trainer would otherwise run one more step after `max_steps`, or ignore an early stop. It would
+    also load and delete checkpoints in its output folder, which a later call may have written.
     """
     original = trainer.set_initial_training_values
+    log = trainer.log
 
     def initial_values(*arguments: Any, **keywords: Any) -> tuple[Any, ...]:
         _epochs_count, *others = original(*arguments, **keywords)
         return (0, *others)
 
-    return replaced(trainer, set_initial_training_values=initial_values)
+    def log_once(logs: dict[str, Any], *arguments: Any, **keywords: Any) -> None:
+        history = trainer.state.log_history
+        if not (history and "train_runtime" in history[-1]):
+            log(logs, *arguments, **keywords)
+
+    return replaced(
+        trainer,
+        set_initial_training_values=initial_values,
+        log=log_once,
+        _load_best_model=lambda: None,
+        _get_output_dir=lambda trial=None: os.devnull,
+    )
 
 
 def is_finished(trainer: Any) -> bool:
@@ -41,7 +157,7 @@ def is_finished(trainer: Any) -> bool:
     )
 
 
-def complete_resume(trainer: Any) -> None:
+def complete_resume(trainer: Any, output_dir: str) -> None:
     """Restore what Trainer's resume leaves out, or takes from the previous node."""
     state = trainer.state
     if not trainer.args.restore_callback_states_from_checkpoint:
@@ -50,8 +166,13 @@ def complete_resume(trainer: Any) -> None:
             if isinstance(stored, dict):
                 vars(callback).update(stored.get("attributes", {}))
     best_step = getattr(state, "best_global_step", None)
-    if best_step and not os.path.isdir(state.best_model_checkpoint or ""):
-        best = os.path.join(trainer.args.output_dir, f"checkpoint-{best_step}")
+    name = (
+        f"checkpoint-{best_step}"
+        if best_step
+        else os.path.basename(state.best_model_checkpoint or "")
+    )
+    if name:
+        best = os.path.join(output_dir, name)
         state.best_model_checkpoint = best if os.path.isdir(best) else None
 
 

@@ -8,12 +8,12 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from . import environment, formats, launcher_link
+from . import cleanup, environment, formats
 from .files import read_document
 from .job_identity import JobIdentity, UsageError, job_identity
 from .messages import log
-from .settings import job_folder
-from .supervision import Supervisor
+from .settings import job_folder, read_settings
+from .supervision import REQUEST_FILE, Supervisor
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -44,7 +44,6 @@ def run_command(
     try:
         temporary = tempfile.TemporaryDirectory(prefix="esnode-instrument-")
         folder = Path(temporary.name)
-        (folder / launcher_link.LOCK_FILE).touch()
         hook_folder = provide_hook(folder)
     except OSError as error:
         message = f"Cannot write a temporary folder: {error}. Set TMPDIR to a writable folder."
@@ -59,7 +58,10 @@ def run_command(
             reason = getattr(error, "strerror", None) or error
             log(f"Cannot run {command[0]!r}: {reason}. Check the command after `--`.")
             return _EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else _EXIT_NOT_EXECUTABLE
-        return supervisor.wait(child)
+        exit_code = supervisor.wait(child)
+        if exit_code == 0 and (settings := read_settings(variables)):
+            cleanup.after_success(settings, is_whole_job="SLURM_JOB_ID" not in variables)
+        return exit_code
 
 
 def _usable_folder(checkpoint: str) -> Path:
@@ -99,8 +101,9 @@ def _variables(
             checkpoint_folder=str(checkpoint_folder),
             job_id=identity.job_id,
             attempt=identity.attempt or _next_attempt(checkpoint_folder, identity.job_id),
-            request_file=str(folder / launcher_link.REQUEST_FILE),
+            request_file=str(folder / REQUEST_FILE),
             python_path=os.environ.get("PYTHONPATH"),
+            report_folder=str(folder),
         ),
         environment.RUN: identity.run or os.urandom(8).hex(),
         environment.LAUNCHER_FOLDER: str(folder),

@@ -14,15 +14,17 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from .call_matching import identify
-from .formats import EXIT_CODE
+from . import evidence, job_notes, lightning_run, older_records, seeds
+from .digest import Digester, optimizer_settings
+from .formats import EXIT_CODE, LIGHTNING_FILE
 from .leaving import leave
-from .lightning_data import continue_epoch
+from .lightning_data import DataPosition
 from .messages import describe
-from .patching import missing_attribute, model_structure, replaced, version_problem
+from .patching import missing_attribute, replaced, version_problem
 from .responder import Responder, report_unsupported
 from .settings import read_settings
 from .training_call import TrainingCall
+from .volatile import Volatile
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -36,8 +38,19 @@ _REQUIRED = (
     "Trainer._run_stage",
     "Trainer.save_checkpoint",
     "_CheckpointConnector._restore_modules_and_callbacks",
+    "_CheckpointConnector.restore_callbacks",
+    "_CheckpointConnector.restore_training_state",
     "_TrainingEpochLoop.advance",
+    "call._call_setup_hook",
 )
+_SETTINGS = (
+    "max_steps", "max_epochs", "min_steps", "min_epochs", "accumulate_grad_batches", "precision",
+    "gradient_clip_val", "gradient_clip_algorithm", "limit_train_batches", "limit_val_batches",
+    "val_check_interval", "check_val_every_n_epoch", "overfit_batches", "world_size",
+    "reload_dataloaders_every_n_epochs",
+)  # fmt: skip
+_ORIGIN = "_esnode_origin"
+"""An attribute of the trainer, which takes it along into spawned ranks."""
 
 _fits: dict[int, _Fit] = {}
 """The running calls of `fit()`, by the id of their trainer."""
@@ -59,8 +72,15 @@ def patch(module: Any) -> None:
     _wrap(module.Trainer, "_run_stage", _run_stage)
     _wrap(module.Trainer, "save_checkpoint", _save_checkpoint)
     _wrap(module._TrainingEpochLoop, "advance", _advance)
-    restore = functools.partial(_restore, framework)
-    _wrap(module._CheckpointConnector, "_restore_modules_and_callbacks", restore)
+    _wrap(module.call, "_call_setup_hook", functools.partial(_set_up, framework))
+    _wrap(module._CheckpointConnector, "_restore_modules_and_callbacks", _restore)
+    _wrap(module._CheckpointConnector, "restore_callbacks", _restore_callbacks)
+    _wrap(module._CheckpointConnector, "restore_training_state", _restore_training_state)
+    fetcher = sys.modules[
+        f"{module.__name__.rsplit('.', 2)[0]}.loops.fetchers"
+    ]._PrefetchDataFetcher
+    _wrap(fetcher, "__iter__", _start_pass)
+    _wrap(fetcher, "__next__", _fetch)
 
 
 def _version(package: str) -> str:
@@ -69,7 +89,7 @@ def _version(package: str) -> str:
     return version if isinstance(version, str) else "unknown"
 
 
-def _wrap(owner: type, name: str, wrapper: Callable[..., Any]) -> None:
+def _wrap(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
     original = getattr(owner, name)
 
     @functools.wraps(original)
@@ -85,6 +105,13 @@ def _fit(
     settings = read_settings()
     if settings is not None and problem is not None:
         report_unsupported(settings, framework, problem)
+    elif settings is not None:
+        try:
+            began = job_notes.began_unix_seconds(settings)
+            folder = lightning_run.chosen_folder(trainer)
+            vars(trainer)[_ORIGIN] = evidence.find_origin(began, folder, seeds.process_seed())
+        except Exception as error:
+            vars(trainer)[_ORIGIN] = describe(error)
     try:
         return original(trainer, *arguments, **keywords)
     except Exception as error:
@@ -93,6 +120,8 @@ def _fit(
         if settings is not None and is_spawned_exit and exit_code == EXIT_CODE:
             leave()
         raise
+    finally:
+        vars(trainer).pop(_ORIGIN, None)
 
 
 def _run(original: Any, trainer: Any, arguments: Any, keywords: Any) -> Any:
@@ -104,20 +133,76 @@ def _run(original: Any, trainer: Any, arguments: Any, keywords: Any) -> Any:
             _fits.pop(id(trainer)).call.responder.close()
 
 
-def _restore(framework: str, original: Any, connector: Any, arguments: Any, keywords: Any) -> Any:
-    """Choose the checkpoint. This is the first moment at which the ranks are connected."""
-    trainer = connector.trainer
+def _set_up(framework: str, original: Any, trainer: Any, arguments: Any, keywords: Any) -> Any:
+    """Find the call's record. The ranks are connected, and no logger has chosen its folder yet."""
     settings = read_settings()
-    if settings is None or trainer.state.fn != "fit" or id(trainer) in _fits:
-        return original(connector, *arguments, **keywords)
+    origin = vars(trainer).get(_ORIGIN)
+    if settings is None or origin is None or trainer.state.fn != "fit" or id(trainer) in _fits:
+        return original(trainer, *arguments, **keywords)
     try:
-        bound = inspect.signature(original).bind(connector, *arguments, **keywords)
+        if isinstance(origin, str):
+            raise RuntimeError(origin)
         fit = _fits[id(trainer)] = _Fit(trainer, settings, framework)
-        fit.choose_checkpoint(bound)
     except Exception as error:
         report_unsupported(settings, framework, describe(error))
-        return original(connector, *arguments, **keywords)
-    return original(*bound.args, **bound.kwargs)
+    else:
+        fit.prepare(origin)
+    return original(trainer, *arguments, **keywords)
+
+
+def _starting_fit(trainer: Any) -> _Fit | None:
+    fit = _fits.get(id(trainer))
+    return fit if fit is not None and not fit.is_set_up else None
+
+
+def _restore(original: Any, connector: Any, arguments: Any, keywords: Any) -> Any:
+    if fit := _starting_fit(connector.trainer):
+        with fit.call.responder.guard():
+            bound = inspect.signature(original).bind(connector, *arguments, **keywords)
+            fit.choose_checkpoint(bound)
+            arguments, keywords = bound.args[1:], bound.kwargs
+    return original(connector, *arguments, **keywords)
+
+
+def _restore_callbacks(original: Any, connector: Any, arguments: Any, keywords: Any) -> Any:
+    fit = _starting_fit(connector.trainer)
+    if fit is not None and fit.call.resume_path is not None:
+        with fit.call.responder.guard():
+            lightning_run.keep_best_scores(
+                connector.trainer, fit.call, connector._loaded_checkpoint
+            )
+    return original(connector, *arguments, **keywords)
+
+
+def _restore_training_state(original: Any, connector: Any, arguments: Any, keywords: Any) -> Any:
+    if fit := _starting_fit(connector.trainer):
+        fit.is_set_up = True
+        with fit.call.responder.guard():
+            found = {
+                "optimizer settings": list(map(optimizer_settings, connector.trainer.optimizers))
+            }
+            fit.call.confirm("optimizers", found, can_start_over=False)
+    return original(connector, *arguments, **keywords)
+
+
+def _fit_of(fetcher: Any) -> _Fit | None:
+    return next((fit for fit in _fits.values() if fit.reads_from(fetcher)), None)
+
+
+def _start_pass(original: Any, fetcher: Any, arguments: Any, keywords: Any) -> Any:
+    if fit := _fit_of(fetcher):
+        with fit.call.responder.guard():
+            fit.position.before_iterator()
+    return original(fetcher, *arguments, **keywords)
+
+
+def _fetch(original: Any, fetcher: Any, arguments: Any, keywords: Any) -> Any:
+    batch = original(fetcher, *arguments, **keywords)
+    fit = _fit_of(fetcher)
+    if fit is not None and fit.call.wants_batch and not fit.is_replaying:
+        with fit.call.responder.guard():
+            fit.call.check_batch(batch[0], is_order_known=False)
+    return batch
 
 
 def _run_stage(original: Any, trainer: Any, arguments: Any, keywords: Any) -> Any:
@@ -156,46 +241,138 @@ class _Fit:
 
     def __init__(self, trainer: Any, settings: Settings, framework: str) -> None:
         self._trainer = trainer
-        self._has_checkpoint = False
+        self._folder = lightning_run.chosen_folder(trainer)
+        self._script_checkpoint: Any = None
         self._first_step = 0
         self._polled_step: int | None = None
+        self._saved: dict[str, Any] | None = None
+        """This rank's state in the hook's checkpoint; None for a checkpoint of the script."""
+        self.is_set_up = False
         self.is_training = False
         """False while a tuner runs the training loop, before the real training."""
         self.is_saving = False
-        stable = ["lightning", trainer.max_steps, trainer.max_epochs]
-        structure = model_structure(trainer.lightning_module)
-        identity = identify([*stable, *structure], [os.path.normpath(trainer.default_root_dir)])
+        self.is_replaying = False
+        self.position = DataPosition(trainer)
         responder = Responder(settings, framework, trainer.world_size)
-        responder.before_exit = self._flush_logs
-        self.call = TrainingCall(responder, self._write)
-        self.call.prepare(identity)
+        responder.before_exit = self._before_exit
+        self.call = TrainingCall(responder, self)
+
+    def subject(self) -> evidence.Subject:
+        """Return the objects that define the training."""
+        trainer = self._trainer
+        settings = {name: getattr(trainer, name, None) for name in _SETTINGS}
+        sources = {
+            "train_dataloaders": trainer.fit_loop._data_source.instance,
+            "val_dataloaders": trainer.fit_loop.epoch_loop.val_loop._data_source.instance,
+        }
+        model = trainer.lightning_module
+        data = {name: source for name, source in sources.items() if source is not model}
+        if trainer.datamodule is not None:
+            attributes = Digester(Volatile()).attributes(trainer.datamodule)
+            data = {f"datamodule.{name}": value for name, value in attributes.items()}
+            data["the datamodule's code"] = type(trainer.datamodule)
+        return evidence.Subject(model, settings, data, trainer.callbacks, self._folder)
+
+    def older_identity(self) -> tuple[str, str]:
+        """Return the hashes by which esnode 0.6.0 knew the call."""
+        trainer = self._trainer
+        stable = ["lightning", trainer.max_steps, trainer.max_epochs]
+        variable = [os.path.normpath(trainer.default_root_dir)]
+        return older_records.identify(trainer.lightning_module, stable, variable)
+
+    def write(self, folder: Path) -> Path:
+        """Save Lightning's checkpoint, and beside it what each rank needs for an exact resume."""
+        trainer, strategy = self._trainer, self._trainer.strategy
+        state = {"data": self.position.state(), "metrics": lightning_run.metrics_state(trainer)}
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(replaced(self, is_saving=True))
+            # A rank with a full disk would miss the barrier. The hook waits for all ranks anyway.
+            stack.enter_context(replaced(strategy, barrier=lambda *_, **__: None))
+            if (writer := self._asynchronous_writer()) is not None:
+                stack.enter_context(replaced(strategy, _checkpoint_io=writer.checkpoint_io))
+            trainer.save_checkpoint(str(folder / LIGHTNING_FILE), weights_only=False)
+        sys.modules["torch"].save(state, self._state_file(folder))
+        return folder
+
+    def details(self) -> dict[str, Any]:
+        """Return what a resume needs from any checkpoint of this call."""
+        try:
+            rows = lightning_run.csv_rows(self._trainer)
+        except OSError:
+            rows = []
+        return {"csv_rows": rows, "metrics": lightning_run.unsaved_metrics(self._trainer)}
+
+    def best_checkpoint(self) -> str | None:
+        """Return the path of the checkpoint with the best monitored score."""
+        callback = self._trainer.checkpoint_callback
+        return str(callback.best_model_path) if getattr(callback, "monitor", None) else None
+
+    def reads_from(self, fetcher: Any) -> bool:
+        """Return whether a fetcher delivers this call's training batches."""
+        return self.is_training and fetcher is self._trainer.fit_loop._data_fetcher
+
+    def prepare(self, origin: evidence.Origin) -> None:
+        """Find the call's checkpoint, and return to the folders of its run."""
+        call, trainer = self.call, self._trainer
+        call.prepare(origin)
+        if call.responder.is_active:
+            with call.responder.guard():
+                lightning_run.continue_loggers(trainer, call)
+                lightning_run.allow_own_configuration(trainer, call)
+                if trainer.is_global_zero:
+                    call.keep_folders({"loggers": lightning_run.describe_loggers(trainer, call)})
 
     def choose_checkpoint(self, bound: inspect.BoundArguments) -> None:
         """Replace the script's checkpoint by the call's own, if it has one."""
-        if self.call.resume_path is not None:
-            bound.arguments["checkpoint_path"] = str(self.call.resume_path)
-            if "weights_only" in bound.signature.parameters:
-                # The job wrote the file, and its hyperparameters may be objects of any class.
-                bound.arguments["weights_only"] = False
-        self._has_checkpoint = bool(bound.arguments.get("checkpoint_path"))
+        call = self.call
+        self._script_checkpoint = bound.arguments.get("checkpoint_path")
+        # The script's `setup()` has now built the data sets, and perhaps layers.
+        subject = self.subject()
+        call.confirm("setup", {**subject.data, "the model": subject.model}, can_start_over=True)
+        path = call.resume_path
+        if path is None:
+            if call.plan.has_run_before and not self._script_checkpoint:
+                lightning_run.truncate_csv(self._trainer, [0] * len(self._trainer.loggers))
+            return
+        if self._state_file(path).is_file():
+            load = sys.modules["torch"].load
+            self._saved = load(self._state_file(path), map_location="cpu", weights_only=False)
+            path = path / LIGHTNING_FILE
+        bound.arguments["checkpoint_path"] = str(path)
+        if "weights_only" in bound.signature.parameters:
+            # The job wrote the file, and its hyperparameters may be objects of any class.
+            bound.arguments["weights_only"] = False
+        lightning_run.truncate_csv(self._trainer, call.plan.details.get("csv_rows", []))
 
     def start(self) -> None:
         """Begin training, after Lightning has restored its loops."""
+        call, trainer = self.call, self._trainer
         self.is_training = True
-        self._first_step = self._trainer.global_step
-        if self.call.plan.is_finished:
-            self._trainer.should_stop = True
-        self.call.start(self._first_step, has_resumed=self._has_checkpoint)
+        self._first_step = trainer.global_step
+        if call.plan.is_finished:
+            trainer.should_stop = True
+        has_resumed = bool(call.resume_path or self._script_checkpoint)
+        call.start(self._first_step, has_resumed=has_resumed)
+        if call.resume_path is None:
+            return
+        # `ModelCheckpoint` would never delete the checkpoint from which training resumed.
+        trainer._checkpoint_connector._ckpt_path = self._script_checkpoint
+        if self._saved is None:
+            call.inexact("Lightning's own checkpoint holds no state of random number generators")
+        elif not call.plan.is_finished and (names := call.plan.details["metrics"]):
+            call.inexact(f"for one epoch, {evidence.listed(names)} missed the batches before it")
 
     def before_batch(self) -> None:
         """Answer a request, unless gradients have accumulated, which no checkpoint holds."""
+        loop = self._trainer.fit_loop.epoch_loop
+        if self._polled_step is None and loop.restarting and self.call.resume_path is not None:
+            self._continue_epoch()
+        elif loop.batch_progress.current.ready == 0:
+            self.position.before_first_batch()
         step = self._trainer.global_step
         if step == self._polled_step:
             return
-        is_restarting = self._polled_step is None and self._trainer.fit_loop.epoch_loop.restarting
         self._polled_step = step
-        if is_restarting and self.call.resume_path is not None:
-            continue_epoch(self._trainer)
         self.call.has_unsaved_work = step > self._first_step
         self.call.between_steps(step)
 
@@ -206,33 +383,46 @@ class _Fit:
 
     def finish(self) -> None:
         """Save the end of training."""
-        trainer = self._trainer
-        stoppers = trainer.early_stopping_callbacks
-        has_converged = any(stopper.wait_count >= stopper.patience for stopper in stoppers)
-        is_finished = self.call.plan.is_finished or has_converged or not trainer.should_stop
+        call, trainer = self.call, self._trainer
+        if call.plan.is_finished and self._saved is not None:
+            self.position.restore_generators(self._saved["data"])
+            lightning_run.restore_metrics(trainer, self._saved["metrics"])
+            call.check_state()
+        has_converged = any(
+            stopper.stopped_epoch or stopper.wait_count >= stopper.patience
+            for stopper in trainer.early_stopping_callbacks
+        )
+        is_finished = call.plan.is_finished or has_converged or not trainer.should_stop
         # Saved even after the script's last save, because `on_train_end` may change the weights.
-        self.call.has_unsaved_work = not self.call.plan.is_finished
-        self.call.finish(trainer.global_step, is_finished=is_finished)
+        call.has_unsaved_work = not call.plan.is_finished
+        self.is_training = False
+        call.finish(trainer.global_step, is_finished=is_finished)
 
-    def _write(self, folder: Path) -> Path:
-        path = folder / "last.ckpt"
-        with contextlib.ExitStack() as stack:
-            stack.enter_context(replaced(self, is_saving=True))
-            writer = self._asynchronous_writer()
-            if writer is not None:
-                strategy = self._trainer.strategy
-                stack.enter_context(replaced(strategy, _checkpoint_io=writer.checkpoint_io))
-            self._trainer.save_checkpoint(str(path), weights_only=False)
-        return path
+    def _continue_epoch(self) -> None:
+        with replaced(self, is_replaying=True):
+            self.position.continue_epoch(self._saved and self._saved["data"])
+        if self._saved is not None:
+            # The hook saved between two batches, so no validation is pending or to be skipped.
+            self._trainer.fit_loop.epoch_loop.restarting = False
+            lightning_run.restore_metrics(self._trainer, self._saved["metrics"])
+        self.call.check_state()
+
+    def _state_file(self, folder: Path) -> Path:
+        return folder / f"rank-{self.call.responder.ranks.rank}.pt"
 
     def _asynchronous_writer(self) -> Any:
         writer = getattr(self._trainer.strategy, "_checkpoint_io", None)
         names = (kind.__name__ for kind in type(writer).__mro__)
         return writer if "AsyncCheckpointIO" in names else None
 
-    def _flush_logs(self) -> None:
+    def _before_exit(self) -> None:
         for logger in self._trainer.loggers:
             logger.save()
             flush = getattr(getattr(logger, "_experiment", None), "flush", None)
             if flush is not None:
                 flush()
+        if self.is_training and self.call.wants_batch and self.call.has_saved:
+            with replaced(self, is_replaying=True):
+                batch = self.position.peek()
+            if batch is not None:
+                self.call.check_batch(batch[0])

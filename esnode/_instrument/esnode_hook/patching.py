@@ -40,8 +40,3 @@ def missing_attribute(module: Any, paths: tuple[str, ...]) -> str | None:
         if value is None:
             return path
     return None
-
-
-def model_structure(model: Any) -> list[str]:
-    """Return names that identify a model's architecture."""
-    return [type(model).__qualname__, *(name for name, _ in model.named_parameters())]

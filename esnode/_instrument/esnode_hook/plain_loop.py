@@ -42,7 +42,7 @@ def _attach() -> _Loop | None:
     if settings is None:
         return None
     try:
-        responder = Responder(settings, _FRAMEWORK, distributed_size())
+        responder = Responder(settings, _FRAMEWORK, distributed_size(), is_framework=False)
     except Exception as error:
         report_unsupported(settings, _FRAMEWORK, describe(error))
         return None

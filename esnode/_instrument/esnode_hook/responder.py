@@ -7,10 +7,10 @@ import os
 import time
 from typing import TYPE_CHECKING
 
-from .launcher_link import TrainingLock, mark_exited
+from . import process_reports
 from .leaving import leave
 from .messages import describe, log
-from .ranks import Ranks, join_ranks
+from .ranks import Ranks, RanksLost, connect_ranks, decline
 from .request_file import Request, read_request
 from .status_file import StatusFile
 
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
     from .settings import Settings
 
+_POLL_SECONDS = 0.02
+
 
 class SaveFailed(Exception):
     """A save failed on at least one rank. Raised on all ranks."""
@@ -26,29 +28,35 @@ class SaveFailed(Exception):
 
 def report_unsupported(settings: Settings, framework: str, reason: str) -> None:
     """Say that the hook stands aside, where the ranks are not connected."""
+    decline()
     ranks = (os.environ.get(name, "0") for name in ("RANK", "LOCAL_RANK", "SLURM_PROCID"))
     if all(rank == "0" for rank in ranks):
         log(f"the training hook stands aside: {reason}")
-        StatusFile(settings, framework, is_writer=True).update(state="unsupported", reason=reason)
+        status = StatusFile(settings, framework, is_first_rank=True)
+        status.update(state="unsupported", reason=reason)
 
 
 class Responder:
     """Polls the request file, and reports progress in the status file."""
 
-    def __init__(self, settings: Settings, framework: str, ranks_count: int) -> None:
+    def __init__(
+        self, settings: Settings, framework: str, ranks_count: int, *, is_framework: bool = True
+    ) -> None:
         self.settings = settings
-        self.ranks: Ranks = join_ranks(ranks_count)
-        self.status = StatusFile(settings, framework, is_writer=self.ranks.is_first)
+        self.ranks: Ranks = connect_ranks(ranks_count)
+        self.status = StatusFile(settings, framework, is_first_rank=self.ranks.is_first)
         self.is_active = True
         self.before_exit: Callable[[], None] = lambda: None
-        self._lock = TrainingLock(settings.launcher_folder)
-        self._handled_ids: set[str] = set()
+        with self.guard():
+            self.ranks.join(is_start_collective=is_framework)
 
     @contextlib.contextmanager
     def guard(self) -> Iterator[None]:
         """Turn an error of the hook into standing aside, so that training continues."""
         try:
             yield
+        except RanksLost as error:
+            self.stand_aside(str(error))
         except Exception as error:
             self.stand_aside(describe(error))
 
@@ -60,7 +68,6 @@ class Responder:
 
     def start(self, step: int, *, has_resumed: bool, saved_at_unix_seconds: float | None) -> None:
         """Report that training starts, or resumes from a checkpoint of that time, at `step`."""
-        self._skip_answered_request()
         self.status.step = step
         if has_resumed:
             self.status.fields.update(
@@ -69,9 +76,11 @@ class Responder:
             self._log(f"resumed at step {step}")
         elif self.status.fields["saved_step"] is not None:
             self.status.fields["saved_step"] = step  # the end of the previous run was saved
-        self._lock.acquire()
         self.status.update(state="training")
         self.status.follow_steps()
+        # A shell script may have continued with its next command, although the job is stopping.
+        if any(self.ranks.gather(self._is_job_stopping())):
+            self._exit()
 
     def poll(self, step: int, save: Callable[[], object]) -> None:
         """Call `save` if the ranks agree that it is requested. May end the process."""
@@ -81,27 +90,24 @@ class Responder:
 
     def answer(self, step: int, save: Callable[[], object]) -> None:
         """Answer a request that any rank has now. May end the process."""
-        requests = self._gather_requests()
-        if not requests:
+        request = self._new_request()
+        if not any(self.ranks.gather(request is not None)):
             return
         try:
             self.on_all_ranks(save)
         except SaveFailed as error:
-            self._handled_ids.update(request.id for request in requests)
-            self.report_failed_save(step, error)
+            self.report_failed_save(step, error, self._new_request() or request)
             return
-        self.status.step = step
-        self.status.fields.update(saved_step=step, saved_at_unix_seconds=time.time())
         # During the save, the request may have been withdrawn or replaced.
-        current = self._gather_requests()
-        self._handled_ids.update(request.id for request in (*requests, *current))
-        answered = (current or requests)[0].id
-        if any(request.then_exit for request in current):
+        current = self._new_request()
+        if answered := current or request:
+            self.status.fields["answered_request"] = answered.id
+        self.status.step = step
+        self.status.update(saved_step=step, saved_at_unix_seconds=time.time(), reason=None)
+        if self._may_exit(current):
             self._log(f"saved at step {step}; exiting")
-            self._exit(answered)
+            self._exit()
         self._log(f"saved at step {step}")
-        self._lock.acquire()
-        self.status.update(state="training", reason=None, answered_request=answered)
 
     def on_all_ranks(self, action: Callable[[], object]) -> None:
         """Run part of a save, and wait until every rank has.
@@ -123,14 +129,13 @@ class Responder:
     def report_saved(self, step: int) -> None:
         """Report a complete checkpoint that nobody requested."""
         self.status.step = step
-        self.status.update(saved_step=step, saved_at_unix_seconds=time.time())
+        self.status.update(saved_step=step, saved_at_unix_seconds=time.time(), reason=None)
 
-    def report_failed_save(self, step: int, error: SaveFailed) -> None:
-        """Report a failed save. The next request is tried again."""
+    def report_failed_save(self, step: int, error: SaveFailed, request: Request | None) -> None:
+        """Answer a request with a failure. The next request is tried again."""
         reason = f"the save at step {step} failed: {error}"
         self._log(reason)
-        self.status.update(state="unsupported", reason=reason)
-        self._lock.release()
+        self.status.update(reason=reason, failed_request=request and request.id)
 
     def close(self) -> None:
         """Report that training has ended."""
@@ -141,36 +146,48 @@ class Responder:
         self.is_active = False
         self.status.close()
         self.status.update(**fields)
-        self._lock.release()
         self.ranks.close()
 
-    def _skip_answered_request(self) -> None:
-        """Do not answer a request again that an earlier run of this attempt answered."""
-        answered = self.ranks.gather(self.status.fields["answered_request"])[0]
-        for request in self._gather_requests():
-            if request.id == answered and request.then_exit:
-                # A shell script has continued with its next command, but the job is stopping.
-                self._exit(answered)
-        if answered is not None:
-            self._handled_ids.add(answered)
+    def _may_exit(self, request: Request | None) -> bool:
+        """Wait for the job's other trainings. If one cannot save, the job must keep running."""
+        if not any(self.ranks.gather(request is not None and request.then_exit)):
+            return False
+        may_exit = True
+        while request is not None and may_exit:
+            reports = process_reports.read_reports(self.settings.report_folder)
+            current = self._request()
+            may_exit = current is not None and not process_reports.has_failure(reports, request.id)
+            if current != request or not process_reports.is_awaited(reports, request.id):
+                break
+            time.sleep(_POLL_SECONDS)
+        return all(self.ranks.gather(may_exit))
 
-    def _exit(self, answered: str) -> None:
+    def _is_job_stopping(self) -> bool:
+        request = self._request()
+        reports = process_reports.read_reports(self.settings.report_folder)
+        return request is not None and any(
+            report.state == "exited" and report.fields["answered_request"] == request.id
+            for report in reports
+        )
+
+    def _exit(self) -> None:
         with contextlib.suppress(Exception):
             self.before_exit()
         self.status.close()
-        self.status.update(state="exited", reason=None, answered_request=answered)
-        mark_exited(self.settings.launcher_folder)
+        self.status.update(state="exited", reason=None)
         with contextlib.suppress(Exception):
             self.ranks.gather(None)  # a launcher kills all ranks when the first one exits
+        self.ranks.close()
         leave()
 
-    def _new_request(self) -> Request | None:
+    def _request(self) -> Request | None:
         path = self.settings.request_file
-        request = None if path is None else read_request(path)
-        return None if request is None or request.id in self._handled_ids else request
+        return None if path is None else read_request(path)
 
-    def _gather_requests(self) -> list[Request]:
-        return [request for request in self.ranks.gather(self._new_request()) if request]
+    def _new_request(self) -> Request | None:
+        request = self._request()
+        handled = map(self.status.fields.get, ("answered_request", "failed_request"))
+        return None if request is None or request.id in handled else request
 
     def _log(self, text: str) -> None:
         if self.ranks.is_first:

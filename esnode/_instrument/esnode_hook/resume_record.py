@@ -7,13 +7,18 @@ import os
 import time
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from . import checkpoint_files
+from .evidence import Evidence
 from .files import read_document, replace_file
 from .formats import RESUME_SCHEMA
 
+if TYPE_CHECKING:
+    from .settings import Settings
+
 RECORD_FILE = "resume.json"
+CLAIM_PREFIX = "claim-"
 
 
 @dataclass
@@ -28,22 +33,32 @@ class Checkpoint:
     fingerprint: str | None
     is_own: bool
     """Written by the hook, which may therefore remove it."""
+    details: dict[str, Any] = field(default_factory=dict)
+    """What the framework's adapter needs for an exact resume, beyond the checkpoint."""
+    script_state: dict[str, str] | None = None
+    next_batch: str | None = None
+    """A hash of the batch that followed, if the attempt got that far."""
+    best: dict[str, Any] | None = None
+    """The `path`, `files` and `fingerprint` of the script's best checkpoint at that time."""
 
 
 @dataclass
 class Call:
     """The content of `RECORD_FILE`."""
 
-    signature: str
-    """A hash of the script's name, the model's structure and the length of training."""
-    arguments: str
-    """A hash of the values that may also change between attempts, such as the command line."""
-    position: int
-    """The number of earlier calls with that signature."""
-    started_in: str
-    """The run that last made this call."""
+    evidence: Evidence
+    later_evidence: dict[str, dict[str, str]] = field(default_factory=dict)
+    """By the stage of the framework's start-up at which it becomes known."""
+    folders: dict[str, Any] = field(default_factory=dict)
+    """Where the run keeps its checkpoints and logs, as the framework's adapter describes it."""
+    seeds: dict[str, int] = field(default_factory=dict)
+    started_in: str = ""
+    """The run that last made this call, from the process `pid` below `launcher`."""
+    launcher: str = ""
+    pid: int = 0
     returned_in: str | None = None
-    """The run in which this call last returned."""
+    """The run in which this call last returned to the script."""
+    has_script_ended: bool = False
     is_finished: bool = False
     """The newest checkpoint is the end of training."""
     result: Any = None
@@ -66,8 +81,9 @@ class ResumeRecord:
         if fields is None:
             return None
         try:
-            checkpoints = [_build(Checkpoint, entry) for entry in fields["checkpoints"]]
-            call = _build(Call, {**fields, "checkpoints": checkpoints})
+            checkpoints = [build(Checkpoint, entry) for entry in fields["checkpoints"]]
+            evidence = build(Evidence, fields["evidence"])
+            call = build(Call, {**fields, "checkpoints": checkpoints, "evidence": evidence})
         except (KeyError, TypeError):
             return None
         return cls(checkpoint_folder, folder, call)
@@ -82,7 +98,7 @@ class ResumeRecord:
         """Return the newest checkpoint that is still as this job wrote it."""
         return next(filter(self._is_intact, self.call.checkpoints), None)
 
-    def add(self, path: Path, step: int, *, is_own: bool) -> None:
+    def add(self, path: Path, step: int, *, is_own: bool, **more: Any) -> None:
         """Record a complete checkpoint, then remove the hook's checkpoint that it supersedes."""
         inside = checkpoint_files.relative_to(path, self._checkpoint_folder)
         names = checkpoint_files.file_names(path)
@@ -95,21 +111,27 @@ class ResumeRecord:
             files=names,
             fingerprint=checkpoint_files.fingerprint(path, names),
             is_own=is_own,
+            **more,
         )
         own = [old for old in self.call.checkpoints if old.is_own and old.path != new.path]
         # A checkpoint outside the folder does not travel with the job, so it supersedes nothing.
+        earlier = self.call.checkpoints
         self.call.checkpoints = [new] if inside else [new, *own]
         self.call.is_finished = False
-        self.store()
+        try:
+            self.store()
+        except OSError:
+            self.call.checkpoints = earlier
+            raise
         if inside:
             self._remove_intact(own)
-        self.remove_leftovers()
+        self.remove_leftovers(("save-", CLAIM_PREFIX))
 
-    def remove_leftovers(self) -> None:
+    def remove_leftovers(self, prefixes: tuple[str, ...] = ("save-",)) -> None:
         """Remove interrupted saves and superseded checkpoints from the call's folder."""
         kept = {part for entry in self.call.checkpoints for part in Path(entry.path).parts}
         for path in self.folder.iterdir():
-            if path.name != RECORD_FILE and path.name not in kept:
+            if path.name.startswith(prefixes) and path.name not in kept:
                 checkpoint_files.remove(path)
 
     def delete(self) -> None:
@@ -128,5 +150,13 @@ class ResumeRecord:
             checkpoint_files.remove(self._checkpoint_folder / checkpoint.path)
 
 
-def _build(kind: Any, fields: dict[str, Any]) -> Any:
-    return kind(**{name: fields[name] for name in kind.__dataclass_fields__})
+def load_records(settings: Settings) -> list[ResumeRecord]:
+    """Return the valid records of a job."""
+    folders = sorted(settings.job_folder.glob(f"*/{RECORD_FILE}"))
+    loaded = (ResumeRecord.load(settings.checkpoint_folder, path.parent) for path in folders)
+    return [record for record in loaded if record is not None]
+
+
+def build(kind: Any, fields: dict[str, Any]) -> Any:
+    """Create a dataclass from the fields that it knows. Raises `TypeError` if one is missing."""
+    return kind(**{name: fields[name] for name in kind.__dataclass_fields__ if name in fields})

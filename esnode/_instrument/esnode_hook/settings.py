@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from . import environment, formats
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 
 class Settings(NamedTuple):
@@ -18,7 +21,13 @@ class Settings(NamedTuple):
     run: str
     """Differs between the attempts of a job, and between the restarts that torchrun makes."""
     request_file: Path | None
-    launcher_folder: Path | None
+    report_folder: Path | None
+    """On the node's own disk; see `process_reports`."""
+
+    @property
+    def launcher(self) -> str:
+        """Tells apart the commands that run as one Slurm job."""
+        return str(self.report_folder or "")
 
     @property
     def job_folder(self) -> Path:
@@ -31,25 +40,25 @@ def job_folder(checkpoint_folder: Path, job_id: str) -> Path:
     return checkpoint_folder / formats.STATE_FOLDER / formats.job_folder_name(job_id)
 
 
-def read_settings() -> Settings | None:
+def read_settings(variables: Mapping[str, str] = os.environ) -> Settings | None:
     """Return the settings; None if the hook is switched off."""
-    checkpoint_folder = _path(environment.CHECKPOINT_FOLDER)
-    job_id = os.environ.get(environment.JOB_ID)
+    checkpoint_folder = _path(variables, environment.CHECKPOINT_FOLDER)
+    job_id = variables.get(environment.JOB_ID)
     if checkpoint_folder is None or not job_id:
         return None
-    attempt = os.environ.get(environment.ATTEMPT, "")
-    run = os.environ.get(environment.RUN) or attempt or f"process-{os.getpid()}"
-    restarts = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0")
+    attempt = variables.get(environment.ATTEMPT, "")
+    run = variables.get(environment.RUN) or attempt or f"process-{os.getpid()}"
+    restarts = variables.get("TORCHELASTIC_RESTART_COUNT", "0")
     return Settings(
         checkpoint_folder=checkpoint_folder,
         job_id=job_id,
         attempt=int(attempt) if attempt.isdecimal() else None,
         run=f"{run}/{restarts}",
-        request_file=_path(environment.REQUEST_FILE),
-        launcher_folder=_path(environment.LAUNCHER_FOLDER),
+        request_file=_path(variables, environment.REQUEST_FILE),
+        report_folder=_path(variables, environment.REPORT_FOLDER),
     )
 
 
-def _path(variable: str) -> Path | None:
-    value = os.environ.get(variable)
+def _path(variables: Mapping[str, str], variable: str) -> Path | None:
+    value = variables.get(variable)
     return Path(os.path.abspath(value)) if value else None

@@ -20,10 +20,27 @@ def start() -> None:
     after_import("torch.optim.optimizer", lambda module: _apply(".step_counter", module))
     for name in _ADAPTERS:
         after_import(name, _patch)
+    if os.environ.get(environment.CHECKPOINT_FOLDER):
+        after_import("numpy.random", _seed_numpy)
+        after_import("torch", _seed_torch)
+        after_import("torch.distributed.distributed_c10d", lambda module: _apply(".ranks", module))
     if os.environ.get(environment.SHIELD):
         from . import signal_shield
 
         signal_shield.install(os.environ[environment.LAUNCHER_FOLDER])
+
+
+def _seed_numpy(module: object) -> None:
+    from . import seeds
+
+    seeds.seed_numpy(module)
+
+
+def _seed_torch(module: object) -> None:
+    from . import random_weights, seeds
+
+    seeds.seed_torch(module)
+    random_weights.follow_weights(module)
 
 
 def _patch(module: object) -> None:

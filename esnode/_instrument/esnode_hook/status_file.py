@@ -1,68 +1,91 @@
-"""Writes the status file. Only the first rank does."""
+"""Writes this process's report, and on the first rank the status file in the job's folder."""
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 import threading
 from typing import TYPE_CHECKING, Any
 
-from . import formats
-from .files import read_document, replace_file
+from . import formats, job_notes, process_reports
+from .files import replace_file
 from .messages import describe, log
 
 if TYPE_CHECKING:
     from .settings import Settings
 
 STEP_INTERVAL_SECONDS = 1.0
-_ATTEMPT_FIELDS = ("step", "saved_step", "saved_at_unix_seconds", "resumed_step")
+_PROCESS_FIELDS = (
+    "step", "saved_step", "saved_at_unix_seconds", "resumed_step", "answered_request",
+    "failed_request",
+)  # fmt: skip
+
+_fields_by_pid: dict[int, dict[str, Any]] = {}
+"""The status outlives a call, but a forked process starts with its own."""
 
 
 class StatusFile:
-    """The status of one `train()` call. A failed write is logged once, and is no error."""
+    """The status during one `train()` call. A failed write is logged once, and is no error."""
 
-    def __init__(self, settings: Settings, framework: str, *, is_writer: bool) -> None:
-        self._path = settings.job_folder / formats.STATUS_FILE
-        self._is_writer = is_writer
+    def __init__(self, settings: Settings, framework: str, *, is_first_rank: bool) -> None:
+        self._settings = settings
+        self._is_first_rank = is_first_rank
         self._lock = threading.Lock()
         self._closed = threading.Event()
         self._has_logged_failure = False
-        earlier = read_document(self._path, formats.STATUS_SCHEMA) or {}
-        is_same_run = earlier.get("run") == settings.run
-        self.fields: dict[str, Any] = {
-            "schema": formats.STATUS_SCHEMA,
-            "attempt": settings.attempt,
-            "run": settings.run,
-            "state": "between",
-            "framework": framework,
-            "reason": None,
-            **{name: earlier.get(name) if is_same_run else None for name in _ATTEMPT_FIELDS},
-            "answered_request": earlier.get("answered_request") if is_same_run else None,
-        }
+        self.fields = _fields_by_pid.setdefault(os.getpid(), dict.fromkeys(_PROCESS_FIELDS))
+        self.fields.update(
+            schema=formats.STATUS_SCHEMA,
+            attempt=settings.attempt,
+            run=settings.run,
+            state="between",
+            framework=framework,
+            reason=None,
+            is_first_rank=is_first_rank,
+        )
+        # Another rank would teach its NFS client that the job's folder does not exist.
+        self.fields.setdefault("warnings", job_notes.warnings(settings) if is_first_rank else [])
         self.step: int | None = self.fields["step"]
         """Written in the background, so that slow storage never delays a step."""
 
     def update(self, **changes: Any) -> None:
-        """Change fields, and write the file now."""
+        """Change fields, and write the status now."""
         with self._lock:
             self.fields.update(changes, step=self.step)
-            if not self._is_writer:
-                return
-            try:
-                self._path.parent.mkdir(parents=True, exist_ok=True)
-                replace_file(self._path, json.dumps(self.fields).encode())
-            except OSError as error:
-                if not self._has_logged_failure:
-                    log(f"cannot write {self._path}: {describe(error)}")
-                self._has_logged_failure = True
+            if self._settings.report_folder is not None:
+                with contextlib.suppress(OSError):  # a container may hide the folder
+                    process_reports.write_report(self._settings.report_folder, self.fields)
+            if self._is_first_rank:
+                self._write_to_job_folder()
+
+    def warn(self, text: str) -> None:
+        """Tell the user why the job's results may differ from those of an undisturbed run."""
+        if self._is_first_rank:
+            log(f"warning: {text}")
+            text = text[: formats.TEXT_CHARACTERS_MAX]
+            self.update(
+                warnings=job_notes.add_warning(self._settings, self.fields["warnings"], text)
+            )
 
     def follow_steps(self) -> None:
         """Start writing `step` in the background."""
-        if self._is_writer:
+        if self._is_first_rank:
             threading.Thread(target=self._write_steps, name="esnode-status", daemon=True).start()
 
     def close(self) -> None:
         """Stop the background writes."""
         self._closed.set()
+
+    def _write_to_job_folder(self) -> None:
+        path = self._settings.job_folder / formats.STATUS_FILE
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            replace_file(path, json.dumps(self.fields).encode())
+        except OSError as error:
+            if not self._has_logged_failure:
+                log(f"cannot write {path}: {describe(error)}")
+            self._has_logged_failure = True
 
     def _write_steps(self) -> None:
         while not self._closed.wait(STEP_INTERVAL_SECONDS):

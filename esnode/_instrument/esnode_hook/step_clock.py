@@ -31,17 +31,28 @@ class StepClock:
     def __init__(self, pause_ratio: float = PAUSE_RATIO) -> None:
         self.totals = StepTotals()
         self.stepped_at_seconds: float | None = None
+        self._ended_at_seconds: float | None = None
         self._pause_ratio = pause_ratio
         self._intervals: deque[float] = deque(maxlen=_RECENT_INTERVALS)
 
     def add(self, now_seconds: float, steps: float = 1) -> None:
         """Count steps that have just ended."""
-        previous_seconds = self.stepped_at_seconds
+        self.count(now_seconds, steps)
+        self.time(now_seconds, steps)
+
+    def count(self, now_seconds: float, steps: float = 1) -> None:
+        """Count steps that the host has issued. The device may still work on them."""
         self.stepped_at_seconds = now_seconds
-        totals = self.totals._replace(steps=self.totals.steps + steps)
+        self.totals = self.totals._replace(steps=self.totals.steps + steps)
+
+    def time(self, ended_at_seconds: float, steps: float = 1) -> None:
+        """Time steps that were counted before, by the clock of the device that ran them."""
+        previous_seconds = self._ended_at_seconds
+        self._ended_at_seconds = ended_at_seconds
         if previous_seconds is not None:
-            totals = self._with_interval(totals, now_seconds - previous_seconds, steps)
-        self.totals = totals
+            self.totals = self._with_interval(
+                self.totals, ended_at_seconds - previous_seconds, steps
+            )
 
     def _with_interval(self, totals: StepTotals, seconds: float, steps: float) -> StepTotals:
         is_pause = seconds > totals.pause_from_seconds

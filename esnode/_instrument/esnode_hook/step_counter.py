@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 import time
 from typing import Any
 
+from .device_time import DeviceTime
+from .import_watcher import after_import
 from .messages import describe, log
 from .step_clock import StepClock
 from .step_socket import StepSocket
@@ -29,6 +32,25 @@ def patch(module: Any) -> None:
         uncompiled(lambda optimizer, *_: counter.after_step(optimizer))
     )
     os.register_at_fork(after_in_child=counter.reset)
+    after_import("deepspeed.runtime.engine", functools.partial(_patch_deepspeed, counter))
+
+
+def _patch_deepspeed(counter: _StepCounter, module: Any) -> None:
+    """Count the engine's steps: ZeRO calls its optimizer once per group of parameters."""
+    original = module.DeepSpeedEngine._take_model_step
+
+    @functools.wraps(original)
+    def take_model_step(engine: Any, *arguments: Any, **keywords: Any) -> Any:
+        counter.is_in_engine = True
+        try:
+            result = original(engine, *arguments, **keywords)
+        finally:
+            counter.is_in_engine = False
+        counter.before_step()
+        counter.after_step(engine.optimizer)
+        return result
+
+    module.DeepSpeedEngine._take_model_step = take_model_step
 
 
 class _StepCounter:
@@ -44,11 +66,13 @@ class _StepCounter:
             self._socket.close()
         self._socket = None
         self._clock = StepClock()
+        self._device_time = DeviceTime()
+        self.is_in_engine = False
         self._stepped: set[int] = set()
         self._is_in_step = False
 
     def before_step(self) -> None:
-        self._is_in_step = True
+        self._is_in_step = not self.is_in_engine
 
     def after_step(self, optimizer: object) -> None:
         if not self._is_in_step:
@@ -57,7 +81,9 @@ class _StepCounter:
         is_first = not self._stepped
         if is_first or id(optimizer) in self._stepped or len(self._stepped) >= _OPTIMIZERS_MAX:
             self._stepped.clear()
-            self._clock.add(time.monotonic())
+            self._clock.count(time.monotonic())
+            for ended_at_seconds in self._device_time.finished_steps(optimizer):
+                self._clock.time(ended_at_seconds)
         self._stepped.add(id(optimizer))
         if is_first:
             try:

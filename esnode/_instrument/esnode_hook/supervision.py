@@ -9,7 +9,7 @@ import signal
 import time
 from typing import TYPE_CHECKING
 
-from . import launcher_link, process_tree
+from . import process_reports, process_tree
 from .formats import EXIT_CODE
 from .messages import describe, log
 from .request_file import write_request
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+REQUEST_FILE = "request.json"
 _POLL_SECONDS = 0.05
 _LATE_SIGNAL_SECONDS = 1.0
 """A scheduler's signal may end the command just before it reaches this process."""
@@ -32,6 +33,7 @@ class Supervisor:
         self._folder = folder
         self._stop_signals = (signal.SIGTERM, signal.SIGUSR1)
         self._child = 0
+        self._request_id = ""
         self._exit_code: int | None = None
         self._code_of_passed_signal: int | None = None
         self._has_children = True
@@ -87,9 +89,10 @@ class Supervisor:
 
     def _request_save(self) -> bool:
         """Return whether a process will answer. One that starts training later exits at once."""
-        request = self._folder / launcher_link.REQUEST_FILE
+        request = self._folder / REQUEST_FILE
+        self._request_id = os.urandom(8).hex()
         try:
-            write_request(request, request_id=os.urandom(8).hex(), then_exit=True)
+            write_request(request, request_id=self._request_id, then_exit=True)
             if not self._is_training():
                 return False
             (self._folder / SAVING_FILE).touch()
@@ -130,10 +133,16 @@ class Supervisor:
         return numbers
 
     def _is_training(self) -> bool:
-        return launcher_link.is_training(self._folder)
+        """Return whether a process has yet to answer, or is about to exit after its save."""
+        reports = process_reports.read_reports(self._folder)
+        if process_reports.has_failure(reports, self._request_id):
+            return process_reports.is_awaited(reports, self._request_id)
+        return any(report.is_alive and report.state in ("training", "exited") for report in reports)
 
     def _has_saved(self) -> bool:
-        return (self._folder / launcher_link.EXITED_FILE).exists()
+        return any(
+            report.state == "exited" for report in process_reports.read_reports(self._folder)
+        )
 
 
 def _came_from_terminal(number: int) -> bool:

@@ -2,19 +2,45 @@
 
 from __future__ import annotations
 
+import atexit
+import contextlib
 import os
-from typing import TYPE_CHECKING, Any, NamedTuple
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from . import checkpoint_files
+from . import checkpoint_files, evidence, job_notes, older_records, random_weights
 from .call_matching import claim_record
-from .messages import describe, log
+from .digest import Digester
+from .messages import describe
 from .responder import Responder, SaveFailed
+from .resume_record import load_records
+from .volatile import Volatile
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from pathlib import Path
 
-    from .resume_record import ResumeRecord
+    from .resume_record import Checkpoint, ResumeRecord
+
+
+class Adapter(Protocol):
+    """A framework's side of a call."""
+
+    def subject(self) -> evidence.Subject:
+        """Return the objects that define the training."""
+
+    def older_identity(self) -> tuple[str, str]:
+        """Return the hashes by which esnode 0.6.0 knew the call."""
+
+    def write(self, folder: Path) -> Path:
+        """Save a checkpoint in a new folder, and return its path. Called on all ranks."""
+
+    def details(self) -> dict[str, Any]:
+        """Return JSON that a resume needs beside the checkpoint. Called on all ranks."""
+
+    def best_checkpoint(self) -> str | None:
+        """Return the path of the checkpoint that the script regards as its best."""
 
 
 class Plan(NamedTuple):
@@ -28,54 +54,140 @@ class Plan(NamedTuple):
     is_finished: bool = False
     """The checkpoint is the end of training, so the call only has to load it."""
     result: Any = None
+    details: Any = None
+    folders: Any = None
+    """Those of the run that this call continues; None for a new run."""
 
 
 class TrainingCall:
-    """Every method is called on all ranks, and none raises an error into the script.
+    """Every method is called on all ranks, and none raises an error into the script."""
 
-    `write` saves the framework's checkpoint below a folder, and returns its path. If
-    `visible_folder` lies in the checkpoint folder, a complete checkpoint is moved there.
-    """
-
-    def __init__(
-        self,
-        responder: Responder,
-        write: Callable[[Path], Path],
-        visible_folder: Path | None = None,
-    ) -> None:
+    def __init__(self, responder: Responder, adapter: Adapter) -> None:
         self.responder = responder
         self.plan = Plan()
         self.has_unsaved_work = False
-        self._write = write
-        self._visible_folder = visible_folder
+        self.wants_batch = False
+        """Whether to pass the next batch to `check_batch`. Only the first rank does."""
+        self._adapter = adapter
         self._top = responder.settings.checkpoint_folder
+        self._began_unix_seconds = time.time()
         self._record: ResumeRecord | None = None
+        self._resumed: Checkpoint | None = None
+        self._older_identity: tuple[str, str] | None = None
+        self._caveats: list[str] = []
+        self._is_state_checked = False
+        self.has_saved = False
 
     @property
     def resume_path(self) -> Path | None:
         """The checkpoint to resume from; None if this call has none."""
         return None if self.plan.checkpoint is None else self._top / self.plan.checkpoint
 
-    def prepare(self, identity: tuple[str, str]) -> None:
+    def stored_path(self, path: str | os.PathLike[str]) -> str:
+        """Return a path as a record holds it: the checkpoint folder may move with the job."""
+        return str(checkpoint_files.relative_to(Path(path), self._top) or os.path.abspath(path))
+
+    def present_path(self, stored: str) -> str:
+        """Reverse `stored_path`."""
+        return os.path.normpath(self._top / stored)
+
+    def prepare(self, origin: evidence.Origin) -> None:
         """Find the call's checkpoint."""
+        if not self.responder.is_active:
+            return
         ranks = self.responder.ranks
         with self.responder.guard():
-            decision = ranks.gather(self._decide(identity) if ranks.is_first else "")[0]
+            process_seeds = dict(ranks.gather(origin.process_seed))
+            decision = self._decide(origin, process_seeds) if ranks.is_first else ""
+            decision = ranks.gather(decision)[0]
             if isinstance(decision, str):
                 self.responder.stand_aside(decision)
-            elif all(ranks.gather((self._top / decision.folder).is_dir())):
-                self.plan = decision
+                return
+            plan = Plan(*decision)
+            needed = self._top / (plan.checkpoint or plan.folder)
+            if all(ranks.gather(checkpoint_files.appears(needed))):
+                self.plan = plan
             else:
-                self.responder.stand_aside(f"{self._top} is not shared by all ranks")
+                self.responder.stand_aside(f"{needed} is not shared by all ranks")
+
+    def confirm(self, stage: str, values: dict[str, Any], *, can_start_over: bool) -> None:
+        """Compare evidence that exists only at a later stage of the framework's start-up."""
+        if not self.responder.is_active:
+            return
+        with self.responder.guard():
+            changed = []
+            if self._record is not None:
+                call = self._record.call
+                found = self._digester().of_each("", values)
+                earlier = call.later_evidence.get(stage, found) if self._resumed else found
+                changed = evidence.differences(found, earlier)
+                call.later_evidence[stage] = found
+            changed = self.responder.ranks.gather(changed)[0]
+            if changed and can_start_over:
+                self._start_over(
+                    f"it differs from the call that saved in {evidence.listed(changed)}"
+                )
+                self.plan = Plan(self.plan.folder, has_run_before=True)
+            elif changed:
+                self.inexact(f"the checkpoint replaced this attempt's {evidence.listed(changed)}")
+
+    def keep_folders(self, folders: dict[str, Any]) -> None:
+        """Record where the run writes, so that the next attempt can continue there."""
+        if self._record is not None:
+            self._record.call.folders = {**self._record.call.folders, **folders}
+            self._store_if_possible()
+
+    def has_job_used(self, purpose: str, folder: str) -> bool:
+        """Return whether a call of this job has recorded a folder. Only the first rank knows."""
+        records = load_records(self.responder.settings) if self._record is not None else []
+        return any(record.call.folders.get(purpose) == folder for record in records)
 
     def start(self, step: int, *, has_resumed: bool) -> None:
         """Report the step at which the framework starts."""
         if not self.responder.is_active:
             return
         with self.responder.guard():
+            random_weights.forget_weights(self._adapter.subject().model)
             self.responder.start(
                 step, has_resumed=has_resumed, saved_at_unix_seconds=self.plan.saved_at_unix_seconds
             )
+            while self._caveats:
+                self.inexact(self._caveats.pop(0))
+
+    def inexact(self, reason: str) -> None:
+        """Say why the resumed call may not end like an undisturbed one."""
+        if self._resumed is not None:
+            self.responder.status.warn(f"a resume may not be exact: {reason}")
+
+    def check_state(self) -> None:
+        """Compare the script's own state with that at the save. Call this once it is restored."""
+        if self._is_state_checked or self._resumed is None or self._resumed.script_state is None:
+            return
+        self._is_state_checked = True
+        found = evidence.script_state(self._began_unix_seconds, self._adapter.subject())
+        if changed := evidence.differences(found, self._resumed.script_state):
+            self.inexact(f"the checkpoint does not hold {evidence.listed(changed)}")
+
+    def check_batch(self, batch: Any, *, is_order_known: bool = True) -> None:
+        """Record the first batch after a save, or compare the first batch after a resume.
+
+        `is_order_known` says that the batch needs no check if the save has recorded none.
+        """
+        self.wants_batch = False
+        if self._record is None or not self._record.call.checkpoints:
+            return
+        found = self._digester().of(batch)
+        newest = self._record.call.checkpoints[0]
+        if self._resumed is None or self.has_saved:
+            newest.next_batch = found
+            self._store_if_possible()
+        elif self._resumed.next_batch not in (None, found):
+            self.inexact(
+                "the next batch differs from that of an undisturbed run, because the data loader "
+                "draws random numbers or cannot return to its position"
+            )
+        elif self._resumed.next_batch is None and not is_order_known:
+            self.inexact("the data loader's position could not be verified")
 
     def between_steps(self, step: int) -> None:
         """Answer a request, if there is one. May end the process."""
@@ -91,7 +203,7 @@ class TrainingCall:
         with self.responder.guard():
             self.responder.ranks.gather(None)  # every rank has written its files
             try:
-                self._on_first_rank(lambda record: record.add(path, step, is_own=False))
+                self._add(path, step, is_own=False)
             except SaveFailed:
                 return
             if checkpoint_files.relative_to(path, self._top) is not None:
@@ -106,44 +218,97 @@ class TrainingCall:
         if not self.responder.is_active:
             return
 
-        def mark(record: ResumeRecord) -> None:
-            record.call.returned_in = self.responder.settings.run
-            record.call.is_finished = is_finished and not self.has_unsaved_work
+        def mark_end(record: ResumeRecord) -> None:
+            # An unfinished call has ended all the same, so the next attempt must not continue it.
+            record.call.returned_in = None if is_finished else self.responder.settings.run
+            record.call.is_finished = is_finished
             record.call.result = result
             record.store()
+            if self._older_identity is not None:
+                older_records.remove_copy(self.responder.settings, self._older_identity)
 
         with self.responder.guard():
             try:
-                try:
+                if is_finished:
                     self._save(step)
-                finally:
-                    self._on_first_rank(mark)
+                self._on_first_rank(mark_end)
             except SaveFailed as error:
-                self.responder.report_failed_save(step, error)
-                return
-            self.responder.report_saved(step)
-            self.responder.answer(step, lambda: None)
+                self.responder.report_failed_save(step, error, None)
+            else:
+                if is_finished:
+                    self.responder.report_saved(step)
+                self.responder.answer(step, lambda: None)
+            if self._record is not None:
+                self._record.call.returned_in = self.responder.settings.run
+                self._store_if_possible()
+                atexit.register(_mark_script_end, self._record, os.getpid())
 
-    def _decide(self, identity: tuple[str, str]) -> Plan | str:
+    def _decide(self, origin: evidence.Origin, process_seeds: dict[str, int]) -> Plan | str:
         """Return the plan, or the reason why there is none."""
+        settings = self.responder.settings
         try:
-            record, has_run_before = claim_record(self.responder.settings, *identity)
-            checkpoint = record.newest_intact()
-        except Exception as error:
+            self._began_unix_seconds = job_notes.begin(settings)
+            found = evidence.gather(self._began_unix_seconds, origin, self._adapter.subject())
+            match = claim_record(settings, found, self._adapter.older_identity())
+            record = self._record = match.record
+            record.folder.mkdir(exist_ok=True)
+            record.remove_leftovers()
+        except OSError as error:
             return f"cannot use the checkpoint folder: {describe(error)}"
-        self._record = record
-        plan = Plan(str(record.folder.relative_to(self._top)), has_run_before)
-        recorded = record.call.checkpoints
-        if recorded and checkpoint is not recorded[0]:
-            log(f"the checkpoint {self._top / recorded[0].path} is missing or has changed")
+        folder = str(record.folder.relative_to(self._top))
+        plan = Plan(folder, match.has_run_before, folders=record.call.folders)
+        self._caveats = list(match.caveats)
+        self._older_identity = match.older_identity
+        checkpoint, refusal = self._usable_checkpoint(record)
         if checkpoint is None:
+            record.call.evidence = found
+            record.call.seeds = process_seeds
+            self._start_over(match.refusal or refusal)
             return plan
+        self._resumed = checkpoint
+        self.wants_batch = True
+        record.call.seeds = record.call.seeds or process_seeds
+        self._store_if_possible()
         return plan._replace(
             checkpoint=checkpoint.path,
             saved_at_unix_seconds=checkpoint.saved_at_unix_seconds,
-            is_finished=record.call.is_finished and checkpoint is recorded[0],
+            is_finished=record.call.is_finished and checkpoint is record.call.checkpoints[0],
             result=record.call.result,
+            details=checkpoint.details,
         )
+
+    def _usable_checkpoint(self, record: ResumeRecord) -> tuple[Checkpoint | None, str]:
+        """Return the newest intact checkpoint, or why a recorded checkpoint is not used."""
+        checkpoint = record.newest_intact()
+        recorded = record.call.checkpoints
+        if checkpoint is None:
+            path = self._top / recorded[0].path if recorded else None
+            return None, f"the checkpoint {path} is missing or has changed" if path else ""
+        if checkpoint is not recorded[0]:
+            self._caveats.append(
+                f"the newer {self._top / recorded[0].path} is missing or has changed"
+            )
+        if best := checkpoint.best:
+            path = self._top / best["path"]
+            found = checkpoint_files.fingerprint(path, best["files"])
+            if found is None:
+                self._caveats.append(f"the best checkpoint so far, {path}, is missing")
+            elif found != best["fingerprint"]:
+                return None, f"its best checkpoint {path} has been overwritten"
+        return checkpoint, ""
+
+    def _start_over(self, reason: str) -> None:
+        self._resumed = None
+        self._caveats = []
+        self.wants_batch = False
+        if self._record is not None:
+            call = self._record.call
+            call.checkpoints = []
+            call.returned_in = None
+            call.is_finished = call.has_script_ended = False
+            self._store_if_possible()
+        if reason:
+            self.responder.status.warn(f"a training started over: {reason}")
 
     def _save(self, step: int) -> None:
         if not self.has_unsaved_work:
@@ -153,24 +318,57 @@ class TrainingCall:
         folder = self._top / self.plan.folder / name
         written: list[Path] = []
         try:
-            self.responder.on_all_ranks(lambda: written.append(self._write(folder)))
-            self._on_first_rank(lambda record: self._commit(record, written[0], step))
+            self._on_first_rank(lambda _: folder.mkdir(parents=True))
+            self.responder.on_all_ranks(lambda: checkpoint_files.appears(folder))
+            self.responder.on_all_ranks(lambda: written.append(self._adapter.write(folder)))
+            self._on_first_rank(lambda _: checkpoint_files.flush(folder))
+            self._add(written[0], step, is_own=True)
         except SaveFailed:
             if self.responder.ranks.is_first:
                 checkpoint_files.remove(folder)
             raise
         self.has_unsaved_work = False
 
-    def _commit(self, record: ResumeRecord, path: Path, step: int) -> None:
-        checkpoint_files.flush(path)
-        visible = self._visible_folder
-        if visible is not None and checkpoint_files.relative_to(visible, self._top) is not None:
-            target = visible / path.name
-            if not os.path.lexists(target):
-                visible.mkdir(parents=True, exist_ok=True)
-                path = path.rename(target)
-        record.add(path, step, is_own=True)
+    def _add(self, path: Path, step: int, *, is_own: bool) -> None:
+        details = {**self._adapter.details(), "top": os.path.realpath(self._top)}
+
+        def add(record: ResumeRecord) -> None:
+            state = evidence.script_state(self._began_unix_seconds, self._adapter.subject())
+            best = self._describe_best()
+            record.add(path, step, is_own=is_own, details=details, script_state=state, best=best)
+            self.wants_batch = self.has_saved = True
+            if self._older_identity is not None:
+                with contextlib.suppress(OSError):
+                    newest = record.call.checkpoints[0]
+                    older_records.write_copy(self.responder.settings, self._older_identity, newest)
+
+        self._on_first_rank(add)
+
+    def _describe_best(self) -> dict[str, Any] | None:
+        path = self._adapter.best_checkpoint()
+        if not path or not (names := checkpoint_files.file_names(Path(path))):
+            return None
+        fingerprint = checkpoint_files.fingerprint(Path(path), names)
+        return {"path": self.stored_path(path), "files": names, "fingerprint": fingerprint}
+
+    def _digester(self) -> Digester:
+        return Digester(Volatile(self._began_unix_seconds, [self._adapter.subject().folder]))
+
+    def _store_if_possible(self) -> None:
+        """A full disk is reported by the next save."""
+        with contextlib.suppress(OSError):
+            if self._record is not None:
+                self._record.store()
 
     def _on_first_rank(self, action: Callable[[ResumeRecord], None]) -> None:
         record = self._record
         self.responder.on_all_ranks(lambda: None if record is None else action(record))
+
+
+def _mark_script_end(record: ResumeRecord, pid: int) -> None:
+    """A script that ran to its end may be started again for the next member of a series."""
+    has_crashed = hasattr(sys, "last_value")
+    with contextlib.suppress(OSError):
+        if os.getpid() == pid and not has_crashed and record.folder.is_dir():
+            record.call.has_script_ended = True
+            record.store()

@@ -58,6 +58,8 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
         saves_to = _checkpoint_path(saves_to, document.get("workdir"))
         checkpoint |= {"class": "app", "path": saves_to}
         checkpoint.setdefault("ready", os.path.join(saves_to, "checkpoint_ready"))
+    if options.get("resume_args") is not None:
+        checkpoint["resume_args"] = options["resume_args"]
     saves = checkpoint.get("class") == "app"
     is_private = "workdir" not in document and not os.path.isabs(saves_to or "")
     if saves and not is_private and (workdir or saves_to):

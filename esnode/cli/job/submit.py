@@ -99,6 +99,11 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     help="The job saves to, and resumes from, this directory.",
 )
 @click.option(
+    "--resume-args",
+    metavar="ARGUMENTS",
+    help="Add these arguments to the command once the job has written a checkpoint.",
+)
+@click.option(
     "--instrument",
     is_flag=True,
     help="Measure the steps of a PyTorch program. With --checkpoint, an unmodified Hugging Face "

@@ -256,7 +256,10 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
     if job.get("memory_limit_warning"):
         facts.append(("warning", job["memory_limit_warning"]))
     if summary := (job.get("checkpoint") or {}).get("summary"):
-        facts.append(("checkpoint", summary))
+        summary, *warnings = summary.split("; warning: ")
+        facts += [("checkpoint", summary), *(("warning", text) for text in warnings)]
+    if job.get("resume_warning"):
+        facts.append(("warning", job["resume_warning"]))
     if job.get("progress_lost"):
         facts.append(("loss", f"{job['progress_lost']} ({job['progress_lost_at']})"))
     if job.get("backup_node"):

@@ -337,9 +337,11 @@ class CoolingController:
             if runner is None or not self._hot_job(job).can_save:
                 last_reasons[job.name] = "does not support checkpoints"
             else:
-                last_reasons[job.name] = (
-                    "checkpointed" if await runner.save() else "did not checkpoint in time"
+                has_saved = await runner.save()
+                why_not = (
+                    "failed to checkpoint" if runner.save_failure else "did not checkpoint in time"
                 )
+                last_reasons[job.name] = "checkpointed" if has_saved else why_not
 
         async with trio.open_nursery() as nursery:
             for job in jobs:

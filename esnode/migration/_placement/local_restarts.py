@@ -12,7 +12,7 @@ import trio
 from cluster.base.structs import replace
 from cluster.rack.migration.policy import DAY_SECONDS
 from esnode.migration._placement.evictions import EvictionRefused
-from esnode.migration._transfer.outbound import BY, SAVE_TIMED_OUT, save_before_move
+from esnode.migration._transfer.outbound import BY, save_before_move, why_unsaved
 from esnode.migration._transfer.outbound_manager import why_immovable
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Phase
@@ -106,7 +106,7 @@ class LocalRestarts:
         if self._phase(job) is Phase.RUNNING and not await save_before_move(
             self._workloads, job.id
         ):
-            return SAVE_TIMED_OUT
+            return why_unsaved(self._workloads, job.id)
         try:
             if self._phase(job) is Phase.RUNNING:  # a job may exit after it has saved
                 await self._workloads.stop(job.id, StopPurpose.REQUEUE, by=BY, reason=reason)

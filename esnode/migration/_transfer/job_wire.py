@@ -117,7 +117,9 @@ def with_history(work: bytes, job: Job) -> bytes:
 
 
 def why_newer_agent_is_needed(spec: JobSpec) -> str:
-    """Return why agents before 0.6.0 refuse a container job or an instrumented job."""
+    """Return why older agents refuse a job that uses one of the later features."""
+    if spec.resume_arguments:
+        return "the agent needs an upgrade for `checkpoint.resume_args`"
     if container_command(spec.command):
         return "the agent needs an upgrade to stop a container"
     return "the agent needs an upgrade for `instrument`" if spec.is_instrumented else ""

@@ -250,7 +250,7 @@ class OutboundMigration:
         before = self.deps.work.job_table.get(self.job)
         if not await save_before_move(self.deps.work, self.job):
             self.is_unsaved = True
-            self._come(MigrationCancelled(reason=SAVE_TIMED_OUT))
+            self._come(MigrationCancelled(reason=why_unsaved(self.deps.work, self.job)))
             return
         try:
             await self.deps.work.stop(
@@ -399,3 +399,11 @@ async def save_before_move(workloads: WorkloadManager, job_id: JobId) -> bool:
         return True
     now = workloads.job_table.get(job_id)
     return now is None or now.phase is not Phase.RUNNING
+
+
+def why_unsaved(workloads: WorkloadManager, job_id: JobId) -> str:
+    """Explain why `save_before_move` did not allow the stop."""
+    runner = workloads.runners.get(job_id)
+    if runner is None or not runner.save_failure:
+        return SAVE_TIMED_OUT
+    return f"{runner.save_failure}; the job keeps running"

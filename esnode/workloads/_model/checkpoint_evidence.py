@@ -2,6 +2,8 @@
 
 from cluster.base.structs import dataclass
 
+_WARNING = "; warning: "
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckpointEvidence:
@@ -25,6 +27,10 @@ class TrainingProgress:
     step: int | None = None
     saved_step: int | None = None
     resumed_step: int | None = None
+    failure: str = ""
+    """Why the last save failed."""
+    warnings: tuple[str, ...] = ()
+    """Why the job's results may differ from those of an undisturbed run."""
 
     @property
     def unsaved_steps(self) -> int | None:
@@ -35,10 +41,16 @@ class TrainingProgress:
 
 
 def describe_training(earlier: CheckpointEvidence, progress: TrainingProgress | None) -> str:
-    """Describe an instrumented job's running attempt."""
+    """Describe an instrumented job's running attempt, with the warnings of all attempts."""
+    known = earlier.summary.split(_WARNING)[1:]
+    warnings = progress.warnings if progress is not None and progress.warnings else known
+    return _WARNING.join([_describe_attempt(earlier, progress), *warnings])
+
+
+def _describe_attempt(earlier: CheckpointEvidence, progress: TrainingProgress | None) -> str:
     if progress is None or (progress.step is None and not progress.problem):
         if earlier.saved_step is None:
-            return "nothing saved: the training hook has not seen a training loop"
+            return "the training hook has saved nothing: it has not seen a loop that it supports"
         return f"saved at step {earlier.saved_step}, not resumed yet"
     if progress.problem:
         return f"the training hook is inactive: {progress.problem}"
@@ -47,6 +59,7 @@ def describe_training(earlier: CheckpointEvidence, progress: TrainingProgress | 
         parts.append(f"now at step {progress.step}")
     if progress.saved_step not in (None, progress.resumed_step):
         parts.append(f"last saved at step {progress.saved_step}")
+    parts.append(progress.failure)
     return "; ".join(filter(None, parts)) or f"trained to step {progress.step}"
 
 

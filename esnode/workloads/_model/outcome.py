@@ -149,7 +149,8 @@ def _progress_lost(job: Job, end: AttemptEnd, result: Result | None) -> str:
     outcome = end.checkpoint
     training = end.training
     if training and training.unsaved_steps is not None and not (outcome and outcome.is_saved):
-        return _steps_lost(training)
+        loss = _steps_lost(training)
+        return loss and _joined(loss, training.failure)
     if outcome is None and not end.has_saved:
         return NOT_SAVED
     if job.spec.checkpoint != "app":

@@ -363,6 +363,16 @@ class JobSpec:
         since=(0, 4),
         stored_as="JOB_POWER_RESERVE_FOR_ESNODE",
     )
+    resume_arguments: str = _key(
+        "checkpoint.resume_args",
+        "ARGUMENTS",
+        values.parse_arguments,
+        "Arguments that make the program load its own checkpoint, quoted as in a shell. They are "
+        "added to the command once an earlier attempt has written a checkpoint.",
+        "",
+        since=(0, 7),
+        stored_as="JOB_RESUME_ARGS_FOR_ESNODE",
+    )
 
     @property
     def may_run_again(self) -> bool:

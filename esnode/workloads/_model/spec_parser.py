@@ -2,6 +2,7 @@
 
 import difflib
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -24,6 +25,7 @@ _VERBATIM = (
     "devices.gpu_model",
     "checkpoint.ready",
     "checkpoint.path",
+    "checkpoint.resume_args",
     "placement.nodes",
     "placement.racks",
     "time_limit",
@@ -195,6 +197,17 @@ def _lacks_dash_c(command: tuple[str, ...]) -> bool:
     return len(words) > 1 and "/" not in words[0] and not words[-1].endswith(".sh")
 
 
+def _drops_added_arguments(command: tuple[str, ...]) -> bool:
+    """Whether the command is a shell's command line that ignores further arguments."""
+    if command[0].rpartition("/")[2] not in ("bash", "sh", "dash", "zsh"):
+        return False
+    for index, word in enumerate(command[1:-1], start=1):
+        if re.fullmatch("-[a-z]*c[a-z]*", word):
+            line, *given = command[index + 1 :]
+            return not (given and re.search(r"\$\{?[@*1]", line))  # the first becomes `$0`
+    return False
+
+
 def plain_value(one: SpecKey, value: Any) -> Any:
     """Convert a field value to its YAML or JSON form."""
     if one.attribute == "environment":
@@ -253,6 +266,13 @@ def _contradictions(spec: JobSpec) -> Iterator[str]:
         )
     if spec.is_instrumented and container_command(spec.command):
         yield "instrument: cannot reach into a container; run `esnode instrument` in the image"
+    if spec.resume_arguments and spec.checkpoint != "app":
+        yield "checkpoint.resume_args: requires checkpoint.class: app, or --checkpoint DIR"
+    if spec.resume_arguments and _drops_added_arguments(spec.command):
+        yield (
+            "checkpoint.resume_args: the shell would not pass them on; write "
+            """bash -c 'PROGRAM "$@"' bash"""
+        )
     if spec.gpu_count == 0 and (spec.gpu_memory_bytes or spec.gpu_models):
         yield "devices: gpu_memory and gpu_model require a GPU, but devices.gpu is 0"
     if (

@@ -1,6 +1,7 @@
 """Parsers for job spec values. Each raises `BadValue` with a phrase that follows the value."""
 
 import re
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 
 from esnode.config.values import BadValue, parse_boolean, parse_text, parse_url
@@ -118,6 +119,18 @@ def parse_command(value: object) -> tuple[str, ...]:
     if not words[0]:
         raise BadValue("begins with an empty string; a program is needed")
     return words
+
+
+def parse_arguments(value: object) -> str:
+    """Parse arguments, as a list or quoted as in a shell; return them quoted."""
+    if isinstance(value, str):
+        try:
+            value = shlex.split(value)
+        except ValueError as error:
+            raise BadValue(f"cannot be split into arguments: {str(error).lower()}") from None
+    if not isinstance(value, list) or not 0 < len(value) <= WORDS_MAX:
+        raise BadValue(f"is not a text or a list with 1 to {WORDS_MAX} arguments")
+    return shlex.join(map(parse_word, value))
 
 
 def parse_texts(value: object) -> tuple[str, ...]:

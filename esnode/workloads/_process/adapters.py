@@ -72,6 +72,8 @@ class AttemptStatus:
     """The training hook's latest report on this attempt."""
     saves_on_request: bool | None = None
     """The hook is active, or a process handles the checkpoint signal; None if not examined."""
+    save_failure: str = ""
+    """Why the last checkpoint request has failed, as `is_saved` found."""
 
     @property
     def refusal(self) -> str:

@@ -8,38 +8,32 @@ job's files are inspected, never changed. Every call blocks.
 
 import contextlib
 import os
-import re
 import signal
 import time
-from collections import deque
-from collections.abc import Iterator
-from itertools import islice
 from pathlib import Path
 
 import msgspec
 
 from cluster.base.files import CredentialsError, replace_file
-from esnode._instrument import STATE_FOLDER, HookStatus
+from esnode._instrument import HookStatus
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import CheckpointOutcome
 from esnode.workloads._process import launch, processes
+from esnode.workloads._process.checkpoint_folder import LOG_FILE, saved_files
+from esnode.workloads._process.checkpoint_folder import SCANNED_FILES_MAX as SCANNED_FILES_MAX
 from esnode.workloads._process.containers.container import Container
 from esnode.workloads._process.signal_handlers import JobProcess, flatten, process_tree, recipients
-from esnode.workloads._process.training_hook import progress_of
+from esnode.workloads._process.training_hook import is_in_loop, progress_of
 
 REQUEST_FILE = "checkpoint-request.json"
 STARTUP_SECONDS = 5.0
 """A job that has just started gets this long to install its signal handlers."""
 LATE_EXIT_SECONDS = 3600.0
 """How long after `checkpoint.timeout` an exit is still attributed to an unanswered signal."""
-SCANNED_FILES_MAX = 20_000
 _POLL_SECONDS = 0.1
 _SHARED_ANSWER_SECONDS = 1.0
 """A caller that arrives this soon after an answer gets that answer, as earlier callers still do."""
-_LOG_FILE = re.compile(r"\.(log|out|err|csv|jsonl|wandb)$|\.tfevents\.")
-_PARTIAL_SUFFIXES = (".tmp", ".part", ".partial")
-_SKIPPED_FOLDERS = (".git", "__pycache__", "site-packages", STATE_FOLDER)
 
 _FileVersion = tuple[int, int, int]
 """Inode, modification time in nanoseconds, size."""
@@ -81,11 +75,13 @@ class Checkpointer:
         self._request = self._load()
         self._answered_unix_seconds = None if self._request is None else 0.0
         """When the answer was first seen. An earlier agent's answer is of unknown age."""
-        self.training = progress_of(None)
+        self.training = progress_of(())
         """The hook's report at the last `refresh`."""
         self.saves_on_request = False
         """Whether the hook was active, or the signal was handled, at the last `refresh`."""
         self._handles_signal = False
+        self.failure = ""
+        """Why the last request has failed; empty while it may still succeed."""
 
     def request(self, state: launch.SupervisorState | None, *, keep_running: bool = False) -> None:
         """Ask the hook, or else signal the processes that handle the checkpoint signal."""
@@ -99,13 +95,15 @@ class Checkpointer:
         request = self._request
         if request is None or not (request.signalled or request.hook_request):
             return False
+        if self.failure:
+            return False
         if request.keeps_running and not keep_running:
             return False  # the hook finishes its save before it reads the next request
         now = unix_seconds()
         if not 0 <= now - request.at_unix_seconds < self._spec.checkpoint_timeout_seconds:
             return False
         if not self.may_stop(state):
-            return True
+            return not self.failure
         has_exited = bool(request.hook_request) and self._has_hook_exited()
         return has_exited or now - (self._answered_unix_seconds or 0.0) < _SHARED_ANSWER_SECONDS
 
@@ -113,8 +111,8 @@ class Checkpointer:
         """Send the request to the hook; return whether the hook will answer it."""
         if self._hook is None:
             return False
-        status = self._hook.status()
-        if status is None or not (status.state == "exited" or _is_in_loop(status)):
+        self._hook.forget_dead_trainings()
+        if not any(status.state == "exited" or is_in_loop(status) for status in self._statuses()):
             return False
         now = unix_seconds()
         request = _Request(
@@ -135,12 +133,15 @@ class Checkpointer:
             return False
         return True
 
+    def _statuses(self) -> list[HookStatus]:
+        return [] if self._hook is None else self._hook.statuses()
+
     def _has_hook_exited(self) -> bool:
-        status = None if self._hook is None else self._hook.status()
-        return status is not None and status.state == "exited"
+        return any(status.state == "exited" for status in self._statuses())
 
     def _store(self, request: _Request) -> None:
         self._request = request
+        self.failure = ""
         self._answered_unix_seconds = None
         with contextlib.suppress(CredentialsError):  # a full state disk must not prevent a save
             replace_file(self._folder / REQUEST_FILE, msgspec.json.encode(request))
@@ -190,10 +191,7 @@ class Checkpointer:
 
     def _is_over(self, request: _Request, state: launch.SupervisorState | None) -> bool:
         if request.hook_request and self._hook is not None:
-            status = self._hook.status()
-            if status is None or status.answered_request == request.hook_request:
-                return True
-            return not _is_in_loop(status) or not _is_running(state)
+            return self._has_hook_saved(request.hook_request) or not _is_running(state)
         if self._is_ready(request):
             return True
         if request.signalled:
@@ -203,6 +201,28 @@ class Checkpointer:
         # The job saves on the stop signal or periodically. Let a save in progress finish.
         limit = min(self._spec.stop_grace_seconds, self._spec.checkpoint_timeout_seconds / 2)
         return unix_seconds() - request.at_unix_seconds > limit or not self._is_writing(state)
+
+    def _has_hook_saved(self, request_id: str) -> bool:
+        """Return whether every training process has saved. Set `failure` if one could not."""
+        assert self._hook is not None
+        statuses = self._statuses()
+        if any(
+            is_in_loop(status)
+            and request_id not in (status.answered_request, status.failed_request)
+            for status in statuses
+        ):
+            return False
+        failed = [status for status in statuses if status.failed_request == request_id]
+        if failed:
+            self.failure = failed[0].reason or "the save failed"
+            with contextlib.suppress(OSError):
+                self._hook.withdraw_request()
+            return False
+        # A process that has saved for a stop is about to exit, unless its hook is that of 0.6.0.
+        assert self._request is not None
+        return self._request.keeps_running or not any(
+            status.is_alive and status.state == "training" for status in statuses
+        )
 
     def outcome(self, state: launch.SupervisorState) -> CheckpointOutcome | None:
         """Return how an ended attempt responded; None if no checkpoint was requested."""
@@ -243,19 +263,24 @@ class Checkpointer:
         has_exited = self._has_hook_exited()
         if request.keeps_running and not has_exited:
             return None  # this request has nothing to do with the exit
-        return CheckpointOutcome(caused_exit=has_exited, is_saved=has_exited)
+        was_killed = any(status.state == "training" for status in self._statuses())
+        return CheckpointOutcome(caused_exit=has_exited, is_saved=has_exited and not was_killed)
 
     def refresh(self, state: launch.SupervisorState | None) -> float | None:
         """Update `training` and `saves_on_request`; return the time of this attempt's last save."""
-        status = None if self._hook is None else self._hook.status()
-        self.training = progress_of(status)
-        is_training = status is not None and status.state == "training"
+        statuses = self._statuses()
+        self.training = progress_of(statuses)
+        training = [
+            status for status in statuses if status.state == "training" and is_in_loop(status)
+        ]
+        is_training = bool(training) and not any(status.reason for status in training)
         if not is_training and not self._handles_signal:
             number = signal.Signals[f"SIG{self._spec.checkpoint_signal}"]
             self._handles_signal = bool(recipients(self._tree(state), number))
         self.saves_on_request = is_training or self._handles_signal
-        saved_at = None if status is None else status.saved_at_unix_seconds
-        if saved_at is None or saved_at < (self._job.started_unix_seconds or 0.0):
+        saves = [status.saved_at_unix_seconds or 0.0 for status in training or statuses]
+        saved_at = min(saves, default=0.0) if training else max(saves, default=0.0)
+        if not saved_at or saved_at < (self._job.started_unix_seconds or 0.0):
             return self.ready_at()
         return saved_at
 
@@ -278,12 +303,7 @@ class Checkpointer:
 
     def _last_write(self) -> float | None:
         """Return the modification time of the newest file that may be part of a checkpoint."""
-        versions = (
-            _version(path)
-            for path in islice(_files(self._data), SCANNED_FILES_MAX)
-            if not _LOG_FILE.search(path.name) and path.suffix not in _PARTIAL_SUFFIXES
-        )
-        return max((version[1] / 1e9 for version in versions if version), default=None)
+        return max((written for _, written in saved_files(self._data)), default=None)
 
     def _is_writing(self, state: launch.SupervisorState) -> bool:
         import psutil  # imported late: it takes 1 MiB
@@ -292,33 +312,16 @@ class Checkpointer:
         for process in flatten(self._tree(state)):
             with contextlib.suppress(psutil.Error, OSError):
                 for file in psutil.Process(process.pid).open_files():
-                    is_data = file.mode in ("w", "r+") and not _LOG_FILE.search(file.path)
+                    is_data = file.mode in ("w", "r+") and not LOG_FILE.search(file.path)
                     if is_data and file.fd > 2 and Path(file.path).is_relative_to(folder):
                         return True
         return False
-
-
-def _is_in_loop(status: HookStatus) -> bool:
-    """A hook that reports a problem after a step has failed to save, and can be asked again."""
-    return status.state == "training" or (status.state == "unsupported" and bool(status.step))
 
 
 def _is_running(state: launch.SupervisorState | None) -> bool:
     if state is None or state.phase in ("waiting", "ended"):
         return False
     return processes.is_alive(state.supervisor.pid, state.supervisor.start_ticks)
-
-
-def _files(top: Path) -> Iterator[Path]:
-    """Yield files breadth first, so that a large data set does not hide a checkpoint beside it."""
-    folders = deque([top])
-    while folders:
-        with contextlib.suppress(OSError), os.scandir(folders.popleft()) as entries:
-            for entry in entries:
-                if not entry.is_dir(follow_symlinks=False):
-                    yield Path(entry.path)
-                elif entry.name not in _SKIPPED_FOLDERS:
-                    folders.append(Path(entry.path))
 
 
 def _version(path: Path) -> _FileVersion | None:

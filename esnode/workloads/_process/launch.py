@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.base.structs import dataclass
+from esnode._instrument import RESUME_ARGUMENTS
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.job import Job
 from esnode.workloads._model.spec import JobSpec
@@ -19,6 +20,7 @@ from esnode.workloads._process.adapters import JobAllocation, StartRefused
 from esnode.workloads._process.containers.arguments import run_arguments
 from esnode.workloads._process.gpu_environment import gpu_environment
 from esnode.workloads._process.gpu_environment import visible_devices as visible_devices
+from esnode.workloads._process.resume_arguments import resume_arguments
 from esnode.workloads._process.training_hook import TrainingHook
 
 LAUNCH_SCHEMA = "esnode.job_launch/1"
@@ -101,9 +103,12 @@ def launch_document(
         raise StartRefused(f"workdir: {workdir!r} is not an absolute path")
     kind, paths = cgroups
     environment = _environment(job, spec, given, home, workdir, agent_of(folder.parent))
+    added = resume_arguments(job, Path(workdir))
     if spec.is_instrumented:
         environment |= training_hook(job, folder).environment()
+        environment[RESUME_ARGUMENTS] = json.dumps(added)
     container = container_command(spec.command)
+    command = run_arguments(container, job, environment) if container else spec.command
     return {
         "schema": LAUNCH_SCHEMA,
         "job": job.id,
@@ -111,7 +116,7 @@ def launch_document(
         "attempt": job.attempt,
         "name": spec.name,
         "folder": str(folder),
-        "argv": run_arguments(container, job, environment) if container else list(spec.command),
+        "argv": [*command, *added],
         "has_terminal": container is None,
         "gpus": list(given.gpus),
         "environment": environment,

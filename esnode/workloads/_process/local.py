@@ -20,6 +20,7 @@ from esnode.runtime.clock import monotonic_seconds
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
+from esnode.workloads._model.records import Result
 from esnode.workloads._process import cgroups, launch, processes
 from esnode.workloads._process.adapters import (
     AdapterFailed,
@@ -38,7 +39,7 @@ from esnode.workloads._process.leftovers import (
     read_state,
 )
 from esnode.workloads._process.output import mark_epoch, output_size
-from esnode.workloads._process.signal_handlers import flatten
+from esnode.workloads._process.signal_handlers import flatten, process_tree
 
 SUPERVISOR = Path(__file__).parents[1] / "supervisor" / "main.py"
 START_SECONDS = 10.0
@@ -225,6 +226,8 @@ class LocalProcesses:
                 may_have_run=is_supervised or launch.was_launched(folder, job),
             )
         main = state.main
+        if not paths and is_supervised and state.phase != "ended":
+            pids = tuple(process.pid for process in flatten(process_tree(state.supervisor.pid)))
         saves = job.spec is not None and job.spec.checkpoint == "app"
         checkpointer = self._checkpointer(job) if saves else None
         outcome = None
@@ -252,6 +255,7 @@ class LocalProcesses:
             checkpoint=outcome,
             training=None if checkpointer is None else checkpointer.training,
             saves_on_request=checkpointer is not None and checkpointer.saves_on_request,
+            save_failure="" if checkpointer is None else checkpointer.failure,
         )
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
@@ -331,6 +335,9 @@ class LocalProcesses:
             if key[0] == job.id:
                 self._checkpointers.pop(key, None)
         self._leftovers.clean(_runs(job))
+        spec = job.spec
+        if job.result is Result.SUCCEEDED and spec and spec.is_instrumented:
+            launch.training_hook(job, self._folder / job.id).remove_state()
 
 
 def _why_exit_not_persisted(folder: Path, state: launch.SupervisorState) -> str:

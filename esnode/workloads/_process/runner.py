@@ -53,6 +53,8 @@ SAVED_JUST_NOW_SECONDS = 2.0
 KILL_AFTER_SECONDS = 10.0
 """Time past the grace period after which the agent kills the job itself."""
 
+_NO_SAVE_IN_TIME = "no checkpoint within checkpoint.timeout"
+
 TERMINAL_PURPOSES = (StopPurpose.CANCEL, StopPurpose.END)
 
 T = TypeVar("T")
@@ -105,6 +107,8 @@ class JobRunner:
         """Time of the job's last checkpoint; None if unknown."""
         self.waiting_for = ""
         """Describes the save that is awaited; empty if there is none."""
+        self.save_failure = ""
+        """Why the job could not save at the last request; empty after a timeout."""
         self.stage = ""
         """The stop stage: ``draining``, ``saving`` or ``stopping``."""
 
@@ -222,7 +226,7 @@ class JobRunner:
         if status.is_ended:
             return await self._proved(_end_of(status, job))
         if status.is_supervised:
-            unsaved = "" if self._has_saved else "no checkpoint within checkpoint.timeout"
+            unsaved = "" if self._has_saved else self.save_failure or _NO_SAVE_IN_TIME
             self.error = status.trouble or self._why_unkept or unsaved
             return None
         is_new_boot = self._deps.read_boot_id() != job.boot_id
@@ -290,12 +294,18 @@ class JobRunner:
         awaited = f"write {job.spec.checkpoint_ready} or exit"
         if job.spec.is_instrumented:
             awaited = "save at its next step"
+        self.save_failure = ""
         try:
             with trio.move_on_after(timeout_seconds):
                 await self._ask(lambda: adapter.checkpoint(job, **options))
                 while not await self._ask(lambda: adapter.is_saved(job)):
                     if not self.job.is_live:
                         return False
+                    if job.spec.is_instrumented:
+                        status = await self._ask(lambda: adapter.look(job))
+                        self.save_failure = status.save_failure
+                        if self.save_failure:
+                            return False
                     self.waiting_for = (
                         f"waiting up to {timeout_seconds:g} s for the job to {awaited}"
                     )

@@ -1,21 +1,24 @@
 """The agent's side of the training hook, for one attempt of an instrumented job. Calls block."""
 
 import contextlib
-import ctypes
 import os
-from collections.abc import Iterator
+import shutil
+from collections.abc import Sequence
 from pathlib import Path
 
 from esnode import _instrument
+from esnode._instrument import HookStatus
 from esnode.workloads._model.checkpoint_evidence import TrainingProgress
-from esnode.workloads._model.job import Job, Owner
+from esnode.workloads._model.job import Job
+from esnode.workloads._process.checkpoint_folder import file_access_as
 
 HOOK_FOLDER = "hook"
 REQUEST_FILE = "hook-request.json"
+REPORT_FOLDER = "hook-reports"
 
 
 class TrainingHook:
-    """Installs the hook, sends it requests and reads its status."""
+    """Installs the hook, sends it requests and reads its reports."""
 
     def __init__(self, job: Job, folder: Path, workdir: Path) -> None:
         assert job.spec is not None
@@ -27,7 +30,12 @@ class TrainingHook:
     def install(self) -> None:
         """Copy the hook where the job's user can read it. Raises `OSError`."""
         _instrument.install(self._folder / HOOK_FOLDER)
-        (self._folder / REQUEST_FILE).unlink(missing_ok=True)
+        self.withdraw_request()
+        reports = self._folder / REPORT_FOLDER
+        shutil.rmtree(reports, ignore_errors=True)
+        reports.mkdir(mode=0o700, exist_ok=True)
+        if os.geteuid() == 0:
+            os.chown(reports, self._job.owner.uid, self._job.owner.gid, follow_symlinks=False)
 
     def environment(self) -> dict[str, str]:
         """Return the variables that load the hook."""
@@ -38,6 +46,7 @@ class TrainingHook:
             attempt=self._job.history.attempts,
             request_file=str(self._folder / REQUEST_FILE),
             python_path=dict(self._spec.environment).get("PYTHONPATH"),
+            report_folder=str(self._folder / REPORT_FOLDER),
         )
 
     def request(self, request_id: str, *, then_exit: bool) -> None:
@@ -45,38 +54,66 @@ class TrainingHook:
         path = self._folder / REQUEST_FILE
         _instrument.write_request(path, request_id=request_id, then_exit=then_exit)
 
-    def status(self) -> _instrument.HookStatus | None:
-        """Return the status that this attempt wrote; None if there is none."""
-        status = _instrument.read_status(self._checkpoints, self._job.id)
-        if status is None and os.geteuid() == 0 and self._job.owner.uid != 0:
-            with _file_access_as(self._job.owner):  # NFS may deny root
-                status = _instrument.read_status(self._checkpoints, self._job.id)
-        is_current = status is not None and status.attempt == self._job.history.attempts
-        return status if is_current else None
+    def withdraw_request(self) -> None:
+        """Keep a process from answering later. Raises `OSError`."""
+        (self._folder / REQUEST_FILE).unlink(missing_ok=True)
+
+    def statuses(self) -> list[HookStatus]:
+        """Return the status of each training process of this attempt.
+
+        The hook of 0.6.0, which a job keeps through an upgrade, has one status for all of them.
+        """
+        found = list(_instrument.read_reports(self._folder / REPORT_FOLDER).values())
+        if not found:
+            status = _instrument.read_status(self._checkpoints, self._job.id)
+            if status is None:
+                with file_access_as(self._job.owner):
+                    status = _instrument.read_status(self._checkpoints, self._job.id)
+            found = [] if status is None else [status]
+        return [status for status in found if status.attempt == self._job.history.attempts]
+
+    def forget_dead_trainings(self) -> None:
+        """Drop the reports of processes that crashed earlier: a stop does not lose their work."""
+        reports = _instrument.read_reports(self._folder / REPORT_FOLDER)
+        if any(report.is_alive for report in reports.values()):
+            for path, report in reports.items():
+                if report.state == "training" and not report.is_alive:
+                    with contextlib.suppress(OSError):
+                        path.unlink()
+
+    def remove_state(self) -> None:
+        """Remove the hook's checkpoints, once the job has succeeded."""
+        with file_access_as(self._job.owner):
+            _instrument.remove_state(self._checkpoints, self._job.id)
 
 
-def progress_of(status: _instrument.HookStatus | None) -> TrainingProgress | None:
-    """Convert the hook's status."""
-    if status is None:
+def is_in_loop(status: HookStatus) -> bool:
+    """Return whether a process answers requests."""
+    # The hook of 0.6.0 reports a failed save as a problem after a step, and can be asked again.
+    has_failed = status.is_alive is None and status.state == "unsupported" and bool(status.step)
+    return has_failed or (status.state == "training" and status.is_alive is not False)
+
+
+def progress_of(statuses: Sequence[HookStatus]) -> TrainingProgress | None:
+    """Describe the job by the training that a stop would set back the most."""
+    trainings = [status for status in statuses if status.is_first_rank] or statuses
+    if not trainings:
         return None
+    status = min(trainings, key=_urgency)
+    resumed_steps = (other.resumed_step for other in trainings if other.resumed_step is not None)
     is_unsupported = status.state == "unsupported"
     return TrainingProgress(
         is_training=status.state == "training",
         problem=(status.reason or "unsupported framework") if is_unsupported else "",
         step=status.step,
         saved_step=status.saved_step,
-        resumed_step=status.resumed_step,
+        resumed_step=status.resumed_step or min(resumed_steps, default=None),
+        failure="" if is_unsupported else status.reason or "",
+        warnings=tuple(dict.fromkeys(text for other in trainings for text in other.warnings)),
     )
 
 
-@contextlib.contextmanager
-def _file_access_as(owner: Owner) -> Iterator[None]:
-    """Open files as this user, in the calling thread only. Source: setfsuid(2)."""
-    libc = ctypes.CDLL(None)
-    gid = libc.setfsgid(owner.gid)
-    uid = libc.setfsuid(owner.uid)
-    try:
-        yield
-    finally:
-        libc.setfsuid(uid)
-        libc.setfsgid(gid)
+def _urgency(status: HookStatus) -> tuple[bool, int, bool, int]:
+    order = ("training", "unsupported", "exited", "between")
+    is_saved = status.step == status.saved_step
+    return not status.is_alive, order.index(status.state), is_saved, status.saved_step or 0

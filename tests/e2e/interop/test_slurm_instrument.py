@@ -1,5 +1,6 @@
 """A job under `esnode instrument` resumes after a requeue on a real Slurm. No agent runs."""
 
+import re
 import shlex
 import shutil
 import sys
@@ -8,12 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from esnode._instrument import read_status
+from esnode._instrument import STATE_FOLDER, read_status
 from tests.support.harness.agents import wait_until
 from tests.support.harness.hooked_jobs import TIMEOUT_SECONDS, Attempt
 from tests.support.harness.manual import bash_blocks
 from tests.support.harness.slurm import SEARCH_PATH, slurm_cluster
 from tests.support.harness.training_programs import (
+    HOST_RANK,
     LIGHTNING,
     LOOP_COUNTER,
     PROGRAMS,
@@ -75,6 +77,9 @@ class BatchJob:
     def status(self):
         return read_status(self._folder / "out", f"slurm-test-{self.id}")
 
+    def has_hook_files(self):
+        return (self._folder / "out" / STATE_FOLDER).exists()
+
     def _wait(self, condition, why):
         wait_until(condition, seconds=TIMEOUT_SECONDS, why=why)
 
@@ -84,8 +89,9 @@ def assert_resumes(job, *stop_command, steps_count=20):
     job.wait_for("COMPLETED")
 
     assert job.log.steps == list(range(1, steps_count + 1)), job.log.output
-    assert job.status().attempt == 2
-    assert 5 <= job.status().resumed_step < steps_count
+    (resumed_step,) = re.findall(r"esnode: resumed at step (\d+)", job.log.output)
+    assert 5 <= int(resumed_step) < steps_count
+    assert not job.has_hook_files()
 
 
 @pytest.mark.parametrize(
@@ -127,3 +133,15 @@ def test_lightning_leaves_the_requeue_to_the_batch_script(slurm, folder):
 
     assert_resumes(job, "scancel", "--signal=USR1")
     assert "auto-requeue signal" not in job.log.output
+
+
+@slow
+def test_requeued_trainer_on_two_nodes_repeats_no_step(slurm, folder):
+    variables = training_environment().variables
+    words = ["python", HOST_RANK, "127.0.0.1", TRAINER, "--steps=32", "--rows=256", "--workers=0"]
+
+    job = BatchJob(slurm, folder, shlex.join(map(str, words)), "--nodes=2", variables=variables)
+
+    assert slurm.job(job.id, "NumNodes") == "2"
+    assert_resumes(job, "scontrol", "requeue", steps_count=32)
+    assert len(job.log.weights) == 1

@@ -236,12 +236,13 @@ def test_new_job_ignores_the_checkpoint_of_another_job(job, script):
 
 @slow
 def test_checkpoint_that_another_job_overwrote_is_not_resumed(job):
-    job.stopped_after("step 4", TRAINER)
+    command = (TRAINER, settings(save_steps=4))
+    job.killed_after("step 5", *command)
     job.id = "job2"
     job.start(TRAINER, settings(save_steps=4, learning_rate=0.5)).finish()
 
     job.id = "job1"
-    last = job.start(TRAINER).finish()
+    last = job.start(*command).finish()
 
     assert last.steps == ALL_STEPS
     assert "checkpoint-4 is missing or has changed" in last.output
@@ -309,7 +310,7 @@ def test_unusable_checkpoint_folder_does_not_break_training(job, script, ranks_c
 def test_failed_save_is_reported_and_training_continues(job, script):
     attempt = job.start(script, pauses=("step 3", "step 5"))
     attempt.wait_for("step 3")
-    (call_folder,) = job.folder.glob(f"out/{STATE_FOLDER}/{job.id}/call-*")
+    (call_folder,) = job.folder.glob(f"out/{STATE_FOLDER}/{job.id}/training-*")
     shutil.rmtree(call_folder)
     call_folder.touch()
     job.request(then_exit=True)
@@ -320,4 +321,5 @@ def test_failed_save_is_reported_and_training_continues(job, script):
 
     assert attempt.finish().steps == ALL_STEPS
     assert (status.saved_step, status.answered_request) == (None, None)
+    assert status.failed_request == "request1"
     assert status.reason.startswith("the save at step 3 failed: ")

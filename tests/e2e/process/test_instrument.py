@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode._instrument import install, read_status
+from esnode._instrument import STATE_FOLDER, install, read_status
 from tests.support.harness.agents import clean_environment, run_esnode
 from tests.support.harness.hooked_jobs import Attempt, process_tree
 from tests.support.harness.training_programs import (
@@ -76,11 +76,15 @@ def test_signal_saves_and_the_same_command_resumes(runs, number):
     runs.variables |= clean_environment(runs.folder, TMPDIR=runs.variables["TMPDIR"])
 
     first = runs.stopped(COUNTER, number)
-    second = runs.start(COUNTER).finish()
+    second = runs.start(COUNTER, "step 6")
+    second.wait_for("step 6")
+    status = read_status(runs.folder / "out", "run1")
+    second.release("step 6")
+    second.finish()
 
     assert (first.steps, second.steps) == (ALL_STEPS[:5], ALL_STEPS[5:])
-    status = read_status(runs.folder / "out", "run1")
     assert (status.attempt, status.resumed_step) == (2, 5)
+    assert not (runs.folder / "out" / STATE_FOLDER).exists()
     assert list(Path(runs.variables["TMPDIR"]).iterdir()) == []
 
 
@@ -93,6 +97,19 @@ def test_shell_script_that_hides_the_exit_code_still_ends_with_143(runs, targets
     assert first.steps + runs.start(command).finish().steps == ALL_STEPS
 
 
+def test_failed_save_ends_the_command_with_the_signal_and_names_the_cause(runs):
+    (runs.folder / "out" / "step").mkdir(parents=True)
+    program = LOOP_COUNTER.read_text().replace("STATE.exists()", "STATE.is_file()")
+    attempt = runs.start([sys.executable, "-c", program], "step 5", "step 6")
+    attempt.wait_for("step 5")
+
+    os.kill(attempt.pid, signal.SIGTERM)
+    attempt.wait_for("saving at the next step")
+    attempt.release("step 5")
+
+    assert "the save at step 5 failed: IsADirectoryError" in attempt.finish(143).output
+
+
 def test_hook_works_as_the_first_process_of_a_pod(runs):
     namespace = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
     if subprocess.run([*namespace, "true"], capture_output=True, check=False).returncode:
@@ -103,8 +120,8 @@ def test_hook_works_as_the_first_process_of_a_pod(runs):
 
     first = runs.stopped(COUNTER, targets=slice(1, 2))
 
+    assert read_status(runs.folder / "out", "kubernetes-uid1").saved_step == 5
     assert first.steps + runs.start(COUNTER).finish().steps == ALL_STEPS
-    assert read_status(runs.folder / "out", "kubernetes-uid1").resumed_step == 5
 
 
 @pytest.mark.parametrize(

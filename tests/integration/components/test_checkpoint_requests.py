@@ -52,9 +52,9 @@ time.sleep(600)
 """
 
 
-@pytest.fixture
-def jobs(tmp_path):
-    with bench(tmp_path / "jobs") as jobs:
+@pytest.fixture(params=["any", "none"], ids=["cgroups", "no-cgroups"])
+def jobs(request, tmp_path):
+    with bench(tmp_path / "jobs", request.param) as jobs:
         yield jobs
 
 
@@ -88,7 +88,7 @@ def test_a_failed_save_of_the_hook_does_not_allow_the_stop(jobs):
 
     def has_reported():
         jobs.adapter.saved_at_unix_seconds(job)
-        return "disk full" in jobs.look(job).training.problem
+        return "disk full" in jobs.look(job).training.failure
 
     wait_until(has_reported, seconds=60, why="the hook reports the failure")
     assert not jobs.adapter.is_saved(job)

@@ -3,9 +3,12 @@
 import contextlib
 import json
 import os
+import re
 import select
+import shutil
 import signal
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 import psutil
@@ -20,6 +23,7 @@ from tests.support.harness.training_programs import (
 )
 
 TIMEOUT_SECONDS = 300
+TRAINER_MODULES = ("transformers.trainer", "transformers.trainer_callback", "torch._dynamo")
 
 
 class Attempt:
@@ -27,6 +31,8 @@ class Attempt:
 
     def __init__(self, folder: Path, pauses: tuple[str, ...] = ()) -> None:
         self.pid = 0
+        self.folder = folder
+        """The working directory, once a fork server has started the program."""
         self.poll = lambda: None
         self.exit_code: int | None = None
         self.output_file = folder / "output"
@@ -34,7 +40,7 @@ class Attempt:
         self._pauses.mkdir(parents=True)
         self.output_file.touch()
         for line in pauses:
-            (self._pauses / line).touch()
+            self.pause_at(line)
         self.variables = {"PAUSE_FOLDER": str(self._pauses)}
 
     def spawn(self, command: list[str], folder: Path, variables: dict[str, str]) -> None:
@@ -68,9 +74,13 @@ class Attempt:
             self.exit_code = self.poll()
         return self.exit_code is not None
 
-    def wait_for(self, line: str) -> None:
+    def pause_at(self, line: str) -> None:
+        (self._pauses / line).touch()
+
+    def wait_for(self, line: str, count: int = 1) -> None:
         def is_printed() -> bool:
-            return f"{line}\n" in self.output
+            # Not the hook's "resumed at step N".
+            return len(re.findall(f"(?<!at ){re.escape(line)}\n", self.output)) >= count
 
         wait_until(lambda: is_printed() or self.has_ended(), seconds=TIMEOUT_SECONDS, why=line)
         assert is_printed(), self.output
@@ -104,10 +114,13 @@ def process_tree(pid: int) -> list[int]:
 class ForkServer:
     """Runs one script at a time, in a Python that has loaded the hook and the frameworks."""
 
-    def __init__(self, training: TrainingEnvironment, folder: Path) -> None:
+    def __init__(
+        self, training: TrainingEnvironment, folder: Path, hook_folder: Path | None = None
+    ) -> None:
         self.training = training
-        self.hook_folder = folder / "hook"
-        install(self.hook_folder)
+        self.hook_folder = hook_folder or folder / "hook"
+        if hook_folder is None:
+            install(self.hook_folder)
         # Without a job id, the hook attaches to the frameworks and then does nothing.
         variables = hook_environment(
             hook_folder=self.hook_folder,
@@ -136,6 +149,7 @@ class ForkServer:
             "output": str(attempt.output_file),
         }
         self._process.stdin.write(json.dumps(request).encode() + b"\n")
+        attempt.folder = folder
         attempt.pid = int(self._process.stdout.readline())
         attempt.poll = self._exit_code
 
@@ -155,6 +169,7 @@ def _imports(words: list[str]) -> list[str]:
         "trainer": ["transformers.trainer", "transformers.models.gpt2.modeling_gpt2"],
         "trainer_trl": ["trl.trainer.sft_trainer"],
         "lightning": ["lightning"],
+        "generated": [*TRAINER_MODULES, "lightning"],
         "timed": ["transformers.trainer", "lightning"],
     }
     names = [Path(word).name for word in words if os.path.isabs(word)]
@@ -173,28 +188,35 @@ class HookedJob:
         self.folder = folder
         self.id = "job1"
         self.ranks_count = 1
-        self.variables: dict[str, str] = {}
-        self._server = server
+        self.report_folder = folder / "reports"
+        self.first_arguments = ["--step-seconds=0"]
+        self.variables = {"FIRST_SEED": str(folder / "first-seed")}
+        self.server = server
         self._request_file = folder / "request.json"
         self._attempts: list[Attempt] = []
 
     def start(self, script: Path, *arguments: str, pauses: tuple[str, ...] = ()) -> Attempt:
         """Start the next attempt. Its steps take no added time."""
         self._request_file.unlink(missing_ok=True)
+        shutil.rmtree(self.report_folder, ignore_errors=True)
+        self.report_folder.mkdir()
         variables = hook_environment(
-            hook_folder=self._server.hook_folder,
+            hook_folder=self.server.hook_folder,
             checkpoint_folder=str(self.folder / "out"),
             job_id=self.id,
             attempt=len(self._attempts) + 1,
             request_file=str(self._request_file),
             python_path=None,
+            report_folder=str(self.report_folder),
         )
         return self._start([str(script), *arguments], self.folder, variables, pauses)
 
-    def undisturbed(self, script: Path, *arguments: str) -> Attempt:
+    def undisturbed(self, script: Path, *arguments: str, inputs: Sequence[str] = ()) -> Attempt:
         """Run a script to its end in another folder, with the hook switched off."""
         folder = self.folder / f"undisturbed-{len(self._attempts)}"
         folder.mkdir()
+        for name in inputs:
+            shutil.copy(self.folder / name, folder)
         return self._start([str(script), *arguments], folder, {}, ()).finish()
 
     def stopped_after(self, line: str, script: Path, *arguments: str) -> Attempt:
@@ -205,6 +227,13 @@ class HookedJob:
         attempt.release(line)
         attempt.finish(143 if self.ranks_count == 1 else None)
         assert self.status().state == "exited", attempt.output
+        return attempt
+
+    def killed_after(self, line: str, script: Path, *arguments: str) -> Attempt:
+        """Run an attempt that is killed when it has printed a line."""
+        attempt = self.start(script, *arguments, pauses=(line,))
+        attempt.wait_for(line)
+        attempt.kill()
         return attempt
 
     def request(self, request_id: str = "request1", *, then_exit: bool) -> None:
@@ -222,9 +251,9 @@ class HookedJob:
     ) -> Attempt:
         attempt = Attempt(self.folder / f"attempt-{len(self._attempts) + 1}", pauses)
         self._attempts.append(attempt)
-        words = [words[0], "--step-seconds=0", *words[1:]]
+        words = [words[0], *self.first_arguments, *words[1:]]
         if self.ranks_count > 1:
-            torchrun = self._server.training.command("torchrun", Path(words[0]), *words[1:])
+            torchrun = self.server.training.command("torchrun", Path(words[0]), *words[1:])
             words = [torchrun[0], "--start-method=fork", "--run-path", *torchrun[1:]]
-        self._server.start(attempt, words, folder, variables | self.variables)
+        self.server.start(attempt, words, folder, variables | self.variables)
         return attempt

@@ -4,6 +4,7 @@ The imports take ten times the CPU time of a test's training. Each line of the i
 in JSON. The server answers with the process id, and later with the exit code.
 """
 
+import atexit
 import gc
 import importlib
 import json
@@ -27,6 +28,27 @@ def serve():
     return None
 
 
+def reseed():
+    """Seed the generators as the import of PyTorch and NumPy does in a new process.
+
+    FIRST_SEED names a file that passes the seed of a job's first attempt to its undisturbed run.
+    """
+    seeds = sys.modules.get("esnode_hook.seeds")
+    if seeds is None:
+        return
+    seeds.process_seed.cache_clear()
+    path = os.environ.get("FIRST_SEED", os.devnull)
+    if not os.path.exists(path):
+        with open(path, "w") as file:
+            file.write(str(seeds.process_seed()[1]))
+    elif path != os.devnull and not os.environ["ESNODE_JOB_HOOK_ID"]:
+        with open(path) as file:
+            first_seed = int(file.read())
+        seeds.process_seed = lambda: ("", first_seed)
+    seeds.seed_torch(sys.modules["torch"])
+    seeds.seed_numpy(importlib.import_module("numpy.random"))
+
+
 def run(request):
     os.setsid()
     os.chdir(request["folder"])
@@ -35,7 +57,12 @@ def run(request):
     os.dup2(output, 1)
     os.dup2(output, 2)
     sys.argv = request["arguments"]
+    reseed()
     runpy.run_path(sys.argv[0], run_name="__main__")
+    # Unloading the frameworks would take longer than the training.
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    os._exit(0)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 """Takes 20 steps in each of several styles. After each, prints its name and waits for a line."""
 
+import importlib
 import os
 import sys
 
@@ -36,5 +37,8 @@ if os.fork() == 0:
     os._exit(0)
 os.wait()
 train("after a fork", first.step)
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "stand_ins"))
+engine = importlib.import_module("deepspeed.runtime.engine").DeepSpeedEngine(first, groups_count=13)
+train("DeepSpeed", engine.step)
 torch._dynamo.config.error_on_recompile = True
 train("compiled", torch.compile(lambda: first.step(), backend="eager"))

@@ -72,3 +72,12 @@ def test_a_resume_is_claimed_only_once_the_hook_reports_it(progress, summary):
 
 def test_instrument_needs_no_checkpoint_directory():
     assert spec_of({"name": "a", "command": ["true"], "instrument": True}).is_instrumented
+
+
+def test_warnings_outlive_an_attempt_that_reports_none():
+    training = TrainingProgress(step=9, warnings=("a training started over: other data",))
+    earlier = record_of(instrument=True, training=training).checkpoint
+
+    assert describe_training(earlier, None).endswith(
+        "; warning: a training started over: other data"
+    )

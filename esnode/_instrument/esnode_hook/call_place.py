@@ -1,0 +1,88 @@
+"""Finds where in the script a training call is made, and in which iteration of a loop."""
+
+from __future__ import annotations
+
+import ast
+import functools
+import inspect
+import linecache
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from .user_code import is_user_file
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from types import FrameType
+
+_COMPREHENSIONS = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
+_IGNORED_PACKAGES = (__package__, "fire")
+"""Fire calls a script's main function once, but from a loop over its arguments."""
+
+
+class Place(NamedTuple):
+    """The call stack of a training call."""
+
+    callers: list[str]
+    """The script's own functions, and the lines from which they were called."""
+    loop_variables: dict[str, Any]
+    arguments: dict[str, Any]
+    is_repeated: bool
+    """The call is in a loop, which may be that of a library such as Optuna."""
+
+
+def current_place() -> Place:
+    """Return the place of the call that is running."""
+    place = Place([], {}, {}, is_repeated=False)
+    for frame in _frames():
+        code = frame.f_code
+        loops = [
+            loop
+            for loop in _loops(code.co_filename)
+            if code.co_firstlineno <= loop.lineno <= frame.f_lineno <= (loop.end_lineno or 0)
+        ]
+        place = place._replace(is_repeated=place.is_repeated or bool(loops))
+        if not is_user_file(code.co_filename):
+            continue
+        # Not the innermost line: a script may call `train()` on another line when it resumes.
+        line = linecache.getline(code.co_filename, frame.f_lineno) if place.callers else ""
+        place.callers.append(f"{code.co_name}: {line.strip()}")
+        values = frame.f_locals
+        given = inspect.getargs(code)
+        for name in filter(None, (*given.args, given.varargs, given.varkw)):
+            if name in values and name != "self" and name.isidentifier():
+                place.arguments[f"{name} of {code.co_name}()"] = values[name]
+        for name in (name for loop in loops for name in _loop_names(loop)):
+            if name in values:
+                place.loop_variables.setdefault(name, values[name])
+    return place
+
+
+def _frames() -> Iterator[FrameType]:
+    frame = inspect.currentframe()
+    while frame is not None:
+        if frame.f_globals.get("__package__") not in _IGNORED_PACKAGES:
+            yield frame
+        is_script = frame.f_globals.get("__name__") == "__main__"
+        frame = None if is_script and frame.f_code.co_name == "<module>" else frame.f_back
+
+
+@functools.lru_cache(maxsize=64)
+def _loops(path: str) -> list[Any]:
+    try:
+        tree = ast.parse("".join(linecache.getlines(path)))
+    except (SyntaxError, ValueError):
+        return []
+    kinds = (ast.For, ast.While, *_COMPREHENSIONS)
+    return [node for node in ast.walk(tree) if isinstance(node, kinds)]
+
+
+def _loop_names(loop: Any) -> list[str]:
+    """Return the variables that tell the iterations of a loop apart."""
+    if isinstance(loop, ast.For):
+        nodes = [loop.target]
+    elif isinstance(loop, ast.While):
+        counters = (node for node in ast.walk(loop) if isinstance(node, ast.AugAssign))
+        nodes = [loop.test, *(counter.target for counter in counters)]
+    else:
+        nodes = [generator.target for generator in loop.generators]
+    return [name.id for node in nodes for name in ast.walk(node) if isinstance(name, ast.Name)]

@@ -1,0 +1,36 @@
+"""Removes the hook's files after a command of `esnode instrument` has succeeded."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING
+
+from . import checkpoint_files
+from .evidence import COMMAND_LINE
+from .resume_record import RECORD_FILE, load_records
+
+if TYPE_CHECKING:
+    from .settings import Settings
+
+
+def after_success(settings: Settings, *, is_whole_job: bool) -> None:
+    """Remove the command's checkpoints, and the job's folder if no other command needs it.
+
+    A Slurm job may run several commands, at once or one after another.
+    """
+    with contextlib.suppress(OSError):
+        records = load_records(settings)
+        own = [record for record in records if record.call.launcher == settings.launcher]
+        commands = {record.call.evidence.required.get(COMMAND_LINE) for record in own}
+        for record in records:
+            evidence = record.call.evidence
+            is_skipped_iteration = (
+                evidence.is_repeated
+                and evidence.required.get(COMMAND_LINE) in commands
+                and record.call.started_in != settings.run
+            )
+            if is_whole_job or record in own or is_skipped_iteration:
+                record.delete()
+        if is_whole_job or not any(settings.job_folder.glob(f"*/{RECORD_FILE}")):
+            checkpoint_files.remove(settings.job_folder)
+            settings.job_folder.parent.rmdir()

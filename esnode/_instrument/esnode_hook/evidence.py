@@ -1,0 +1,165 @@
+"""The evidence that tells one `train()` or `fit()` call from all others."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from . import environment, random_weights, sampling, user_code
+from .call_place import current_place
+from .digest import Digester, short_hash
+from .volatile import Volatile
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+COMMAND_LINE = "the command line"
+CALLERS = "the calling code"
+LOOP_VARIABLE = "loop variable "
+_NAMES_SHOWN = 3
+
+
+@dataclass
+class Evidence:
+    """Hashes, by the name under which a difference is reported."""
+
+    required: dict[str, str] = field(default_factory=dict)
+    """A difference proves another training."""
+    advisory: dict[str, str] = field(default_factory=dict)
+    """Usually without effect on the model, such as the attributes of a callback."""
+    files: dict[str, str] = field(default_factory=dict)
+    """Compared only if a file exists in both attempts: the first attempt may create a cache."""
+    start: str = ""
+    """The initial weights and the seed, even if they are random."""
+    folder: str = ""
+    """The output folder, without its date."""
+    is_repeated: bool = False
+
+    def differences(self, other: Evidence) -> list[str]:
+        """Return the names of the differences that rule out a resume."""
+        names = differences(self.required, other.required)
+        names += [
+            name for name, found in self.files.items() if other.files.get(name, found) != found
+        ]
+        if self.is_repeated and self.folder != other.folder:
+            names.append("the output folder")
+        return names
+
+
+class Origin(NamedTuple):
+    """The evidence that only the calling process has. Lightning may train in other processes."""
+
+    required: dict[str, str]
+    advisory: dict[str, str]
+    is_repeated: bool
+    process_seed: tuple[str, int]
+
+
+class Subject(NamedTuple):
+    """The objects of a call, as a framework's adapter finds them."""
+
+    model: Any
+    settings: Mapping[str, Any]
+    data: Mapping[str, Any]
+    callbacks: Iterable[Any]
+    folder: str
+    trainer_state: Mapping[str, Any] | None = None
+    """The attributes that the script's own subclass of the trainer uses."""
+
+
+def differences(first: Mapping[str, str], second: Mapping[str, str]) -> list[str]:
+    """Return the names whose hashes differ."""
+    return [name for name in {**first, **second} if first.get(name) != second.get(name)]
+
+
+def listed(names: list[str]) -> str:
+    """Join the first few names for a message."""
+    more = f" and {len(names) - _NAMES_SHOWN} more" if len(names) > _NAMES_SHOWN else ""
+    return ", ".join(names[:_NAMES_SHOWN]) + more
+
+
+def command_line_hash(began_unix_seconds: float) -> str:
+    """Hash the script's name and arguments, without those that the agent adds for a resume."""
+    script, *arguments = sys.argv or [""]
+    added = json.loads(os.environ.get(environment.RESUME_ARGUMENTS) or "[]")
+    if added and arguments[-len(added) :] == added:
+        del arguments[-len(added) :]
+    volatile = Volatile(began_unix_seconds)
+    return short_hash(repr([os.path.basename(script), *map(volatile.text, arguments)]))
+
+
+def find_origin(began_unix_seconds: float, folder: str, process_seed: tuple[str, int]) -> Origin:
+    """Describe the running call's place in the job."""
+    place = current_place()
+    digester = Digester(Volatile(began_unix_seconds, [folder]))
+    required = {
+        COMMAND_LINE: command_line_hash(began_unix_seconds),
+        CALLERS: digester.of(place.callers),
+    }
+    for name, value in place.loop_variables.items():
+        # A date is no time stamp here: the loop may run over days.
+        required[LOOP_VARIABLE + name] = Digester(Volatile()).of(value)
+    advisory = digester.of_each("argument ", place.arguments)
+    return Origin(required, advisory, place.is_repeated, process_seed)
+
+
+def gather(began_unix_seconds: float, origin: Origin, subject: Subject) -> Evidence:
+    """Return the evidence of a call that is about to start."""
+    digester = Digester(Volatile(began_unix_seconds, [subject.folder]))
+    model = subject.model
+    seed = sys.modules["torch"].initial_seed()
+    required = {
+        **origin.required,
+        **digester.of_each("", subject.settings),
+        **digester.of_each("", subject.data, is_data=True),
+        **digester.of_each("model.", digester.attributes(model)),
+        "the model's code": digester.of(type(model)),
+        "the seed": "" if random_weights.is_unseeded(seed) else str(seed),
+    }
+    advisory = {
+        **origin.advisory,
+        **digester.of_each("callback ", _by_class(subject.callbacks), has_hooks=True),
+        "the model's hooks": digester.of(type(model), has_hooks=True),
+    }
+    if origin.is_repeated:  # in a sweep, anything may be the parameter
+        required.update(advisory)
+        advisory.clear()
+    if source := vars(model).get("name_or_path"):
+        for path in sorted(Path(source).glob("*.safetensors")):
+            digester.add_file(str(path))
+    weights = [sampling.tensor_sample(parameter) for parameter in model.parameters()]
+    return Evidence(
+        required=required,
+        advisory={**advisory, **digester.variables},
+        files=digester.files,
+        start=short_hash(repr([seed, weights])),
+        folder=Volatile(began_unix_seconds).text(os.path.normpath(subject.folder)),
+        is_repeated=origin.is_repeated,
+    )
+
+
+def script_state(began_unix_seconds: float, subject: Subject) -> dict[str, str]:
+    """Hash the state that the script's own objects keep, which a checkpoint may not hold."""
+    digester = Digester(Volatile(began_unix_seconds, [subject.folder]), is_state=True)
+    state = digester.of_each("the state of ", subject.data)
+    state.update(digester.of_each("trainer.", subject.trainer_state or {}))
+    owners = _by_class([subject.model, *subject.callbacks])
+    for name, owner in owners.items():
+        attributes = digester.attributes(owner)
+        if not user_code.user_classes(type(owner)):
+            attributes = {"layers": attributes.get("layers")}
+        state.update(digester.of_each(f"{name}.", attributes))
+        state[f"the variables that {name} uses"] = digester.of(type(owner))
+    return state
+
+
+def _by_class(values: Iterable[Any]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for value in values:
+        name = type(value).__name__
+        found[f"{name}#{len(found)}" if name in found else name] = value
+    return found

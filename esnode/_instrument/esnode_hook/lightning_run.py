@@ -1,0 +1,199 @@
+"""Keeps a resumed `fit()` in the same run: its log folders, its best scores and its metrics."""
+
+from __future__ import annotations
+
+import csv
+import os
+import warnings
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from .digest import base_names
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from .training_call import TrainingCall
+
+_CHECKPOINT_PATHS = ("dirpath", "best_model_path", "kth_best_model_path", "last_model_path")
+_LOGGER_ROOTS = ("_root_dir", "_save_dir")
+_METRIC_STATES = ("value", "cumulated_batch_size")
+
+
+def folder_loggers(trainer: Any) -> list[Any]:
+    """Return the loggers that write into a numbered folder."""
+    return [
+        item for item in trainer.loggers if base_names(item) & {"CSVLogger", "TensorBoardLogger"}
+    ]
+
+
+def chosen_folder(trainer: Any) -> str:
+    """Return the run's folder as far as the script has chosen it, without an automatic number."""
+    for callback in trainer.checkpoint_callbacks:
+        if getattr(callback, "dirpath", None):
+            return str(callback.dirpath)
+    for logger in folder_loggers(trainer):
+        version = logger._version if isinstance(logger._version, str) else ""
+        return os.path.join(logger._root_dir, logger.name or "", version)
+    return str(trainer.default_root_dir)
+
+
+def describe_loggers(trainer: Any, call: TrainingCall) -> list[Any]:
+    """Return what `continue_loggers` needs in the next attempt."""
+    return [
+        [_unless_remote(call.stored_path, logger._root_dir), logger._name, logger.version]
+        for logger in folder_loggers(trainer)
+    ]
+
+
+def continue_loggers(trainer: Any, call: TrainingCall) -> None:
+    """Point the loggers to the earlier attempt's folders. Call this before their first use."""
+    earlier = (call.plan.folders or {}).get("loggers", [])
+    for logger, (stored_root, name, version) in zip(folder_loggers(trainer), earlier):
+        root = _unless_remote(call.present_path, stored_root)
+        before = logger.log_dir if logger._experiment is not None else None
+        if call.stored_path(logger._root_dir) != stored_root and os.path.isdir(root):
+            vars(logger).update({key: root for key in _LOGGER_ROOTS if key in vars(logger)})
+        logger._name, logger._version = name, version
+        if before != logger.log_dir:
+            logger._experiment = None
+        if "CSVLogger" in base_names(logger) and trainer.is_global_zero:
+            _keep_rows(logger)
+
+
+def allow_own_configuration(trainer: Any, call: TrainingCall) -> None:
+    """Let LightningCLI replace the configuration file if this job has written that folder."""
+    callbacks = [item for item in trainer.callbacks if "SaveConfigCallback" in base_names(item)]
+    if not callbacks:
+        return
+    folder = call.stored_path(trainer.log_dir)
+    is_own = call.responder.ranks.gather(call.has_job_used("configuration", folder))[0]
+    call.keep_folders({"configuration": folder})
+    for callback in callbacks:
+        callback.overwrite = callback.overwrite or is_own
+
+
+def _keep_rows(logger: Any) -> None:
+    """A CSV writer deletes the file that it finds, so it is created while the file is away."""
+    path = Path(logger.log_dir, "metrics.csv")
+    aside = path.with_name(".metrics.csv.kept")
+    if logger._experiment is None and path.is_file():
+        path.replace(aside)
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "Experiment logs directory .* exists and is not empty")
+        writer = logger.experiment
+    if aside.is_file():
+        aside.replace(path)
+        with path.open(newline="") as file:
+            writer.metrics_keys = next(csv.reader(file), [])
+
+
+def csv_rows(trainer: Any) -> list[int]:
+    """Write the CSV loggers' buffers, and return the number of rows in each file."""
+    paths = _csv_files(trainer, flush=True)
+    return [path.read_bytes().count(b"\n") if path.is_file() else 0 for path in paths]
+
+
+def truncate_csv(trainer: Any, counts: list[int]) -> None:
+    """Remove the rows that were logged after the checkpoint, and will be logged again."""
+    for path, count in zip(_csv_files(trainer, flush=False), counts):
+        if path.is_file() and count:
+            with path.open("r+b") as file:
+                file.truncate(sum(len(file.readline()) for _ in range(count)))
+        elif path.is_file():
+            path.unlink()
+
+
+def _csv_files(trainer: Any, *, flush: bool) -> Iterator[Path]:
+    for logger in trainer.loggers if trainer.is_global_zero else ():
+        if "CSVLogger" in base_names(logger):
+            if flush:
+                logger.save()
+            yield Path(logger.log_dir, "metrics.csv")
+
+
+def keep_best_scores(trainer: Any, call: TrainingCall, checkpoint: dict[str, Any]) -> None:
+    """Give each `ModelCheckpoint` its earlier folder: in any other it would drop its scores."""
+    earlier_top = call.plan.details.get("top")
+
+    def moved(path: Any) -> Any:
+        if earlier_top and isinstance(path, str) and "://" not in path:
+            inside = os.path.relpath(path or os.sep, earlier_top)
+            if path and not inside.startswith(os.pardir):
+                return os.path.realpath(call.present_path(inside))
+        return path
+
+    for callback in trainer.checkpoint_callbacks:
+        state = checkpoint.get("callbacks", {}).get(callback.state_key)
+        if not state or not state.get("dirpath"):
+            continue
+        state.update({key: moved(state[key]) for key in _CHECKPOINT_PATHS if key in state})
+        scores = state.get("best_k_models", {})
+        state["best_k_models"] = {moved(path): score for path, score in scores.items()}
+        # The first rank decides, because the ranks must agree on every later save.
+        paths = (state["dirpath"], state["best_model_path"] or state["dirpath"])
+        found = ["://" in str(path) or os.path.exists(path) for path in paths]
+        has_folder, has_best = call.responder.ranks.gather(found)[0]
+        if has_folder:
+            callback.dirpath = state["dirpath"]
+        if not has_best and not call.plan.is_finished:
+            del checkpoint["callbacks"][callback.state_key]  # the best is chosen anew
+
+
+def metrics_state(trainer: Any) -> dict[str, Any]:
+    """Return the metrics that the script and its callbacks read, and this epoch's sums."""
+    results = trainer.fit_loop.epoch_loop._results
+    return {
+        "callback_metrics": dict(trainer.callback_metrics),
+        "logged_metrics": dict(trainer.logged_metrics),
+        "sums": {
+            key: {name: getattr(result, name) for name in _METRIC_STATES if hasattr(result, name)}
+            for key, result in results.items()
+            if result.is_tensor and result.meta.on_epoch and not result.has_reset
+        },
+        "saved_steps": [
+            getattr(callback, "_last_global_step_saved", 0)
+            for callback in trainer.checkpoint_callbacks
+        ],
+        "logger_step": trainer.fit_loop.epoch_loop._batches_that_stepped,
+    }
+
+
+def unsaved_metrics(trainer: Any) -> list[str]:
+    """Return the names of the TorchMetrics objects that hold part of an epoch."""
+    return [
+        name
+        for name, module in trainer.lightning_module.named_modules()
+        if "Metric" in base_names(module) and vars(module).get("_update_count")
+    ]
+
+
+def restore_metrics(trainer: Any, saved: dict[str, Any]) -> None:
+    """Reverse `metrics_state`."""
+    connector = trainer._logger_connector
+    connector._callback_metrics.update(saved["callback_metrics"])
+    connector._logged_metrics.update(saved["logged_metrics"])
+    trainer.fit_loop.epoch_loop._batches_that_stepped = saved["logger_step"]
+    for callback, step in zip(trainer.checkpoint_callbacks, saved["saved_steps"]):
+        callback._last_global_step_saved = step
+        callback._last_checkpoint_saved = getattr(callback, "last_model_path", "")
+    if saved["sums"]:
+        _restore_sums(trainer.fit_loop.epoch_loop._results, dict(saved["sums"]))
+
+
+def _restore_sums(results: Any, sums: dict[str, Any]) -> None:
+    """A sum exists only once the script has logged its name, so it is restored at that moment."""
+    original = results.update_metrics
+
+    def update_metrics(key: str, *arguments: Any, **keywords: Any) -> Any:
+        for name, value in sums.pop(key, {}).items():
+            setattr(results[key], name, value.to(getattr(results[key], name).device))
+        if not sums:
+            vars(results).pop("update_metrics", None)
+        return original(key, *arguments, **keywords)
+
+    results.update_metrics = update_metrics
+
+
+def _unless_remote(convert: Callable[[str], str], path: str) -> str:
+    return path if "://" in str(path) else convert(path)

@@ -1,0 +1,83 @@
+"""Reads bounded samples of tensors, arrays and tables. No transform of a data set runs."""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+from typing import Any
+
+_BLOCKS = 16
+_BLOCK_ELEMENTS_MAX = 1024
+_WHOLE_TABLE_BYTES_MAX = 16 << 20
+_SAMPLED_ROWS = 64
+
+
+def positions(length: int, count: int) -> list[int]:
+    """Return up to `count` evenly spaced positions, with the first and the last."""
+    if length <= count:
+        return list(range(length))
+    return [index * (length - 1) // (count - 1) for index in range(count)]
+
+
+def tensor_shape(tensor: Any) -> str:
+    """Describe a tensor without its values."""
+    try:
+        return f"{tuple(tensor.shape)} {tensor.dtype}"
+    except RuntimeError:  # the parameter of a lazy module
+        return type(tensor).__name__
+
+
+def tensor_sample(tensor: Any, elements_max: int = _BLOCK_ELEMENTS_MAX) -> str:
+    """Describe a tensor. Only the shape of a sharded, sparse or quantized tensor is known."""
+    torch = sys.modules["torch"]
+    shape = tensor_shape(tensor)
+    if type(tensor) not in (torch.Tensor, torch.nn.Parameter):
+        return shape
+    try:
+        values = tensor.detach()
+        if values.numel() > elements_max:
+            indexes = torch.tensor(_blocks(values.numel(), elements_max), device=values.device)
+            values = values.view(-1)[indexes] if values.is_contiguous() else values.take(indexes)
+        content = values.cpu().contiguous().view(-1).view(torch.uint8).numpy().tobytes()
+    except (RuntimeError, TypeError):
+        return shape
+    return f"{shape} {hashlib.sha256(content).hexdigest()}"
+
+
+def array_sample(array: Any, elements_max: int) -> list[Any]:
+    """Describe a NumPy array, which may be mapped from a large file."""
+    values = array if array.size <= elements_max else array.flat[_blocks(array.size, elements_max)]
+    if array.dtype.hasobject:
+        return [array.shape, values.tolist()]
+    return [array.shape, str(array.dtype), hashlib.sha256(values.tobytes()).hexdigest()]
+
+
+def frame_sample(frame: Any, rows_max: int) -> list[Any]:
+    """Describe a pandas DataFrame or Series."""
+    return [frame.shape, frame.iloc[positions(len(frame), rows_max)].to_numpy().tolist()]
+
+
+def arrow_sample(dataset: Any, rows_max: int) -> list[Any]:
+    """Describe a `datasets.Dataset`. Its own fingerprint is random if a function is unhashable."""
+    table = dataset._data
+    rows_count = rows_max if table.nbytes <= _WHOLE_TABLE_BYTES_MAX else _SAMPLED_ROWS
+    query_table = sys.modules["datasets.formatting"].query_table
+    rows = query_table(table, positions(dataset.num_rows, rows_count), indices=dataset._indices)
+    return [dataset.num_rows, rows.to_pydict(), dataset._format_kwargs]
+
+
+def generator_state(value: Any) -> Any:
+    """Return the state of a random number generator; None for any other value."""
+    name = f"{type(value).__module__.partition('.')[0]}.{type(value).__name__}"
+    if name == "random.Random":
+        return hash(value.getstate()[1])
+    if name == "numpy.Generator":
+        return value.bit_generator.state
+    return value.get_state() if name in ("numpy.RandomState", "torch.Generator") else None
+
+
+def _blocks(length: int, elements_max: int) -> list[int]:
+    """Return the positions of a few runs of elements, which touch few pages of a mapped file."""
+    size = max(1, min(_BLOCK_ELEMENTS_MAX, elements_max // _BLOCKS))
+    starts = positions(length - size + 1, _BLOCKS)
+    return [start + offset for start in starts for offset in range(size)]

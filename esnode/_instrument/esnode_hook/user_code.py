@@ -1,0 +1,87 @@
+"""Tells the job's own code from libraries, and lists what that code refers to."""
+
+from __future__ import annotations
+
+import functools
+import os
+import sys
+import types
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_LIBRARY_FOLDERS = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(__file__) + os.sep)
+_FRAMEWORKS = ("torch", "transformers", "lightning", "pytorch_lightning", "accelerate", "datasets")
+
+
+def is_user_file(path: str) -> bool:
+    """Return whether a source file is neither Python's nor that of an installed package."""
+    is_installed = "site-packages" in path or "dist-packages" in path
+    return not (is_installed or path.startswith((*_LIBRARY_FOLDERS, "<frozen")))
+
+
+def package_of(kind: type) -> str:
+    """Return the top-level package that defines a class."""
+    return str(kind.__module__).partition(".")[0]
+
+
+def user_classes(kind: type) -> list[type]:
+    """Return the job's own classes among a class and its bases."""
+    return [base for base in kind.__mro__ if _is_user_class(base)]
+
+
+@functools.lru_cache(maxsize=1024)
+def _is_user_class(kind: type) -> bool:
+    if package_of(kind) in _FRAMEWORKS:  # even if it runs from a source tree
+        return False
+    path = getattr(sys.modules.get(kind.__module__), "__file__", None)
+    return kind.__module__ in ("__main__", "__mp_main__") or bool(path and is_user_file(path))
+
+
+def members(kind: type) -> dict[str, Any]:
+    """Return the methods and class attributes that the job's own classes define."""
+    found: dict[str, Any] = {}
+    for base in reversed(user_classes(kind)):
+        for name, member in vars(base).items():
+            value = member.fget if isinstance(member, property) else member
+            value = value.__func__ if isinstance(value, (staticmethod, classmethod)) else value
+            if isinstance(value, types.FunctionType) or not name.startswith("_"):
+                found[name] = value
+    return found
+
+
+@functools.lru_cache(maxsize=1024)
+def mentioned_names(kind: Any) -> frozenset[str]:
+    """Return the attribute and global names in the methods of the job's own classes."""
+    methods = (value for value in members(kind).values() if isinstance(value, types.FunctionType))
+    return frozenset(name for method in methods for name in _names(method.__code__))
+
+
+def nested_code(code: types.CodeType) -> Iterator[types.CodeType]:
+    """Yield a function's code, and that of the functions and comprehensions in it."""
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            yield from nested_code(constant)
+
+
+def references(function: types.FunctionType) -> dict[str, Any]:
+    """Return the globals and closure variables that a function can read."""
+    names = _names(function.__code__)
+    found = {name: function.__globals__[name] for name in names if name in function.__globals__}
+    for index, cell in enumerate(function.__closure__ or ()):
+        try:
+            found[function.__code__.co_freevars[index]] = cell.cell_contents
+        except ValueError:  # not assigned yet
+            continue
+    for owner, value in list(found.items()):
+        if isinstance(value, types.ModuleType):
+            own = vars(value)
+            if own.get("__file__") and is_user_file(own["__file__"]):
+                found.update({f"{owner}.{name}": own[name] for name in names if name in own})
+    return {name: value for name, value in found.items() if not name.startswith("__")}
+
+
+def _names(code: types.CodeType) -> set[str]:
+    return {name for nested in nested_code(code) for name in nested.co_names}

@@ -1,0 +1,81 @@
+"""Recognizes values that change between attempts without changing the training."""
+
+from __future__ import annotations
+
+import math
+import os
+import re
+import time
+from datetime import datetime, timezone
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+_DAY_SECONDS = 86_400
+_JOB_DAYS_MAX = 400
+_IMPORTED_AT = time.monotonic()
+_START_UP_SECONDS_MAX = 600
+
+_NAME = re.compile(
+    r"""(^|_)(
+        (output|out|log|logs|logging|save|run|exp|experiment|results?|tmp|temp|work|root)
+            _?(dir|folder)
+        | (run|exp|experiment|job|wandb)_?(name|id)
+        | (ckpt|checkpoint)_?(dir|path) | dirpath | last_(ckpt|checkpoint)
+        | resume | overwrite | cache | cached | fingerprint | (hub|hf|auth|access)_token
+        | device | host | hostname | port | pid | attempt | workers | local_rank | time?stamp
+    )($|_)""",
+    re.IGNORECASE | re.VERBOSE,
+)
+_DATE = re.compile(
+    r"(?<!\d)(20\d\d)[-_./]?(\d\d)[-_./]?(\d\d)"
+    r"([T_ /.-]?\d\d[-_:.h]?\d\d([-_:.m]?\d\d([-_.]?\d+)?)?)?"
+)
+_UNIX_TIME = re.compile(r"(?<![\d.])(\d{10})(\d{3}|\d{6}|\d{9}|\.\d+)?(?!\d)")
+
+
+def is_volatile_name(name: str) -> bool:
+    """Return whether a name is that of a run's location or bookkeeping."""
+    return _NAME.search(name) is not None
+
+
+class Volatile:
+    """Masks the times at which the job runs, and the folders of one attempt.
+
+    The period is counted from the job's first training, so a constant is masked in every attempt
+    or in none. Earlier dates, such as those of a data set, stay as they are. By default, no
+    date is masked.
+    """
+
+    def __init__(self, began_unix_seconds: float = math.inf, folders: Iterable[str] = ()) -> None:
+        self._earliest = began_unix_seconds - 2 * _DAY_SECONDS
+        self._latest = began_unix_seconds + _JOB_DAYS_MAX * _DAY_SECONDS
+        self._directory = os.getcwd()
+        self._folders = {os.path.abspath(folder) for folder in folders} - {self._directory}
+
+    def is_time(self, number: float) -> bool:
+        """Return whether a number is a reading of a clock."""
+        if type(number) is float and not number.is_integer():
+            earliest = max(_START_UP_SECONDS_MAX, _IMPORTED_AT - _START_UP_SECONDS_MAX)
+            if min(earliest, _IMPORTED_AT) <= number <= time.monotonic():
+                return True
+        return any(self._earliest * unit <= number <= self._latest * unit for unit in (1, 1e3, 1e9))
+
+    def text(self, text: str) -> str:
+        """Return a text without its volatile parts."""
+        if self._folders and text and os.path.abspath(text) in self._folders:
+            return "<output>"
+        # A private working directory has another path on each node.
+        text = "." if text == self._directory else text.replace(self._directory + os.sep, "")
+        return _UNIX_TIME.sub(self._mask_unix_time, _DATE.sub(self._mask_date, text))
+
+    def _mask_date(self, match: re.Match[str]) -> str:
+        try:
+            date = datetime(int(match[1]), int(match[2]), int(match[3]), tzinfo=timezone.utc)
+        except ValueError:
+            return match[0]
+        return "<now>" if self._earliest <= date.timestamp() <= self._latest else match[0]
+
+    def _mask_unix_time(self, match: re.Match[str]) -> str:
+        return "<now>" if self._earliest <= int(match[1]) <= self._latest else match[0]

@@ -1,0 +1,304 @@
+"""A stopped and resumed program produces what an undisturbed run does, or the job says why not."""
+
+import contextlib
+import itertools
+import json
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from esnode._instrument import read_reports
+from tests.support.builders.training_scripts import generate
+from tests.support.harness.agents import wait_until
+from tests.support.harness.differential import (
+    INEXACT,
+    STARTED_OVER,
+    Products,
+    check_generated,
+    compare,
+    run_generated,
+    run_stopped,
+)
+from tests.support.harness.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.training_programs import PROGRAMS, training_environment
+
+pytestmark = [pytest.mark.peers, pytest.mark.xdist_group("differential")]
+slow = pytest.mark.slow
+
+PROGRAMS_COUNT = 300
+QUICK_PROGRAMS_COUNT = 4
+TRAINER_CASES = PROGRAMS / "trainer_cases.py"
+LIGHTNING_CASES = PROGRAMS / "lightning_cases.py"
+WITHOUT_EVIDENCE = "sys.modules['esnode_hook.evidence'].Evidence.differences = lambda *_: []"
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("fork-server")
+    with contextlib.closing(ForkServer(training_environment(), folder)) as server:
+        yield server
+
+
+@pytest.fixture
+def job(server, tmp_path):
+    with contextlib.closing(HookedJob(server, tmp_path)) as job:
+        job.first_arguments = []
+        yield job
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(seed, marks=[slow] * (seed >= QUICK_PROGRAMS_COUNT))
+        for seed in range(PROGRAMS_COUNT)
+    ],
+)
+def test_generated_program(job, seed):
+    script = generate(seed)
+
+    check_generated(script, run_generated(job, script))
+
+
+@slow
+def test_generated_programs_fail_without_the_evidence_check(server, tmp_path):
+    for seed in range(PROGRAMS_COUNT):
+        script = generate(seed)
+        first, last = script.plans[0], script.plans[-1]
+        if first == last or len(first) > 1 or first[0]["width"] != last[0]["width"]:
+            continue  # another width would fail loudly
+        (folder := tmp_path / str(seed)).mkdir()
+        with contextlib.closing(HookedJob(server, folder)) as job:
+            job.first_arguments = []
+            found = run_generated(job, script, preamble=WITHOUT_EVIDENCE)
+        if found.resumed.results != found.undisturbed.results and script.is_exact:
+            break
+
+    assert found.resumed.results != found.undisturbed.results
+    with pytest.raises(AssertionError):
+        check_generated(script, found)
+
+
+@slow
+def test_loop_variable_tells_calls_apart_when_nothing_else_is_visible(job):
+    script = next(
+        script
+        for script in map(generate, itertools.count())
+        if "\nfor call in calls" in script.source
+        and '"out/" +' not in script.source
+        and script.plans[0] == script.plans[-1][::-1]
+        and script.plans[0][0]["scale"] != script.plans[0][-1]["scale"]
+    )
+    # The hook does not look into the modules of libraries.
+    hidden = replace(script, source=script.source.replace("SCALE", "torch.hidden_scale"))
+
+    found = run_generated(job, hidden)
+
+    assert found.resumed.results == found.undisturbed.results, found.log
+
+
+def require(server, package):
+    if not any(server.training.folder.glob(f"lib/*/site-packages/{package}")):
+        pytest.skip(f"the training environment lacks {package}")
+
+
+def test_fold_resumes_from_its_own_checkpoint_when_finished_folds_are_skipped(job, server):
+    require(server, "datasets")
+    command = (PROGRAMS / "trainer_folds.py", "--step-seconds=0")
+    first = job.start(*command, pauses=("fold 1",))
+    first.wait_for("fold 1")
+    first.pause_at("step 3")
+    first.release("fold 1")
+    first.wait_for("step 3", count=2)
+    job.request(then_exit=True)
+    first.release("step 3")
+
+    found = compare(
+        job, [first.finish(143), job.start(*command).finish()], job.undisturbed(*command)
+    )
+
+    found.assert_identical()
+    assert found.steps_count == 18
+
+
+@slow
+def test_optuna_trial_never_gets_the_checkpoint_of_another_trial(job, server):
+    require(server, "optuna")
+    script = PROGRAMS / "lightning_optuna.py"
+    attempts = [job.stopped_after("step 9", script), job.start(script).finish()]
+    rates = list(Products.of(job.folder).results)
+
+    found = compare(job, attempts, job.undisturbed(script, *rates))
+
+    assert len(rates) == 3
+    assert found.resumed.results == found.undisturbed.results
+    assert found.has_warning(STARTED_OVER)
+
+
+@slow
+def test_trainer_under_hydra_keeps_its_best_model(job, server):
+    require(server, "hydra")
+    folder = "hydra.run.dir=out/${now:%Y-%m-%d}/${now:%H-%M-%S-%f}"
+
+    found = run_stopped(
+        job, ["step 10"], PROGRAMS / "trainer_hydra.py", "hydra.job.chdir=true", folder
+    )
+
+    assert found.resumed.results == found.undisturbed.results, found.log
+    assert found.resumed.results["hydra"]["best"][0] == "checkpoint-4"
+    assert (found.steps_count, found.warnings) == (20, ())
+    assert len({path.parent for path in job.folder.glob("out/*/*/model/checkpoint-*")}) == 1
+
+
+@slow
+@pytest.mark.parametrize("version", [None, "fixed"])
+def test_lightning_cli_continues_in_its_log_folder(job, server, version):
+    require(server, "jsonargparse")
+    logger = {"class_path": "CSVLogger", "init_args": {"save_dir": "out", "version": version}}
+    best = {"class_path": "ModelCheckpoint", "init_args": {"monitor": "score"}}
+    settings = {"max_epochs": 5, "log_every_n_steps": 1, "logger": logger, "callbacks": [best]}
+
+    found = run_stopped(
+        job,
+        ["step 7", "step 4"],
+        PROGRAMS / "lightning_cli.py",
+        "fit",
+        f"--trainer={json.dumps(settings)}",
+    )
+
+    found.assert_identical()
+    assert found.steps_count == 15
+
+
+@slow
+def test_trl_with_lora_resumes_exactly(job, server):
+    require(server, "peft")
+
+    found = run_stopped(job, ["step 7"], PROGRAMS / "trainer_trl.py", "--lora", "--step-seconds=0")
+
+    found.assert_identical()
+    assert found.steps_count == 20
+
+
+@slow
+def test_trainings_side_by_side_both_save_and_resume(job):
+    command = (PROGRAMS / "trainer_pair.py", "--step-seconds=0", "--workers=0")
+    lines = ("step 9 of 0", "step 4 of 1")
+    first = job.start(*command, pauses=lines)
+    for line in lines:
+        first.wait_for(line)
+    job.request(then_exit=True)
+    first.release(lines[0])
+
+    def answers():
+        return [(r.answered_request, r.is_alive) for r in read_reports(job.report_folder).values()]
+
+    wait_until(lambda: ("request1", True) in answers(), seconds=60, why="the quick one waits")
+    first.release(lines[1])
+    found = compare(job, [first.finish(), job.start(*command).finish()], job.undisturbed(*command))
+
+    found.assert_identical()
+    assert all(f"resumed at step {step}" in found.log for step in (9, 4))
+
+
+@slow
+@pytest.mark.parametrize(
+    ("script", "features"),
+    [
+        (TRAINER_CASES, "plain"),
+        (TRAINER_CASES, "once"),
+        (TRAINER_CASES, "empty-folder"),
+        (LIGHTNING_CASES, "datamodule"),
+        (LIGHTNING_CASES, "noise"),
+        (LIGHTNING_CASES, "early-stop"),
+        (LIGHTNING_CASES, "generator"),
+        (LIGHTNING_CASES, "compiled"),
+        (LIGHTNING_CASES, "workers"),
+        (LIGHTNING_CASES, "workers persistent"),
+        (LIGHTNING_CASES, "workers generator"),
+    ],
+    ids=lambda value: getattr(value, "stem", value),
+)
+def test_unseeded_training_resumes_exactly(job, script, features):
+    found = run_stopped(job, ["step 2", "step 2", "step 2"], script, *features.split())
+
+    found.assert_identical()
+    assert "resumed at step 6" in found.log
+
+
+@slow
+@pytest.mark.parametrize(
+    ("script", "features", "reason"),
+    [
+        (TRAINER_CASES, "noise", "the next batch differs"),
+        (TRAINER_CASES, "reseeded", "the random initial state"),
+        (TRAINER_CASES, "random-folder", "the output folder"),
+        (LIGHTNING_CASES, "reseeded", "the random initial state"),
+        (LIGHTNING_CASES, "workers noise", "the next batch differs"),
+        (LIGHTNING_CASES, "average", "the checkpoint does not hold Average.average"),
+        (LIGHTNING_CASES, "average-model", "does not hold AverageModel.layers"),
+        (LIGHTNING_CASES, "torchmetrics", "mean missed the batches"),
+    ],
+    ids=lambda value: getattr(value, "stem", value),
+)
+def test_approximate_resume_repeats_no_step_and_says_why(job, script, features, reason):
+    found = run_stopped(job, ["step 5"], script, *features.split())
+
+    assert found.steps_count == 15, found.log
+    assert found.has_warning(INEXACT), found.log
+    assert found.has_warning(reason), found.log
+
+
+@slow
+def test_resume_from_the_script_s_lightning_checkpoint_is_approximate(job):
+    job.killed_after("step 4", LIGHTNING_CASES)
+
+    assert len(job.start(LIGHTNING_CASES).finish().steps) == 12
+    assert "holds no state of random number generators" in job.status().warnings[0]
+
+
+@slow
+@pytest.mark.parametrize("script", [TRAINER_CASES, LIGHTNING_CASES], ids=lambda path: path.stem)
+def test_unseeded_training_is_not_repeated_after_a_kill_in_the_code_that_follows(job, script):
+    job.killed_after("trained", script, "plain")
+
+    found = compare(job, [job.start(script, "plain").finish()], job.undisturbed(script, "plain"))
+
+    assert found.steps_count == 0
+    assert found.resumed.results == found.undisturbed.results
+
+
+@slow
+def test_unseeded_script_that_ran_to_its_end_trains_again(job):
+    job.start(TRAINER_CASES, "plain").finish()
+
+    assert len(job.start(TRAINER_CASES, "plain").finish().steps) == 15
+    assert "cannot be told from a call that has finished" in job.status().warnings[0]
+
+
+@slow
+def test_training_that_a_callback_ended_early_is_not_continued(job):
+    job.killed_after("trained", TRAINER_CASES, "own-stop")
+
+    assert len(job.start(TRAINER_CASES, "own-stop").finish().steps) == 5
+
+
+@slow
+def test_data_that_setup_loads_is_evidence(job):
+    (job.folder / "source").write_text("1")
+    first = job.stopped_after("step 5", LIGHTNING_CASES, "file")
+    (job.folder / "source").write_text("2")
+
+    attempts = [first, job.start(LIGHTNING_CASES, "file").finish()]
+
+    assert len(attempts[1].steps) == 15
+    assert "differs from the call that saved in datamodule." in job.status().warnings[0]
+
+
+@slow
+def test_best_checkpoint_that_is_gone_is_reported(job):
+    job.stopped_after("step 5", LIGHTNING_CASES)
+    shutil.rmtree(job.folder / "out" / "lightning_logs")
+
+    assert len(job.start(LIGHTNING_CASES).finish().steps) == 10
+    assert "the best checkpoint so far" in job.status().warnings[0]

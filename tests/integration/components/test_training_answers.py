@@ -1,0 +1,113 @@
+"""Every training process of a job answers a request, with and without cgroups."""
+
+import os
+import sys
+from pathlib import Path
+
+import pytest
+
+from cluster.base.structs import replace
+from esnode._instrument import STATE_FOLDER
+from esnode.workloads._model.records import Result
+from tests.support.harness.agents import wait_until
+from tests.support.harness.job_processes import bench
+
+LOOP = """
+import itertools, os, sys, time, esnode_hook
+
+name = sys.argv[1]
+
+def save():
+    if os.path.exists(f"{name}.full"):
+        raise OSError(28, "No space left on device")
+    print(name, "saved")
+
+for step in itertools.count():
+    esnode_hook.checkpoint_if_requested(step, save)
+    print(name, "trains")
+    while os.path.exists(f"{name}.slow"):
+        print(name, "is slow")
+        time.sleep(0.05)
+    time.sleep(0.02)
+"""
+PAIR = '"$0" -c "$1" quick & "$0" -c "$1" other & wait'
+
+
+@pytest.fixture(params=["any", "none"], ids=["cgroups", "no-cgroups"])
+def jobs(request, tmp_path):
+    with bench(tmp_path / "jobs", request.param) as jobs:
+        yield jobs
+
+
+@pytest.fixture
+def pair(jobs):
+    fields = {"checkpoint": {"class": "app"}, "instrument": True}
+    job = jobs.start("bash", "-c", PAIR, sys.executable, LOOP, **fields)
+    for name in ("quick", "other"):
+        jobs.wait_for_output(job, f"{name} trains")
+    return job
+
+
+def test_stop_waits_for_the_slowest_training(jobs, pair):
+    jobs.path(pair, "work/other.slow").touch()
+    jobs.wait_for_output(pair, "other is slow")
+
+    jobs.adapter.checkpoint(pair)
+
+    jobs.wait_for_output(pair, "quick saved")
+    assert not jobs.adapter.is_saved(pair)
+    jobs.path(pair, "work/other.slow").unlink()
+    wait_until(lambda: jobs.adapter.is_saved(pair), seconds=60, why="both saves")
+    outcome = jobs.wait_for_end(pair).checkpoint
+    assert "other saved" in jobs.output(pair)
+    assert (outcome.caused_exit, outcome.is_saved) == (True, True)
+
+
+def test_training_that_is_killed_before_it_answers_is_a_loss(jobs, pair):
+    jobs.path(pair, "work/other.slow").touch()
+    jobs.wait_for_output(pair, "other is slow")
+    jobs.adapter.checkpoint(pair)
+    jobs.wait_for_output(pair, "quick saved")
+
+    jobs.adapter.stop(pair)
+
+    end = jobs.wait_for_end(pair)
+    assert not end.checkpoint.is_saved
+    assert (end.training.is_training, end.training.saved_step) == (True, None)
+
+
+def test_one_failed_save_keeps_all_trainings_running_and_can_be_retried(jobs, pair):
+    jobs.path(pair, "work/other.full").touch()
+
+    jobs.adapter.checkpoint(pair)
+
+    def has_failed():
+        assert not jobs.adapter.is_saved(pair)
+        return "No space left on device" in jobs.look(pair).save_failure
+
+    wait_until(has_failed, seconds=60, why="the failure")
+    before = jobs.output(pair).count("quick trains")
+    wait_until(lambda: jobs.output(pair).count("quick trains") > before, seconds=60, why="a step")
+    jobs.path(pair, "work/other.full").unlink()
+    jobs.adapter.checkpoint(pair)
+    wait_until(lambda: jobs.adapter.is_saved(pair), seconds=60, why="the second request")
+    assert jobs.wait_for_end(pair).checkpoint.is_saved
+
+
+def test_all_processes_of_a_job_are_listed(jobs, pair):
+    commands = [Path(f"/proc/{pid}/cmdline").read_bytes() for pid in jobs.look(pair).pids]
+
+    names = [command.split(b"\0")[-2] for command in commands]
+    assert {b"quick", b"other"} <= set(names)
+    assert os.getpid() not in jobs.look(pair).pids
+
+
+@pytest.mark.parametrize("result", [Result.SUCCEEDED, Result.FAILED])
+def test_only_success_removes_the_hook_s_files(jobs, result):
+    program = "import esnode_hook; esnode_hook.checkpoint_if_requested(0, print)"
+    job = jobs.start(sys.executable, "-c", program, checkpoint={"class": "app"}, instrument=True)
+    jobs.wait_for_end(job)
+
+    jobs.adapter.clean(replace(job, result=result))
+
+    assert jobs.path(job, f"work/{STATE_FOLDER}").exists() == (result is Result.FAILED)

@@ -1,0 +1,85 @@
+"""`checkpoint.resume_args` are added only when they will find this job's checkpoint."""
+
+import os
+import shlex
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec_parser import SpecRefused, spec_of
+from esnode.workloads._model.state import _state_of, job_of
+from esnode.workloads._process.resume_arguments import resume_arguments
+from tests.support.builders.job_records import JOB
+
+SUBMITTED = 1_000_000.0
+
+
+def job_with(arguments, command=("train",), attempt=2, kind="app"):
+    checkpoint = {"class": kind, "path": "out", "resume_args": arguments}
+    spec = spec_of({"name": "a", "command": list(command), "checkpoint": checkpoint})
+    return Job(
+        id=JOB,
+        epoch=1,
+        phase=Phase.RUNNING,
+        spec=spec,
+        attempt=attempt,
+        owner=Owner(uid=os.geteuid(), gid=os.getegid()),
+        submitted_unix_seconds=SUBMITTED,
+    )
+
+
+@pytest.mark.parametrize(
+    ("arguments", "file", "age", "attempt", "is_added"),
+    [
+        ("--init_from=resume", "ckpt.pt", 60, 2, True),
+        ("--init_from=resume", "ckpt.pt", 60, 1, False),
+        ("--init_from=resume", "ckpt.pt", -60, 2, False),
+        ("--init_from=resume", "args.yaml", 60, 2, False),
+        ("--init_from=resume", "ckpt.pt.tmp", 60, 2, False),
+        ("--init_from=resume", ".esnode/job/status", 60, 2, False),
+        ("--resume out/last.pth.tar", "last.pth.tar", 60, 2, True),
+        ("--resume out/last.pth.tar", "recovery.pth.tar", 60, 2, False),
+        ("--resume=out/state.json", "state.json", 60, 2, True),
+        ("--resume out/last --config other/a.yaml", "last/model.bin", 60, 2, True),
+    ],
+)
+def test_arguments_wait_for_a_checkpoint(tmp_path, arguments, file, age, attempt, is_added):
+    path = tmp_path / "out" / file
+    path.parent.mkdir(parents=True)
+    path.touch()
+    os.utime(path, (SUBMITTED + age, SUBMITTED + age))
+
+    added = resume_arguments(job_with(arguments, attempt=attempt), tmp_path)
+
+    assert added == (arguments.split() if is_added else [])
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"arguments": "'open"}, "cannot be split"),
+        ({"arguments": " "}, "1 to"),
+        ({"kind": "none"}, "requires checkpoint.class: app"),
+        ({"command": ("bash", "-ec", "python train.py")}, "would not pass them on"),
+        ({"command": ("sh", "-c", 'python train.py "$@"')}, "would not pass them on"),
+    ],
+)
+def test_arguments_that_could_not_work_are_refused(changes, message):
+    with pytest.raises(SpecRefused, match=message):
+        job_with(**{"arguments": "--resume", **changes})
+
+
+def test_shell_that_passes_arguments_on_is_accepted():
+    assert job_with(
+        "--resume", ("bash", "-c", 'python train.py "$@"', "bash")
+    ).spec.resume_arguments
+
+
+@given(st.lists(st.text(st.characters(codec="utf-8", min_codepoint=1)), min_size=1, max_size=4))
+def test_arguments_survive_the_journal_under_a_name_that_older_agents_accept(words):
+    stored = _state_of(job_with(words))
+
+    assert '"resume_args"' not in stored
+    assert shlex.split(job_of(stored).spec.resume_arguments) == words
