@@ -46,6 +46,9 @@ class Sample:
     is_paused: bool = False
     is_training: bool = False
     """The timed job has neither stalled nor finished, although it may pause."""
+    steps_total: float | None = None
+    """Of a timed job, with the steps that ended a pause."""
+    longest_pause_seconds: float = 0.0
 
 
 def sample_of(workload: Workload, snapshot: Snapshot) -> Sample:
@@ -81,6 +84,8 @@ def sample_of(workload: Workload, snapshot: Snapshot) -> Sample:
         requests_running=app.requests_running if app and not timed else None,
         timed_seconds=timed.steady_seconds if timed else None,
         is_training=bool(timed and timed.training and timed.training.steps_per_second),
+        steps_total=timed.total if timed else None,
+        longest_pause_seconds=timed.longest_pause_seconds if timed else 0.0,
         is_paused=bool(timed and timed.is_paused),
         utilization_ratio=_mean(reading.utilization_ratio for reading in readings),
     )

@@ -1,5 +1,6 @@
 """Runs the power search for one workload on a stream of samples."""
 
+from esnode.policy._wall_clock import WallClockCheck
 from esnode.policy.model import OptimizePower
 from esnode.policy.search import Measurement, PowerSearch
 from esnode.policy.throughput import Sample, measure
@@ -30,6 +31,9 @@ class Tuner:
         self._window: list[Sample] = []
         self._steady_since: float | None = None
         self._usable_at: float | None = None
+        self._wall_clock = WallClockCheck()
+        self._too_slow_watts = 0
+        """The highest limit that exceeded the allowance by the wall clock."""
 
     @property
     def limit_watts(self) -> int | None:
@@ -43,6 +47,8 @@ class Tuner:
         """Release the limit and discard the search."""
         self.search, self.reason = None, reason
         self._window, self._steady_since, self._usable_at = [], None, None
+        self._wall_clock = WallClockCheck()
+        self._too_slow_watts = 0
 
     def observe(self, sample: Sample) -> None:
         """Process the latest sample; repeats of one scrape are ignored."""
@@ -55,6 +61,8 @@ class Tuner:
             return
         has_progress = sample.work_total > previous.work_total
         is_in_effect = self._is_in_effect(sample)
+        if self._is_too_slow(sample, is_in_effect=is_in_effect):
+            return
         if self._usable_at is None or ((has_progress or sample.is_training) and is_in_effect):
             self._usable_at = now
         patience = max(STALL_SECONDS_MIN, STALL_WINDOWS * self.action.window_seconds)
@@ -74,6 +82,8 @@ class Tuner:
         search, top = self.search, self._top
         if search is None or top is None or not search.is_settled:
             return None
+        if self._too_slow_watts:  # the windows have missed part of the slowdown
+            return None
         if top.is_throttled and top.limit_watts < (1 - STEP_RATIO) * top.maximum_watts:
             return None
         points, speed = [], 1.0
@@ -82,6 +92,21 @@ class Tuner:
             points.append((watts / top.maximum_watts, speed))
         draw_ratio = search.draw_watts(search.top_watts) / top.maximum_watts
         return MeasuredCurve(knee_ratio=draw_ratio, points=tuple(reversed(points)))
+
+    def _is_too_slow(self, sample: Sample, *, is_in_effect: bool) -> bool:
+        """Search again above the present limit, if that exceeds the allowance by the wall clock."""
+        search = self.search
+        self._wall_clock.observe(search.limit_watts if search and is_in_effect else None, sample)
+        if search is None or self.limit_watts is None:
+            return False
+        slowdown_ratio = self._wall_clock.slowdown_ratio_min(search.limit_watts, search.top_watts)
+        if slowdown_ratio <= self.action.max_slowdown_ratio:
+            return False
+        self._too_slow_watts = search.limit_watts
+        assert self._top is not None
+        self.search = PowerSearch(self._limits(self._top), self.action.max_slowdown_ratio)
+        self._window, self._steady_since = [], None
+        return True
 
     def _is_in_effect(self, sample: Sample) -> bool:
         """Whether the requested limit applies, or one that makes no difference to the job."""
@@ -119,5 +144,5 @@ class Tuner:
 
     def _limits(self, sample: Sample) -> list[int]:
         step = max(1, round(STEP_RATIO * sample.maximum_watts))
-        floor = max(self.action.floor_watts, sample.minimum_watts, step)
+        floor = max(self.action.floor_watts, sample.minimum_watts, step, self._too_slow_watts + 1)
         return list(range(sample.limit_watts, floor - 1, -step)) or [sample.limit_watts]

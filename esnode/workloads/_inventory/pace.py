@@ -55,3 +55,4 @@ class Pace:
     """By ascending limit."""
     training: Training | None
     """None for tokens."""
+    longest_pause_seconds: float = 0.0

@@ -92,6 +92,7 @@ class PaceMeter:
             steady_seconds=report.steady_seconds,
             is_timed=self.is_timed,
             is_paused=is_paused,
+            longest_pause_seconds=report.longest_pause_seconds,
             levels=self._table.levels,
             training=self._training(gpus, idle_seconds) if self.unit == STEPS else None,
         )

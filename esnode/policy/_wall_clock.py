@@ -1,0 +1,54 @@
+"""Finds a power limit that slows a timed job by the wall clock, although its steps look fast.
+
+The search compares steps without pauses. A pause can be a wait for the GPU, though: the host runs
+ahead of an asynchronous device, and an evaluation slows down under a limit too.
+"""
+
+import math
+
+from cluster.base.structs import dataclass
+from esnode.policy.throughput import Sample
+
+_REPORT_DELAY_SECONDS = 1.0
+
+
+@dataclass(slots=True, kw_only=True)
+class _Totals:
+    steps: float = 0.0
+    seconds: float = 0.0
+    periods: int = 0
+
+
+class WallClockCheck:
+    """Sums the steps and the time at each limit, pauses included."""
+
+    def __init__(self) -> None:
+        self._totals: dict[int, _Totals] = {}
+        self._previous: tuple[int, Sample] | None = None
+        self._longest_pause_seconds = 0.0
+
+    def observe(self, limit_watts: int | None, sample: Sample) -> None:
+        """Process a sample. `limit_watts` is None while no known limit is in effect."""
+        previous = self._previous
+        if previous and (previous[0], previous[1].steps_total) == (limit_watts, sample.steps_total):
+            return  # a pause counts once it has ended, and its length is known
+        self._previous = None if limit_watts is None else (limit_watts, sample)
+        if limit_watts is None or sample.steps_total is None:
+            return
+        self._longest_pause_seconds = sample.longest_pause_seconds
+        totals = self._totals.setdefault(limit_watts, _Totals())
+        if previous is None or previous[0] != limit_watts or previous[1].steps_total is None:
+            totals.periods += 1
+            return
+        totals.steps += sample.steps_total - previous[1].steps_total
+        totals.seconds += sample.at_seconds - previous[1].at_seconds
+
+    def slowdown_ratio_min(self, limit_watts: int, top_watts: int) -> float:
+        """Return the added time that remains even if the pauses fell unevenly."""
+        limited, top = self._totals.get(limit_watts), self._totals.get(top_watts)
+        if limited is None or top is None or not limited.steps or not top.steps:
+            return 0.0
+        error_seconds = self._longest_pause_seconds + _REPORT_DELAY_SECONDS
+        fastest = (limited.seconds - error_seconds * math.sqrt(limited.periods)) / limited.steps
+        slowest = (top.seconds + error_seconds * math.sqrt(top.periods)) / top.steps
+        return max(0.0, fastest / slowest - 1)
