@@ -8,6 +8,7 @@ from math import inf
 
 import trio
 
+from esnode.drivers.simulated.machine import METER_LOST
 from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
 from esnode.power.view import rack_power_of
 from simulations.life import operations
@@ -283,9 +284,18 @@ def _end_freeze(life: Cluster) -> None:
 def _why_not_grade_a(life: Cluster, racks: list[str]) -> str:
     for server in life.servers.values():
         assert server.agent is not None
-        if server.rack in racks and (grade := rack_power_of(server.agent.power).grade) != "A":
+        grade = rack_power_of(server.agent.power).grade
+        expected = ("A",) if _is_metered(life, server.rack) else ("A", "B")
+        if server.rack in racks and grade not in expected:
             return f"{server.name} reports grade {grade}"
     return ""
+
+
+def _is_metered(life: Cluster, rack: str) -> bool:
+    """Whether a rack has PDUs, or a meter in every server. A lost node meter is not repaired."""
+    servers = life.rack(rack)
+    has_lost_meter = any(METER_LOST in gpu.faults for one in servers for gpu in one.hardware.gpus)
+    return any(server.meter_tables for server in servers) or not has_lost_meter
 
 
 def _limits_watts(server: Server) -> int:
