@@ -131,8 +131,8 @@ def _why_ambiguous(evidence: Evidence, fitting: list[ResumeRecord]) -> str:
         return f"it differs from a finished call in {listed(changed)}"
     if evidence.start != call.evidence.start and (evidence.is_repeated or call.has_script_ended):
         return "without a fixed seed, it cannot be told from a call that has finished"
-    if not call.is_finished and call.checkpoints:
-        return "it ended early in the previous attempt, for a reason that may have been temporary"
+    if not call.is_finished:
+        return "its end was not saved, or it ended early for a reason that may have been temporary"
     return ""
 
 
@@ -166,6 +166,10 @@ def _caveats(evidence: Evidence, call: Call) -> tuple[str, ...]:
 
 def _mismatch(evidence: Evidence, records: list[ResumeRecord]) -> str:
     """Describe the nearest checkpoint that this call might have been expected to load."""
+    # Without a loop variable, any finished iteration may be one that the script has skipped.
+    is_anonymous = evidence.is_repeated and not any(
+        name.startswith(LOOP_VARIABLE) for name in evidence.required
+    )
     nearest = []
     for record in records:
         call = record.call
@@ -173,7 +177,7 @@ def _mismatch(evidence: Evidence, records: list[ResumeRecord]) -> str:
         is_other_call = any(
             name.startswith((COMMAND_LINE, CALLERS, LOOP_VARIABLE)) for name in names
         )
-        if call.checkpoints and not (call.returned_in and is_other_call):
+        if call.checkpoints and not (call.returned_in and (is_other_call or is_anonymous)):
             nearest.append((len(names), call.checkpoints[0].step, names))
     if not nearest:
         return ""

@@ -47,8 +47,11 @@ class Responder:
         self.status = StatusFile(settings, framework, is_first_rank=self.ranks.is_first)
         self.is_active = True
         self.before_exit: Callable[[], None] = lambda: None
-        with self.guard():
-            self.ranks.join(is_start_collective=is_framework)
+        # The ranks of a plain loop first wait for each other when a save is requested.
+        self._has_joined = is_framework or ranks_count <= 1
+        if is_framework:
+            with self.guard():
+                self.ranks.join(is_start_collective=True)
 
     @contextlib.contextmanager
     def guard(self) -> Iterator[None]:
@@ -79,7 +82,7 @@ class Responder:
         self.status.update(state="training")
         self.status.follow_steps()
         # A shell script may have continued with its next command, although the job is stopping.
-        if any(self.ranks.gather(self._is_job_stopping())):
+        if self._has_joined and any(self.ranks.gather(self._is_job_stopping())):
             self._exit()
 
     def poll(self, step: int, save: Callable[[], object]) -> None:
@@ -90,13 +93,16 @@ class Responder:
 
     def answer(self, step: int, save: Callable[[], object]) -> None:
         """Answer a request that any rank has now. May end the process."""
+        if not self._has_joined:
+            self.ranks.join(is_start_collective=False)
+            self._has_joined = True
         request = self._new_request()
         if not any(self.ranks.gather(request is not None)):
             return
         try:
             self.on_all_ranks(save)
         except SaveFailed as error:
-            self.report_failed_save(step, error, self._new_request() or request)
+            self.report_failed_save(step, error)
             return
         # During the save, the request may have been withdrawn or replaced.
         current = self._new_request()
@@ -131,10 +137,11 @@ class Responder:
         self.status.step = step
         self.status.update(saved_step=step, saved_at_unix_seconds=time.time(), reason=None)
 
-    def report_failed_save(self, step: int, error: SaveFailed, request: Request | None) -> None:
+    def report_failed_save(self, step: int, error: SaveFailed) -> None:
         """Answer a request with a failure. The next request is tried again."""
         reason = f"the save at step {step} failed: {error}"
         self._log(reason)
+        request = self._new_request()
         self.status.update(reason=reason, failed_request=request and request.id)
 
     def close(self) -> None:

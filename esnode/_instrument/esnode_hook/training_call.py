@@ -233,11 +233,11 @@ class TrainingCall:
                     self._save(step)
                 self._on_first_rank(mark_end)
             except SaveFailed as error:
-                self.responder.report_failed_save(step, error, None)
+                self.responder.report_failed_save(step, error)
             else:
                 if is_finished:
                     self.responder.report_saved(step)
-                self.responder.answer(step, lambda: None)
+                    self.responder.answer(step, lambda: None)
             if self._record is not None:
                 self._record.call.returned_in = self.responder.settings.run
                 self._store_if_possible()

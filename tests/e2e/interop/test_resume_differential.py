@@ -281,6 +281,7 @@ def test_training_that_a_callback_ended_early_is_not_continued(job):
     job.killed_after("trained", TRAINER_CASES, "own-stop")
 
     assert len(job.start(TRAINER_CASES, "own-stop").finish().steps) == 5
+    assert "it ended early" in job.status().warnings[0]
 
 
 @slow

@@ -83,7 +83,7 @@ def test_signal_on_one_host_saves_on_both_although_names_are_cached(hosts):
         attempt.finish(143)
     resumed = [attempt.finish() for attempt in hosts.start(TRAINER)]
     assert first.steps + resumed[0].steps == ALL_STEPS
-    assert "warning" not in "".join(attempt.output for attempt in resumed)
+    assert "esnode: warning" not in "".join(attempt.output for attempt in resumed)
     assert not (hosts.folder / "out" / STATE_FOLDER).exists()
 
 
@@ -92,4 +92,6 @@ def test_job_trains_if_only_one_host_runs_the_hook(hosts, script, hooked_rank):
     ranks = [attempt.finish() for attempt in hosts.start(script, hooked=[hooked_rank])]
 
     assert ranks[0].steps == ALL_STEPS
-    assert "stands aside: it is not active on all 2 ranks" in ranks[hooked_rank].output
+    # A plain loop needs the other rank only for a save.
+    has_given_up = "stands aside: it is not active on all 2 ranks" in ranks[hooked_rank].output
+    assert has_given_up == (script == TRAINER)

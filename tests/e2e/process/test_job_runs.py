@@ -17,9 +17,11 @@ from tests.support.harness.job_processes import NOBODY, bench, cpu_seconds, memo
 pytestmark = pytest.mark.process
 
 
-@pytest.fixture
-def place(tmp_path):
-    with bench(tmp_path / "jobs") as made:
+@pytest.fixture(
+    params=["any", pytest.param("none", marks=pytest.mark.slow)], ids=["cgroups", "no-cgroups"]
+)
+def place(request, tmp_path):
+    with bench(tmp_path / "jobs", request.param) as made:
         yield made
 
 

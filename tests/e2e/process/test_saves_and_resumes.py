@@ -100,7 +100,7 @@ def test_full_disk_is_named_at_once_and_a_migration_leaves_the_job_running(tmp_p
         moved = run_esnode(tmp_path, state, "job", "migrate", "train", timeout_seconds=120)
 
         assert moved.returncode == 1
-        assert "No space left on device; the job keeps running" in " ".join(moved.stderr.split())
+        assert "No space left on device; the job keeps running" in " ".join(moved.stdout.split())
         step = show()["checkpoint"]["step"]
         wait_until(lambda: show()["checkpoint"]["step"] > step, seconds=60, why="more steps")
         assert (show()["state"], show()["attempt"]) == ("running", 1)

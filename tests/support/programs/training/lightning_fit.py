@@ -67,6 +67,8 @@ def parse_options():
 if __name__ == "__main__":
     options = parse_options()
     model = Model(options)
-    for _ in range(options.fits):
+    fit(options, model)
+    common.report_weights(model)
+    for _ in range(options.fits - 1):
         fit(options, model)
         common.report_weights(model)

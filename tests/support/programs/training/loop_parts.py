@@ -26,7 +26,8 @@ class Training:
         self.rank = 0
         self.model = self.network
         if "RANK" in os.environ:
-            dist.init_process_group("gloo")
+            if not dist.is_initialized():
+                dist.init_process_group("gloo")
             self.rank = dist.get_rank()
             self.model = torch.nn.parallel.DistributedDataParallel(self.network)
 
