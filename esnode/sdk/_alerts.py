@@ -44,6 +44,7 @@ _OVERLOAD_CODES = (
 _STATUS = "Run `esnode status` on {node}."
 _POWER = "Run `esnode power status --rack {rack}`."
 _DRAIN = "`esnode cluster drain {node}`"
+_DOMAIN = "`esnode power status DOMAIN`, with the name above, shows each node and the cause."
 _NEXT_STEPS = {
     "rack-over-budget": (
         "Drain or power off the nodes that ignore their caps; `esnode power status --rack {rack}` "
@@ -60,6 +61,8 @@ _NEXT_STEPS = {
     "site-limited": "Set power_raise_limits = true on {node}, and restart its agent. Stop any job "
     "that keeps setting the limits. If the setting is on, run `esnode release`, then "
     "`esnode release --resume` there.",
+    "domain-over-budget": _DOMAIN,
+    "domain-unprotected": _DOMAIN,
     "rack-dark": "Check the rack's power feed and its switch.",
     "power-cap-ignored": (
         f"Move its jobs with {_DRAIN}, stop those that cannot move with `esnode job stop JOB`, or "
@@ -80,7 +83,8 @@ _NEXT_STEPS = {
     "freeze-pending": "Run `esnode power status` on {node}, unless this clears in a minute.",
     "power-quarantined": "Run that command. It names any other domain that needs a reset too.",
     "power-gate-closed": "Fix the cause named above; until then no job starts on {node}.",
-    "power-meter-unusable": "Run `esnode power meter test` on {node}.",
+    "power-meter-unusable": "Run `esnode diagnostics` on {node}, or `esnode power meter test` for "
+    "a configured meter.",
     "power-brake": "Check the power supplies and feeds of {node}.",
     "power-shortage": "`esnode power capacity {rack}` shows what a larger budget would gain.",
     "gpu-fault": f"Run {_DRAIN}. `esnode status` on the node names the remedy.",

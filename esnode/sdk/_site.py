@@ -99,7 +99,7 @@ class SitePlan(Plan):
         (result,) = run.wait_for(
             SiteGoal(tuple(self.site)),
             failure="the budgets match the file, but are not all enforced ({}); see "
-            "`esnode power site status`",
+            "`esnode power site status`. A node without a slot needs `esnode power join`",
         )
         return result.holds
 

@@ -5,8 +5,8 @@ from math import inf
 
 from cluster.rack.ledger.domain_config import domain_configs_of
 from esnode.power._wiring.domains import required_domains
+from simulations.life._phase import Phase
 from simulations.life.cluster import Cluster, Outcome, Skip
-from simulations.life.expectations import Phase
 from simulations.life.operations import NODES, operation, rack_watts
 from simulations.life.server import Server
 

@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import TypeVar
 
+from simulations.life._phase import Phase
+
 _Signed = TypeVar("_Signed", "Budget", "StaticCap")
 
 
@@ -30,16 +32,6 @@ class StaticCap:
     """Above the node's floor. Infinite unless the rack is frozen and has a budget."""
     is_frozen: bool = False
     signed_seconds: float = -inf
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Phase:
-    """The servers that are really plugged into one phase, and what their caps may total."""
-
-    rack: str
-    names: tuple[str, ...]
-    caps_watts: int
-    applied_seconds: float
 
 
 @dataclass(slots=True, kw_only=True)

@@ -195,6 +195,7 @@ def operate(folder):
     rack.apply(options="--undo-cuts")
     rack.keep_phases("n1 n2", "n3 n4", "n5 n6")
     assert "phase:r01.l1.2" in rack.members()
+    assert "PHASE r01.l1.2" in rack.run("n1", "power status phase:r01.l1").output
     rack.check_export()
 
 
@@ -267,6 +268,9 @@ def membership(folder):
         rack.wait(10)
         rack.sign("n1", f"cluster recover {name} --powered-off")
         rack.until(lambda: rack.is_open(name))  # noqa: B023
+        rack.wait(5)
+        domains = rack.run("n1", "power status --json").document["currencies"]
+        assert not any(domain["outside_nodes"] for domain in domains)
     rack.keep_phases("n1 n4", "n2 n7")
     assert sorted(rack.members().values()) == ["n1 n4", "n2 n7", "n6"]
 

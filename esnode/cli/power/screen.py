@@ -131,8 +131,13 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
     bound, name = (budget, "budget") if limit is None else (limit["watts"], "limit")
     headroom = _headroom(draw, bound, slots, style, is_part=is_part or meter is not None)
     basis = f"{name} less draw and static loads"
+    reporting = f"{count(domain.get('draw_known_count'))}/{len(telling)} nodes reporting"
+    if modelled := domain.get("draw_modelled_count"):
+        reporting += f", {count(modelled)} by a model that can be far too low"
     if bound is not None and (metered := figure(domain.get("metered_watts"))) is not None:
         headroom, basis = long_watts(bound - metered, style.units), f"{name} less metered draw"
+    elif modelled:
+        basis += "; not measured, and possibly much less"
     facts = [
         (
             "budget",
@@ -162,11 +167,7 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
             long_watts(domain.get("caps_watts"), style.units),
             "in force, static loads included",
         ),
-        (
-            "draw",
-            _draw(draw, bound, style, is_part=is_part),
-            f"{count(domain.get('draw_known_count'))}/{len(telling)} nodes reporting",
-        ),
+        ("draw", _draw(draw, bound, style, is_part=is_part), reporting),
         ("headroom", headroom, basis),
         *(
             (f"  {name}", long_watts(part, style.units), reason)

@@ -72,7 +72,8 @@ TRAITS: dict[str, Traits] = {
     UnmetKind.NO_SLOT: Traits(
         Effect.VOIDS_GUARANTEE,
         "not included in the budget, so the draw is not counted, and no job starts there",
-        "Run `esnode power join NODE --slot SLOT`.",
+        "Run `esnode power join NODE --slot SLOT`. For a reimaged node, run `esnode cluster "
+        "recover NODE --powered-off` instead.",
         has_own_alert=True,
     ),
     UnmetKind.FLOOR_TOO_LOW: Traits(
@@ -124,7 +125,7 @@ TRAITS: dict[str, Traits] = {
     UnmetKind.NODE_METER: Traits(
         Effect.RISK,
         "a meter is unusable, so the peak may gain less",
-        "Run `esnode power meter test` there.",
+        "Run `esnode diagnostics` there, or `esnode power meter test` for a configured meter.",
         has_own_alert=True,
     ),
     UnmetKind.RACK_METER: Traits(

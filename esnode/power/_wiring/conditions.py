@@ -79,8 +79,8 @@ def _unstated_phases(facts: WiringFacts) -> Iterator[UnmetCondition]:
     rating_watts = phase_rating(wiring.breaker).continuous_watts
     if slots and most_watts > rating_watts:
         detail = (
-            f"one phase carries {watts_text(rating_watts)} continuously, and {count} of the "
-            f"{len(slots)} nodes can draw {watts_text(round(most_watts))}"
+            f"one phase carries {watts_text(rating_watts)} continuously, but a third of the nodes "
+            f"({count} of {len(slots)}) could draw {watts_text(round(most_watts))}"
         )
         names = [node.name for node in nodes if node is not None]
         yield _condition(facts, UnmetKind.PHASES_UNSTATED, names, [detail])

@@ -6,7 +6,7 @@ therefore removed, and the next node gets a new domain with a number, such as ``
 
 import hashlib
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import count
 from typing import NamedTuple
 
@@ -47,6 +47,19 @@ def rack_tag_in(domain_id: str) -> str:
     """Return the `rack_tag` in the ID of a circuit; empty for any other domain."""
     match = _CIRCUIT_ID.fullmatch(domain_id)
     return (match[1] or match[2]) if match else ""
+
+
+def newest_domain_id(text: str, domain_ids: Iterable[str]) -> str:
+    """Return a circuit's newest domain for any of its names, so that scripts keep working."""
+    first, _ = _split_number(text)
+    numbered = (domain_id for domain_id in domain_ids if _split_number(domain_id)[0] == first)
+    return max(numbered, key=_split_number, default=text)
+
+
+def _split_number(domain_id: str) -> tuple[str, int]:
+    first, _, number = domain_id.rpartition(".")
+    is_numbered = rack_tag_in(domain_id) and number.isdecimal() and rack_tag_in(first)
+    return (first, int(number)) if is_numbered else (domain_id, 1)
 
 
 def slot_name_of(load: str) -> str:

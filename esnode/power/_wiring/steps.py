@@ -161,9 +161,12 @@ def check_fits(rack: PlannedRack, plan: CircuitPlan, budget_watts: int) -> None:
     remedy = f"Move a load to another {circuit.kind}, or run `esnode power calibrate`"
     if unlisted:
         remedy = (
-            f"No {circuit.kind} lists {shortened_list(unlisted)}, and so each counts that load. "
-            f"Add it to its {circuit.kind} in the site file, and run `esnode power site apply`"
+            f"No {circuit.kind} lists {shortened_list(unlisted)}, and an unlisted load counts on "
+            f"every {circuit.kind}. Add it to its {circuit.kind} in the site file, and run "
+            "`esnode power site apply`"
         )
+    if absent := _absent_loads(rack):
+        remedy += f". The wiring also lists {shortened_list(absent)}, which the rack does not have"
     raise PowerCommandError(
         f"{circuit.label} of {rack.rack} has {watts_text(budget_watts)}, but {loads} would need "
         f"{watts_text(needed_watts)} at the lowest limits. {remedy}"
@@ -179,8 +182,7 @@ def plan_warnings(rack: PlannedRack) -> Iterator[str]:
             f"{shortened_list(unlisted)}: on no listed phase or bank, so each of them counts the "
             "static load in full. List it like a node"
         )
-    listed = sorted({load for circuit in wiring.circuits for load in circuit.loads})
-    if absent := _without_slot(rack, listed):
+    if absent := _absent_loads(rack):
         yield (
             f"the wiring lists {shortened_list(absent)}, but the rack's budget has no such node or "
             "static load. A floor stays reserved for each; check the name, or run "
@@ -205,6 +207,12 @@ def _loads(rack: PlannedRack) -> Iterator[tuple[Slot, list[str]]]:
 def _without_slot(rack: PlannedRack, listed: Sequence[str]) -> list[str]:
     present = {name.casefold() for _, names in _loads(rack) for name in names}
     return [name for name in listed if name not in present]
+
+
+def _absent_loads(rack: PlannedRack) -> list[str]:
+    """Return the listed names without a slot in the rack: future nodes, or typos."""
+    listed = {load for circuit in rack.wiring.circuits for load in circuit.loads}
+    return _without_slot(rack, sorted(listed))
 
 
 def _wanted_layout(rack: PlannedRack, circuit: Circuit) -> Layout:

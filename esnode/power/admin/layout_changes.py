@@ -154,7 +154,8 @@ def check_room(charter: DomainConfig, change: ChangePrepared) -> None:
             f"the budget of {charter.domain_id} has no room for this change "
             f"({change_text(change)}): {watts_text(needed - charter.budget_watts)} missing. "
             f"Floors, static loads and margin would need {watts_text(needed)}; the budget is "
-            f"{watts_text(charter.budget_watts)}. Remove a slot or, if the feed allows it, run "
+            f"{watts_text(charter.budget_watts)}. Remove a slot or, if both the breaker and the "
+            "feed carry that much, run "
             f"`esnode power budget set {rack_argument(charter)} {needed}{peak}`"
         )
 

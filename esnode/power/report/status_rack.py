@@ -55,6 +55,7 @@ from esnode.power.report.status import (
     whole,
 )
 from esnode.power.report.status_limits import OVER, describe_limit, limit_in_force
+from esnode.readings._feedback import RACK_METER
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus, SlotStatus
 from esnode.runtime.documents import Document
 
@@ -115,10 +116,14 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
         return status if is_own else replace(status, limits=(), limit_compliance=None)
     listed = {slot.node_id for slot in config.slots}
     racks = contained_racks(config, status.racks)
+    # A reimaged node's former identity has the same name, and its last report lingers.
+    rack_config = status.charters.get(rack_domain_id(status.rack))
+    retired = rack_config.retired_nodes if rack_config else frozenset()
     wired = {
         node_id
         for node_id, report in status.peer_reports.items()
         if status.wiring.counts(config.domain_id, report.name)
+        and (node_id not in retired or _is_fresh(report))
     }
     return replace(
         status,
@@ -203,6 +208,9 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         "draw_watts": _total([*draws, *draws_beside]) if draws else None,
         "metered_watts": whole(metered_watts(known, config)),
         "draw_known_count": len(draws),
+        "draw_modelled_count": sum(
+            _is_modelled(_peer_report(known, slot.node_id)) for slot in config.slots
+        ),
         "stranded_watts": stranded_watts(known, config),
         "absent_nodes": _absent_names(known, config),
         "alarms": list(dict.fromkeys(alarms)),
@@ -699,6 +707,13 @@ def _peer_report(status: PowerStatus, node_id: NodeId | None) -> PeerPowerReport
 
 def _is_fresh(report: PeerPowerReport) -> bool:
     return (report.age_seconds or 0.0) <= FRESH_SECONDS
+
+
+def _is_modelled(report: PeerPowerReport | None) -> bool:
+    """Whether a node reports a draw that neither its own meter nor its rack's has measured."""
+    if report is None or report.draw_watts is None or not _is_fresh(report):
+        return False
+    return report.is_draw_estimated and report.feedback_source != RACK_METER
 
 
 def _is_retired(config: DomainConfig, slot: Slot) -> bool:

@@ -1,9 +1,10 @@
 """Converts between the site file's names, such as ``row-a``, and domain IDs, such as ``row:a``."""
 
-from collections.abc import Container
+from collections.abc import Collection, Container
 
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.units import PowerDomainId
+from esnode.power._wiring.domains import newest_domain_id, rack_tag_in
 
 _ONLY = "main"
 
@@ -26,7 +27,9 @@ def name_in_file(domain_id: str) -> str:
     return short if short == short.lower() and domain_id_in_file(short) == domain_id else domain_id
 
 
-def resolve_name(text: str, racks: Container[str], domain_ids: Container[str]) -> str:
+def resolve_name(text: str, racks: Container[str], domain_ids: Collection[str]) -> str:
     """Return the ID of the domain that the site file calls `text`, unless a rack has that name."""
+    if rack_tag_in(text):
+        return newest_domain_id(text, domain_ids)
     domain_id = domain_id_in_file(text)
     return domain_id if text not in racks and domain_id in domain_ids else text

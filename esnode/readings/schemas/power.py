@@ -159,6 +159,8 @@ class DomainStatus(TypedDict):
     draw_watts: int | None
     metered_watts: int | None
     draw_known_count: int
+    draw_modelled_count: NotRequired[int]
+    """The known draws that no meter backs. They can be far too low."""
     stranded_watts: int | None
     absent_nodes: NotRequired[list[str]]
     """The members that do not report, and may hold the stranded watts."""

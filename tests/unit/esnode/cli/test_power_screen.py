@@ -80,6 +80,13 @@ def test_status_without_budget_suggests_budget_set() -> None:
     assert "esnode power budget set" in shown
 
 
+def test_modelled_draw_and_its_headroom_are_not_shown_as_measured() -> None:
+    shown = render(document(draw_modelled_count=2), WIDE)
+
+    assert "3/3 nodes reporting, 2 by a model that can be far too low" in shown
+    assert "not measured, and possibly much less" in shown
+
+
 def test_partly_unknown_draw_shows_no_headroom() -> None:
     slots = [slot_document("u01", 1), slot_document("u02", 2, draw_watts=None), switch_document()]
 

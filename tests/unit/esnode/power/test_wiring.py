@@ -30,6 +30,7 @@ from esnode.power._wiring.record import decode_wiring, encode_wiring
 from esnode.power.admin.breakers import read_breaker
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.site.file import parse_site
+from esnode.power.site.names import resolve_name
 
 BREAKER = "breaker = { amps = 20, volts = 400, phases = 3 }"
 
@@ -250,6 +251,15 @@ def test_damaged_record_is_read_or_malformed(damage, position):
     assert len(budgets_of(wiring)) <= 2
 
 
+@pytest.mark.parametrize("name", ["phase:r01.l1", "phase:r01.l1.2", "phase:r01.l1.10"])
+def test_any_name_of_a_circuit_resolves_to_its_newest_domain(name):
+    others = ["phase:r01.l1-l2.11", "phase:r01.l2.12", "bank:r01.2", "bank:r01.3"]
+    domain_ids = ["phase:r01.l1.9", "phase:r01.l1.10", *others]
+
+    assert resolve_name(name, ["r01"], domain_ids) == "phase:r01.l1.10"
+    assert resolve_name("bank:r01.2", ["r01"], domain_ids) == "bank:r01.2"
+
+
 def test_long_names_give_distinct_ids_that_fit_a_record():
     racks = [f"hall-one-cold-aisle-seven-r{number:03}" for number in range(500)]
     circuit = Circuit(kind=CircuitKind.PHASE, feed="f" * 8, name="l3-l1")
@@ -283,8 +293,11 @@ def test_unstated_wiring_warns_only_if_a_third_of_the_nodes_can_overload_a_phase
 
     (warning,) = phase_warnings(Wiring(breaker=breaker), 4400, 8868, 11_085)
 
-    assert "carries 2,956 W continuously, and 1 of the 3 nodes can draw 4,400 W" in warning
-    assert "can draw 3,401 W" in phase_warnings(Wiring(breaker=breaker), None, 8868, None)[0]
+    assert (
+        "carries 2,956 W continuously, but a third of the nodes (1 of 3) could draw 4,400 W"
+        in warning
+    )
+    assert "could draw 3,401 W" in phase_warnings(Wiring(breaker=breaker), None, 8868, None)[0]
     assert not phase_warnings(Wiring(breaker=breaker), 2900, 8868, 11_085)
     assert not phase_warnings(Wiring(breaker=breaker), 4400, 8300, None)
     assert not phase_warnings(Wiring(breaker=breaker, is_spread=True), 4400, 8868, 11_085)
