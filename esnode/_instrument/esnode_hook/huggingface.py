@@ -105,6 +105,7 @@ class _Run:
     def __init__(
         self, module: Any, settings: Settings, framework: str, bound: inspect.BoundArguments
     ) -> None:
+        self._module = module
         self._bound = bound
         self._trainer = trainer = bound.args[0]
         self._callback = self._make_callback(module.TrainerCallback)
@@ -222,6 +223,12 @@ class _Run:
         stack.callback(self._remove_callback)
         if call.resume_path is not None:
             stack.enter_context(huggingface_state.without_first_evaluation(trainer))
+        if self._progress.is_past_first_pass and not call.plan.is_finished:
+            stack.enter_context(
+                self._progress.skipping_within_pass(self._module, str(call.resume_path))
+            )
+            if hasattr(trainer.train_dataset, "set_epoch"):
+                call.inexact("this version of Trainer counts the passes over a stream from 0 again")
         if call.plan.is_finished:
             stack.enter_context(huggingface_state.only_loading(trainer))
 
@@ -240,6 +247,11 @@ class _Run:
         elif trainer.args.load_best_model_at_end or self._origin.is_repeated:
             # The next iteration may overwrite the script's own last checkpoint.
             call.has_unsaved_work = True
+        if (
+            not call.plan.is_finished
+            and self._first_step == trainer.state.global_step < trainer.state.max_steps
+        ):
+            call.inexact(f"training ended at step {self._first_step}, because no batch was left")
         self._batches = None
         is_finished = call.plan.is_finished or huggingface_state.is_finished(trainer)
         call.finish(trainer.state.global_step, is_finished=is_finished, result=list(output))

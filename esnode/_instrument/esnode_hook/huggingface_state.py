@@ -53,6 +53,35 @@ class Progress:
         with replaced(trainer, **methods):
             yield
 
+    @property
+    def is_past_first_pass(self) -> bool:
+        """Whether an older Trainer resumes a stream, and would skip more than its first pass."""
+        trainer = self._trainer
+        return (
+            bool(self._saved.get("epoch"))
+            and not hasattr(trainer, "_init_training_state")
+            and not hasattr(trainer.train_dataset, "__len__")
+        )
+
+    @contextlib.contextmanager
+    def skipping_within_pass(self, module: Any, checkpoint: str) -> Iterator[None]:
+        """Do what `_position` does, for the versions that lack the method which it wraps."""
+        trainer = self._trainer
+        skip_first_batches, load_generators = module.skip_first_batches, trainer._load_rng_state
+
+        def skip(loader: Any, _count: int) -> Any:
+            steps = trainer.state.global_step - self._saved["epoch_first_step"]
+            if steps == 0:  # the pass had not begun, so it must draw from the saved generators
+                load_generators(checkpoint)
+                vars(trainer)["_load_rng_state"] = lambda _: None
+            return skip_first_batches(loader, steps * trainer.args.gradient_accumulation_steps)
+
+        with (
+            replaced(module, skip_first_batches=skip),
+            replaced(trainer, _load_rng_state=load_generators),
+        ):
+            yield
+
     def details(self) -> dict[str, Any]:
         """Return the state to save. Called on all ranks."""
         trainer = self._trainer
