@@ -422,7 +422,13 @@ def _audit_entries(
     if not is_remote(ctx):
         folder = audit_folder(ctx)
         with exit_if_unreadable(folder):
-            return entries_about(folder, now.meanings, count), str(folder)
+            try:
+                return entries_about(folder, now.meanings, count), str(folder)
+            except PermissionError:
+                if now.error:  # the agent has given no answer either
+                    raise
+        note(f"note: past decisions are missing: only the agent's user and root may read {folder}")
+        return [], "the records that you may read"
     query = urlencode({"about": ",".join(now.meanings), "count": count}, errors="replace")
     try:
         rows = request_document(

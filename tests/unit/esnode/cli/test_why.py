@@ -82,6 +82,19 @@ def test_why_lists_each_action_and_gpu_once(
     ]
 
 
+def test_why_answers_a_user_who_may_not_read_the_audit_log(agent, monkeypatch):
+    def refuse(*_):
+        raise PermissionError
+
+    monkeypatch.setattr("esnode.control.audit.reader.entries_about", refuse)
+
+    known = run("why", "counter")
+
+    assert known.exit_code == 0, known.output
+    assert known.stdout.startswith("now  cooling: lower its power limit to 205 W")
+    assert "past decisions are missing" in known.stderr
+
+
 def test_why_gives_the_reasons_of_a_repeated_rule_once(agent: PretendedAgent, tmp_path: Path):
     audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
     for watts in (493, 400, 300):
