@@ -108,6 +108,7 @@ def summarize(view: JobView) -> dict[str, Any]:
         "tokens": tokens,
         "tokens_per_joule": tokens / energy if tokens is not None and energy else None,
         "training": None if view.training is None else view.training._asdict(),
+        "resume_warning": _resume_warning(view),
         "output_bytes": None if status is None else status.output_bytes,
         "output_lost_bytes": None if status is None else status.output_lost_bytes,
         "replaces": job.replaces or None,
@@ -127,7 +128,6 @@ def describe_job(view: JobView) -> dict[str, Any]:
         "reason": view.job.reason,
         "checkpoint": _describe_checkpoint(view),
         "memory_limit_warning": _memory_limit_warning(view),
-        "resume_warning": _resume_warning(view),
         "spec": None if spec is None else document_of(spec),
     }
 

@@ -84,6 +84,9 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
     if document["trouble"]:
         echo(f"esnode: jobs cannot start: {document['trouble']}", err=True)
     echo(_list_table(document, is_all=is_all))
+    for job in document["jobs"]:
+        if job.get("resume_warning"):
+            note(one_line(f"warning: {job['name']}: {job['resume_warning']}"))
     left = [job for job in document["jobs"] if job["phase"] == "gone"]
     if left and not is_all and sys.stdout.isatty() and any(map(_is_open, document["jobs"])):
         are = "1 more has" if len(left) == 1 else f"{len(left)} more have"

@@ -53,6 +53,7 @@ def test_steps_are_counted_and_a_job_that_cannot_resume_is_warned_of(agent, tmp_
 
     assert shown(agent, job)["training"]["step"] > 0
     assert "--resume-args" in order(agent, "show", job)
+    assert "--resume-args" in order(agent, "list")
 
 
 def test_resume_arguments_are_added_once_a_checkpoint_exists(agent, tmp_path):
