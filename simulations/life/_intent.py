@@ -22,9 +22,12 @@ class IntentCheck:
         """The budgets that were lowered by hand."""
         self._tightened: dict[str, int] = {}
         """The bounds that the running `site apply` has lowered or created."""
+        self._created: set[str] = set()
+        """The phases that the running command has created. A second record adds their peak."""
         life.on_sign, life.on_change = self._begin, self._check
 
     def _begin(self) -> None:
+        self._created.clear()
         if self._life.command.startswith(_APPLY):
             self._tightened.clear()
             if "--undo-cuts" in self._life.command:
@@ -33,7 +36,10 @@ class IntentCheck:
     def _check(self, server: Server, before: DomainConfig | None, after: DomainConfig) -> None:
         name, command = domain_argument(after.domain_id), self._life.command
         before = None if before is None or before.is_removed else before
-        if rack_tag_in(name) and (after.is_removed or command.startswith(_APPLY)):
+        if rack_tag_in(name) and before is None:
+            self._created.add(name)
+        is_wired = after.is_removed or command.startswith(_APPLY) or name in self._created
+        if rack_tag_in(name) and is_wired:
             return  # the wiring decides, and the invariants check each phase against it
         if command.startswith(_APPLY):
             self._check_apply(server, name, before, after)

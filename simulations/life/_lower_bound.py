@@ -62,10 +62,23 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
         yield "a phase also binds; the ending checks that it trades"
     if any(map(is_parked_by_wiring, live)):
         yield "a node is parked until its phase admits it"
+    if _is_regulated_alone(life, rack, config, live):
+        yield "a restarted node that hears no peer cannot undo what its feedback has lowered"
     if _is_throttled_for_an_overload(life, rack):
         yield "the throttle after a real overload is released slowly"
     if any(_has_other_claim(server) for server in live):
         yield "heat, a policy, a job or a calibration limits a GPU"
+
+
+def _is_regulated_alone(life: Cluster, rack: str, config: DomainConfig, live: list[Server]) -> bool:
+    has_mean_limit = any(
+        limit.rack == rack and limit.is_mean and life.now < limit.end_seconds
+        for limit in life.expected.limits
+    )
+    agent = live[0].agent if has_mean_limit and len(live) == 1 < len(config.holders) else None
+    if agent is None or (governor := agent.power.governor) is None:
+        return False
+    return "verify the ledger" in governor.power.view(agent.power.deps.clock()).reason
 
 
 def _has_other_claim(server: Server) -> bool:

@@ -158,6 +158,8 @@ def why_site_is_not_applied(life: Cluster) -> str:
         why = outcome.output.strip().splitlines()[-1]
         for domain in re.findall(r"`esnode power slot cancel (\S+)`", outcome.output):
             life.sign(life.running(node), f"power slot cancel {domain} --yes")
+        for raised in re.findall(r"no room .* run `esnode (power budget set .*)`", outcome.output):
+            life.sign(life.running(node), f"{raised} --yes")
     is_complete = all(map(life.has_slot, life.servers.values()))
     needs_two_files = "while its racks change" in why or "cannot hold" in why
     return f"the site file cannot be applied: {why}" if is_complete and not needs_two_files else ""
