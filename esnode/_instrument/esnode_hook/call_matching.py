@@ -131,6 +131,8 @@ def _why_ambiguous(evidence: Evidence, fitting: list[ResumeRecord]) -> str:
         return f"it differs from a finished call in {listed(changed)}"
     if evidence.start != call.evidence.start and (evidence.is_repeated or call.has_script_ended):
         return "without a fixed seed, it cannot be told from a call that has finished"
+    if evidence.is_repeated and not evidence.has_index:
+        return "in a loop without an index, it cannot be told from a call that has finished"
     if not call.is_finished:
         return "its end was not saved, or it ended early for a reason that may have been temporary"
     return ""
@@ -166,10 +168,8 @@ def _caveats(evidence: Evidence, call: Call) -> tuple[str, ...]:
 
 def _mismatch(evidence: Evidence, records: list[ResumeRecord]) -> str:
     """Describe the nearest checkpoint that this call might have been expected to load."""
-    # Without a loop variable, any finished iteration may be one that the script has skipped.
-    is_anonymous = evidence.is_repeated and not any(
-        name.startswith(LOOP_VARIABLE) for name in evidence.required
-    )
+    # Without an index, any finished iteration may be one that the script has skipped.
+    is_anonymous = evidence.is_repeated and not evidence.has_index
     nearest = []
     for record in records:
         call = record.call

@@ -28,6 +28,8 @@ class Place(NamedTuple):
     arguments: dict[str, Any]
     is_repeated: bool
     """The call is in a loop, which may be that of a library such as Optuna."""
+    has_index: bool = False
+    """A loop of the script names its iteration, with a `for` target or a counter."""
 
 
 def current_place() -> Place:
@@ -54,6 +56,9 @@ def current_place() -> Place:
         for name in (name for loop in loops for name in _loop_names(loop)):
             if name in values:
                 place.loop_variables.setdefault(name, values[name])
+        indexes = (name for loop in loops for name in _loop_names(loop, with_condition=False))
+        if any(name != "_" and name in values for name in indexes):
+            place = place._replace(has_index=True)
     return place
 
 
@@ -76,13 +81,15 @@ def _loops(path: str) -> list[Any]:
     return [node for node in ast.walk(tree) if isinstance(node, kinds)]
 
 
-def _loop_names(loop: Any) -> list[str]:
+def _loop_names(loop: Any, *, with_condition: bool = True) -> list[str]:
     """Return the variables that tell the iterations of a loop apart."""
     if isinstance(loop, ast.For):
         nodes = [loop.target]
     elif isinstance(loop, ast.While):
         counters = (node for node in ast.walk(loop) if isinstance(node, ast.AugAssign))
-        nodes = [loop.test, *(counter.target for counter in counters)]
+        nodes = [counter.target for counter in counters]
+        if with_condition:
+            nodes.append(loop.test)
     else:
         nodes = [generator.target for generator in loop.generators]
     return [name.id for node in nodes for name in ast.walk(node) if isinstance(name, ast.Name)]

@@ -34,6 +34,7 @@ _SMALL_COLLECTION = 32
 _DEPTH_MAX = 40
 _VISITS_MAX = 300_000
 _FILES_MAX = 64
+_FOLDER_LOOKUPS_MAX = 2000
 _PATH_CHARACTERS_MAX = 1024
 
 _OPAQUE = {"Trainer", "Accelerator", "Logger", "Fabric", "Thread", "Metric"}
@@ -78,6 +79,7 @@ class Digester:
         """The environment variables that the hashed code names."""
         self.files: dict[str, str] = {}
         """Fingerprints of the files that the hashed data refers to."""
+        self._tried_folders: set[str] = set()
         self._volatile = volatile
         self._is_state = is_state
         self._is_data = False
@@ -121,6 +123,8 @@ class Digester:
             if (is_data or name in mentioned or not name.startswith("_"))
             and name not in _BOOKKEEPING
         }
+        if self._is_state:
+            found.pop("problem_type", None)  # every first forward pass of transformers infers it
         if own.get("_hparams"):  # created at its first use
             found["hparams"] = own["_hparams"]
         if "_modules" in own:
@@ -164,9 +168,22 @@ class Digester:
         if len(text) > _PATH_CHARACTERS_MAX:
             return short_hash(text[:_ELEMENTS])
         masked = self._volatile.text(text)
-        if self._is_data and len(self.files) < _FILES_MAX and re.search(r"\.\w{1,12}$", text):
-            self.add_file(text)
+        if self._is_data and len(self.files) < _FILES_MAX:
+            if re.search(r"\.\w{1,12}$", text):
+                self.add_file(text)
+            self._add_folder(text)
         return repr(masked)
+
+    def _add_folder(self, path: str) -> None:
+        """A script may stage each fold's data in the same directory."""
+        # The bound spares a network file system a lookup for each row of a text data set.
+        if path in self._tried_folders or len(self._tried_folders) >= _FOLDER_LOOKUPS_MAX:
+            return
+        if " " not in path or os.sep in path:
+            self._tried_folders.add(path)
+            if os.path.isdir(path) and not self._volatile.holds_output(path):
+                for file in sampling.sample_files(path):
+                    self.add_file(file)
 
     def add_file(self, path: str) -> None:
         """Remember the fingerprint of a regular file, if there is one at that path."""

@@ -38,6 +38,7 @@ class Evidence:
     folder: str = ""
     """The output folder, without its date."""
     is_repeated: bool = False
+    has_index: bool = False
 
     def differences(self, other: Evidence) -> list[str]:
         """Return the names of the differences that rule out a resume."""
@@ -56,6 +57,7 @@ class Origin(NamedTuple):
     required: dict[str, str]
     advisory: dict[str, str]
     is_repeated: bool
+    has_index: bool
     process_seed: tuple[str, int]
 
 
@@ -104,7 +106,7 @@ def find_origin(began_unix_seconds: float, folder: str, process_seed: tuple[str,
         # A date is no time stamp here: the loop may run over days.
         required[LOOP_VARIABLE + name] = Digester(Volatile()).of(value)
     advisory = digester.of_each("argument ", place.arguments)
-    return Origin(required, advisory, place.is_repeated, process_seed)
+    return Origin(required, advisory, place.is_repeated, place.has_index, process_seed)
 
 
 def gather(began_unix_seconds: float, origin: Origin, subject: Subject) -> Evidence:
@@ -139,6 +141,7 @@ def gather(began_unix_seconds: float, origin: Origin, subject: Subject) -> Evide
         start=short_hash(repr([seed, weights])),
         folder=Volatile(began_unix_seconds).text(os.path.normpath(subject.folder)),
         is_repeated=origin.is_repeated,
+        has_index=origin.has_index,
     )
 
 
@@ -150,9 +153,10 @@ def script_state(began_unix_seconds: float, subject: Subject) -> dict[str, str]:
     owners = _by_class([subject.model, *subject.callbacks])
     for name, owner in owners.items():
         attributes = digester.attributes(owner)
-        if not user_code.user_classes(type(owner)):
-            attributes = {"layers": attributes.get("layers")}
-        state.update(digester.of_each(f"{name}.", attributes))
+        layers = digester.of(attributes.pop("layers", None))
+        state[f"the changes to {name}'s layers (such as frozen weights or dropout rates)"] = layers
+        if user_code.user_classes(type(owner)):
+            state.update(digester.of_each(f"{name}.", attributes))
         state[f"the variables that {name} uses"] = digester.of(type(owner))
     return state
 

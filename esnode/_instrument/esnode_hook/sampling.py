@@ -1,8 +1,10 @@
-"""Reads bounded samples of tensors, arrays and tables. No transform of a data set runs."""
+"""Reads bounded samples of tensors, tables and directories. No transform of a data set runs."""
 
 from __future__ import annotations
 
 import hashlib
+import itertools
+import os
 import sys
 from typing import Any
 
@@ -10,6 +12,9 @@ _BLOCKS = 16
 _BLOCK_ELEMENTS_MAX = 1024
 _WHOLE_TABLE_BYTES_MAX = 16 << 20
 _SAMPLED_ROWS = 64
+_SAMPLED_FILES = 16
+_LISTED_ENTRIES_MAX = 1000
+_FOLDER_DEPTH_MAX = 3
 
 
 def positions(length: int, count: int) -> list[int]:
@@ -64,6 +69,22 @@ def arrow_sample(dataset: Any, rows_max: int) -> list[Any]:
     query_table = sys.modules["datasets.formatting"].query_table
     rows = query_table(table, positions(dataset.num_rows, rows_count), indices=dataset._indices)
     return [dataset.num_rows, rows.to_pydict(), dataset._format_kwargs]
+
+
+def sample_files(folder: str, depth: int = _FOLDER_DEPTH_MAX) -> list[str]:
+    """Return the paths of a few files in a directory, without listing all of a large one."""
+    try:
+        with os.scandir(folder) as listing:
+            entries = list(itertools.islice(listing, _LISTED_ENTRIES_MAX))
+        entries = [entry for entry in entries if not entry.name.startswith(".")]
+        files = sorted(entry.path for entry in entries if entry.is_file())
+        folders = sorted(entry.path for entry in entries if entry.is_dir())
+    except OSError:
+        return []
+    if not files and depth > 1:
+        for position in positions(len(folders), 2):
+            files += sample_files(folders[position], depth - 1)
+    return [files[position] for position in positions(len(files), _SAMPLED_FILES)]
 
 
 def generator_state(value: Any) -> Any:

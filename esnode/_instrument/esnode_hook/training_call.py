@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from . import checkpoint_files, evidence, job_notes, older_records, random_weights
 from .call_matching import claim_record
 from .digest import Digester
-from .messages import describe
+from .messages import describe, log
 from .responder import Responder, SaveFailed
 from .resume_record import load_records
 from .volatile import Volatile
@@ -151,6 +151,8 @@ class TrainingCall:
             self.responder.start(
                 step, has_resumed=has_resumed, saved_at_unix_seconds=self.plan.saved_at_unix_seconds
             )
+            if has_resumed and self.plan.is_finished and self.responder.ranks.is_first:
+                log("this call had finished, so it loads its result and trains no step")
             while self._caveats:
                 self.inexact(self._caveats.pop(0))
 

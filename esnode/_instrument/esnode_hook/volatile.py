@@ -19,10 +19,10 @@ _START_UP_SECONDS_MAX = 600
 
 _NAME = re.compile(
     r"""(^|_)(
-        (output|out|log|logs|logging|save|run|exp|experiment|results?|tmp|temp|work|root)
+        (output|out|log|logs|logging|save|run|exp|experiment|results?|tmp|temp|work)
             _?(dir|folder)
         | (run|exp|experiment|job|wandb)_?(name|id)
-        | (ckpt|checkpoint)_?(dir|path) | dirpath | last_(ckpt|checkpoint)
+        | (ckpt|checkpoint)_?(dir|path) | default_root_dir | dirpath | last_(ckpt|checkpoint)
         | resume | overwrite | cache | cached | fingerprint | (hub|hf|auth|access)_token
         | device | host | hostname | port | pid | attempt | workers | local_rank | time?stamp
     )($|_)""",
@@ -53,6 +53,11 @@ class Volatile:
         self._latest = began_unix_seconds + _JOB_DAYS_MAX * _DAY_SECONDS
         self._directory = os.getcwd()
         self._folders = {os.path.abspath(folder) for folder in folders} - {self._directory}
+
+    def holds_output(self, folder: str) -> bool:
+        """Return whether a folder is, or contains, the working directory or an output folder."""
+        prefix = os.path.join(os.path.abspath(folder), "")
+        return any((own + os.sep).startswith(prefix) for own in (self._directory, *self._folders))
 
     def is_time(self, number: float) -> bool:
         """Return whether a number is a reading of a clock."""

@@ -122,6 +122,25 @@ def test_fold_resumes_from_its_own_checkpoint_when_finished_folds_are_skipped(jo
 
 
 @slow
+@pytest.mark.parametrize("feature", ["hidden", "relative"])
+def test_next_fold_never_gets_the_result_of_the_fold_that_the_script_has_skipped(job, feature):
+    command = (PROGRAMS / "trainer_staged_folds.py", feature)
+    attempts = [job.killed_after("fold 1", *command), job.start(*command).finish()]
+
+    found = compare(job, attempts, job.undisturbed(*command))
+
+    assert found.resumed.results == found.undisturbed.results, found.log
+
+
+@slow
+def test_classifier_that_reads_a_directory_resumes_without_a_warning(job):
+    found = run_stopped(job, ["step 2"], PROGRAMS / "trainer_staged_folds.py")
+
+    found.assert_identical()
+    assert found.steps_count == 6
+
+
+@slow
 def test_optuna_trial_never_gets_the_checkpoint_of_another_trial(job, server):
     require(server, "optuna")
     script = PROGRAMS / "lightning_optuna.py"
@@ -236,7 +255,7 @@ def test_unseeded_training_resumes_exactly(job, script, features):
         (LIGHTNING_CASES, "reseeded", "the random initial state"),
         (LIGHTNING_CASES, "workers noise", "the next batch differs"),
         (LIGHTNING_CASES, "average", "the checkpoint does not hold Average.average"),
-        (LIGHTNING_CASES, "average-model", "does not hold AverageModel.layers"),
+        (LIGHTNING_CASES, "average-model", "does not hold the changes to AverageModel's layers"),
         (LIGHTNING_CASES, "torchmetrics", "mean missed the batches"),
     ],
     ids=lambda value: getattr(value, "stem", value),
@@ -266,6 +285,14 @@ def test_unseeded_training_is_not_repeated_after_a_kill_in_the_code_that_follows
 
     assert found.steps_count == 0
     assert found.resumed.results == found.undisturbed.results
+
+
+@slow
+def test_split_by_python_s_unseeded_random_starts_over(job):
+    job.stopped_after("step 5", TRAINER_CASES, "shuffled")
+
+    assert len(job.start(TRAINER_CASES, "shuffled").finish().steps) == 15
+    assert STARTED_OVER in job.status().warnings[0]
 
 
 @slow

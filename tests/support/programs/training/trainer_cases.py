@@ -1,6 +1,7 @@
 """An unseeded Trainer script. Its arguments name the features that it uses."""
 
 import os
+import random
 import secrets
 import sys
 import time
@@ -44,6 +45,8 @@ if "empty-folder" in FEATURES and os.path.isdir(OUTPUT) and os.listdir(OUTPUT):
 if "reseeded" in FEATURES:
     torch.seed()
 data = {"once": Once(), "noise": parts.Augmented(parts.rows(1))}.get(FEATURES[0], parts.rows(1))
+if "shuffled" in FEATURES:
+    random.shuffle(data)
 model = Regression()
 arguments = transformers.TrainingArguments(
     OUTPUT,
