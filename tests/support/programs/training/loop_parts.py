@@ -1,5 +1,6 @@
 """The state and the batches of the plain training loops."""
 
+import gc
 import os
 import time
 from pathlib import Path
@@ -71,4 +72,7 @@ class Training:
 
     def close(self):
         if dist.is_initialized():
+            # If DDP frees the group, it holds the GIL while it joins threads that may need the GIL.
+            self.model = self.network
+            gc.collect()
             dist.destroy_process_group()
