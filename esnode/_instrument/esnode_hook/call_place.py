@@ -57,7 +57,7 @@ def current_place() -> Place:
             if name in values:
                 place.loop_variables.setdefault(name, values[name])
         indexes = (name for loop in loops for name in _loop_names(loop, with_condition=False))
-        if any(name != "_" and name in values for name in indexes):
+        if any(name in values for name in indexes):
             place = place._replace(has_index=True)
     return place
 

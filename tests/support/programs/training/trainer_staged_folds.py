@@ -68,7 +68,7 @@ class Progress(transformers.TrainerCallback):
 
 
 if "relative" in sys.argv:
-    for _remaining in range(2 - finished_count()):
+    for _ in range(2 - finished_count()):
         train_next_fold()
 else:
     while finished_count() < 2:
