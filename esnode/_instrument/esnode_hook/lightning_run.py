@@ -137,7 +137,7 @@ def keep_best_scores(trainer: Any, call: TrainingCall, checkpoint: dict[str, Any
         if has_folder:
             callback.dirpath = state["dirpath"]
         if not has_best and not call.plan.is_finished:
-            del checkpoint["callbacks"][callback.state_key]  # the best is chosen anew
+            del checkpoint["callbacks"][callback.state_key]  # the best is chosen again
 
 
 def metrics_state(trainer: Any) -> dict[str, Any]:
