@@ -99,6 +99,38 @@ def claim_seed(settings: Settings, process_name: str) -> int | None:
     return record.call.seeds[process_name]
 
 
+def differs_from_series(settings: Settings, record: ResumeRecord, names: list[str]) -> bool:
+    """Return whether some evidence tells a call from each other call of its loop."""
+
+    def hashes(call: Call) -> list[str | None]:
+        stages = [call.evidence.required, call.later_evidence.get("setup", {})]
+        return [stage.get(name) for stage in stages for name in names]
+
+    others = _series(settings, record)
+    return bool(others) and all(hashes(other.call) != hashes(record.call) for other in others)
+
+
+def discard_series(settings: Settings, record: ResumeRecord) -> None:
+    """Delete the unused records of a call's loop, whose index may now mean other calls."""
+    for other in _series(settings, record):
+        if not _is_in_use(settings, other) and _claim(settings, other):
+            other.delete()
+
+
+def _series(settings: Settings, record: ResumeRecord) -> list[ResumeRecord]:
+    """Return the records of the other calls that the script made from the same place."""
+    own = record.call.evidence.required
+    return [
+        other
+        for other in load_records(settings)
+        if other.folder != record.folder
+        and all(
+            other.call.evidence.required.get(name) == own.get(name)
+            for name in (COMMAND_LINE, CALLERS)
+        )
+    ]
+
+
 def _is_in_use(settings: Settings, record: ResumeRecord) -> bool:
     call = record.call
     if record.folder in _used_folders:

@@ -20,6 +20,7 @@ from pathlib import Path, PurePath
 from typing import TYPE_CHECKING, Any
 
 from . import checkpoint_files, random_weights, sampling, user_code
+from .patching import replaced
 from .volatile import is_volatile_name
 
 if TYPE_CHECKING:
@@ -79,14 +80,21 @@ class Digester:
         """The environment variables that the hashed code names."""
         self.files: dict[str, str] = {}
         """Fingerprints of the files that the hashed data refers to."""
+        self._values_count = 0
         self._tried_folders: set[str] = set()
         self._volatile = volatile
         self._is_state = is_state
         self._is_data = False
+        self._is_code = False
         self._has_hooks = False
         self._known: dict[int, tuple[Any, str]] = {}
         self._depth = 0
         self._visits = 0
+
+    @property
+    def has_seen_rows(self) -> bool:
+        """Whether the hashed objects held data, and not only the means to fetch it."""
+        return bool(self.files) or self._values_count > _SMALL_COLLECTION
 
     def of(self, value: Any, *, is_data: bool = False, has_hooks: bool = False) -> str:
         """Hash a value. `has_hooks` includes the methods named `on_*`."""
@@ -207,6 +215,7 @@ class Digester:
             return self._function(value, elements)
         bases = base_names(value)
         if "Tensor" in bases:
+            self._values_count += value.numel()
             return sampling.tensor_sample(value, 4 * elements)
         description = self._describe_known(value, bases, elements)
         if description is None:
@@ -215,6 +224,8 @@ class Digester:
 
     def _sequence(self, value: Any, base: Any, elements: int) -> str:
         length = base.__len__(value)
+        if length > _SMALL_COLLECTION and not self._is_code:
+            self._values_count += length
         if _SMALL_COLLECTION < length <= elements and all(
             type(item) in (int, float) for item in base.__iter__(value)
         ):
@@ -246,7 +257,9 @@ class Digester:
             constants = [item for item in code.co_consts if not isinstance(item, types.CodeType)]
             parts += [code.co_code, code.co_names, constants]
             self._note_variables(constants)
-        return self._hash([parts, user_code.references(function)], elements)
+        with replaced(self, _is_code=True):
+            code_hash = self._hash(parts, elements)
+        return code_hash + self._hash(user_code.references(function), elements)
 
     def _note_variables(self, constants: list[Any]) -> None:
         for name in constants:
@@ -275,10 +288,13 @@ class Digester:
         if (state := sampling.generator_state(value)) is not None:
             return [state] if self._is_state else []
         if "ndarray" in bases or (package == "numpy" and "generic" in bases):
+            self._values_count += value.size
             return sampling.array_sample(value, 4 * elements)
         if package == "pandas" and "NDFrame" in bases:
+            self._values_count += value.size
             return sampling.frame_sample(value, rows_max)
         if "DatasetInfoMixin" in bases and "_indices" in vars(value):
+            self._values_count += value.num_rows * value.num_columns
             return [] if self._is_state else sampling.arrow_sample(value, rows_max)
         if package == "omegaconf":
             return sys.modules[package].OmegaConf.to_container(value, resolve=False)

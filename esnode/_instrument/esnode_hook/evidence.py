@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -21,6 +22,7 @@ COMMAND_LINE = "the command line"
 CALLERS = "the calling code"
 LOOP_VARIABLE = "loop variable "
 _NAMES_SHOWN = 3
+_NOT_TRAINING_DATA = re.compile(r"(datamodule\.)?_?(eval|val|test|data_collator)")
 
 
 @dataclass
@@ -143,6 +145,18 @@ def gather(began_unix_seconds: float, origin: Origin, subject: Subject) -> Evide
         is_repeated=origin.is_repeated,
         has_index=origin.has_index,
     )
+
+
+def training_data(subject: Subject) -> dict[str, Any]:
+    """Return the objects from which the training batches come."""
+    return {name: item for name, item in subject.data.items() if not _NOT_TRAINING_DATA.match(name)}
+
+
+def is_data_visible(began_unix_seconds: float, subject: Subject) -> bool:
+    """Return whether the evidence includes training data. That of a database is not included."""
+    digester = Digester(Volatile(began_unix_seconds, [subject.folder]))
+    digester.of_each("", training_data(subject), is_data=True)
+    return digester.has_seen_rows
 
 
 def script_state(began_unix_seconds: float, subject: Subject) -> dict[str, str]:

@@ -125,6 +125,7 @@ class _Run:
         """Run the original method with the hook's callback and checkpoint."""
         call = self._call
         call.prepare(self._origin)
+        call.confirm_data()
         if not call.responder.is_active:
             return original(*self._bound.args, **self._bound.kwargs)
         with contextlib.ExitStack() as stack:

@@ -329,6 +329,7 @@ class _Fit:
         # The script's `setup()` has now built the data sets, and perhaps layers.
         subject = self.subject()
         call.confirm("setup", {**subject.data, "the model": subject.model}, can_start_over=True)
+        call.confirm_data()
         path = call.resume_path
         if path is None:
             if call.plan.has_run_before and not self._script_checkpoint:

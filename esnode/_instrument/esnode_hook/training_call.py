@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from . import checkpoint_files, evidence, job_notes, older_records, random_weights
-from .call_matching import claim_record
+from .call_matching import claim_record, differs_from_series, discard_series
 from .digest import Digester
 from .messages import describe, log
 from .responder import Responder, SaveFailed
@@ -76,6 +76,7 @@ class TrainingCall:
         self._older_identity: tuple[str, str] | None = None
         self._caveats: list[str] = []
         self._is_state_checked = False
+        self._is_identity_doubtful = False
         self.has_saved = False
 
     @property
@@ -131,6 +132,39 @@ class TrainingCall:
             elif changed:
                 self.inexact(f"the checkpoint replaced this attempt's {evidence.listed(changed)}")
 
+    def confirm_data(self) -> None:
+        """Train a finished call again if only a loop's index says that it is this call.
+
+        A script that skips its finished folds may count the others from 0 again. Call this
+        once the data sets exist.
+        """
+        if not self.responder.is_active:
+            return
+        with self.responder.guard():
+            self._is_identity_doubtful = self._is_known_only_by_index()
+            has_returned = self._record is not None and self._record.call.is_finished
+            if not self.responder.ranks.gather(self._is_identity_doubtful and has_returned)[0]:
+                return
+            if self._record is not None:
+                discard_series(self.responder.settings, self._record)
+            self._start_over(
+                "the hook cannot see its data, so it cannot be told from a call that has "
+                "finished; keep the name of each fold or trial in an attribute of its data set"
+            )
+            self.plan = Plan(self.plan.folder, has_run_before=True)
+
+    def _is_known_only_by_index(self) -> bool:
+        if self._record is None or self._resumed is None:
+            return False
+        call = self._record.call
+        if not call.evidence.is_repeated and not call.has_script_ended:
+            return False
+        subject = self._adapter.subject()
+        if evidence.is_data_visible(self._began_unix_seconds, subject):
+            return False
+        names = list(evidence.training_data(subject))
+        return not differs_from_series(self.responder.settings, self._record, names)
+
     def keep_folders(self, folders: dict[str, Any]) -> None:
         """Record where the run writes, so that the next attempt can continue there."""
         if self._record is not None:
@@ -185,9 +219,11 @@ class TrainingCall:
             self._store_if_possible()
         elif self._resumed.next_batch not in (None, found):
             self.inexact(
-                "the next batch differs from that of an undisturbed run, because the data loader "
-                "draws random numbers or cannot return to its position"
+                "the next batch differs from that of an undisturbed run: the data has changed, or "
+                "the data loader draws random numbers or cannot return to its position"
             )
+        elif self._resumed.next_batch is None and self._is_identity_doubtful:
+            self.inexact("the hook cannot see the data, so it knows this call only by its index")
         elif self._resumed.next_batch is None and not is_order_known:
             self.inexact("the data loader's position could not be verified")
 

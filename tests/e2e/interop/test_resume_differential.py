@@ -122,14 +122,41 @@ def test_fold_resumes_from_its_own_checkpoint_when_finished_folds_are_skipped(jo
 
 
 @slow
-@pytest.mark.parametrize("feature", ["hidden", "relative"])
+@pytest.mark.parametrize("feature", ["hidden", "relative", "hidden relative"])
 def test_next_fold_never_gets_the_result_of_the_fold_that_the_script_has_skipped(job, feature):
-    command = (PROGRAMS / "trainer_staged_folds.py", feature)
+    command = (PROGRAMS / "trainer_staged_folds.py", *feature.split())
     attempts = [job.killed_after("fold 1", *command), job.start(*command).finish()]
 
     found = compare(job, attempts, job.undisturbed(*command))
 
     assert found.resumed.results == found.undisturbed.results, found.log
+
+
+@slow
+def test_later_fold_with_hidden_data_never_gets_the_checkpoint_of_an_interrupted_fold(job):
+    command = (PROGRAMS / "trainer_staged_folds.py", "hidden", "relative", "three")
+
+    found = run_stopped(job, ["step 5"], *command)
+
+    assert found.resumed.results == found.undisturbed.results, found.log
+    assert found.has_warning("cannot see its data")
+
+
+@slow
+def test_script_that_a_shell_loop_starts_for_each_fold_gets_no_earlier_result(job):
+    command = (PROGRAMS / "trainer_staged_folds.py", "hidden", "single")
+
+    attempts = [job.start(*command).finish() for _ in range(2)]
+
+    assert [len(attempt.steps) for attempt in attempts] == [3, 3]
+
+
+@slow
+def test_folds_with_hidden_data_resume_if_each_data_set_names_its_fold(job):
+    found = run_stopped(job, ["step 5"], PROGRAMS / "trainer_staged_folds.py", "hidden", "named")
+
+    found.assert_identical()
+    assert found.steps_count == 6
 
 
 @slow

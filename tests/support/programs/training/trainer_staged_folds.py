@@ -11,11 +11,13 @@ import transformers
 # The hook cannot see a path in the environment, as it cannot see into a database.
 IS_PATH_HIDDEN = "hidden" in sys.argv
 os.environ["FOLD_ROWS"] = "data/rows"
+FOLDS = 3 if "three" in sys.argv else 2
 
 
 class Files(torch.utils.data.Dataset):
-    def __init__(self):
-        self.root_dir = "" if IS_PATH_HIDDEN else "data/rows"
+    def __init__(self, root_dir, fold):
+        self.root_dir = root_dir
+        self.fold = fold
 
     def __len__(self):
         return parts.ROWS
@@ -28,8 +30,8 @@ def finished_count():
     return len(list(Path("results").glob("*")))
 
 
-def train_next_fold():
-    fold = finished_count()
+def train_fold(named_fold=None):
+    fold = finished_count() if named_fold is None else named_fold
     Path("data/rows").mkdir(parents=True, exist_ok=True)
     for index, row in enumerate(parts.rows(fold)):
         torch.save(row, f"data/rows/{index}.pt")
@@ -50,7 +52,7 @@ def train_next_fold():
     trainer = transformers.Trainer(
         transformers.BertForSequenceClassification(config),
         arguments,
-        train_dataset=Files(),
+        train_dataset=Files("" if IS_PATH_HIDDEN else "data/rows", named_fold),
         data_collator=collate,
         callbacks=[Progress()],
     )
@@ -67,9 +69,14 @@ class Progress(transformers.TrainerCallback):
         parts.tick()
 
 
-if "relative" in sys.argv:
-    for _ in range(2 - finished_count()):
-        train_next_fold()
+if "named" in sys.argv:
+    for number in range(FOLDS):
+        train_fold(number)
+elif "single" in sys.argv:
+    train_fold()
+elif "relative" in sys.argv:
+    for _ in range(FOLDS - finished_count()):
+        train_fold()
 else:
-    while finished_count() < 2:
-        train_next_fold()
+    while finished_count() < FOLDS:
+        train_fold()
