@@ -13,6 +13,8 @@ from cluster.base.structs import dataclass
 _CLIENTS = ("docker", "podman", "podman-remote")
 _CLIENT_VARIABLES = ("DOCKER_", "CONTAINER_", "CONTAINERS_", "XDG_", "SSL_CERT_")
 _STARTS_CONTAINER = re.compile(r"\b(docker|podman)[ -]+(container +|compose +)?(run|start|up)\b")
+_GPU_RUNTIMES = ("nvidia", "amd")
+_GPU_DEVICES = ("nvidia.com/gpu=", "amd.com/gpu=", "/dev/kfd")
 _CLIENT_SWITCHES = (
     "-D", "--debug", "--tls", "--tlsverify", "-r", "--remote", "--syslog", "--noout",
     "--transient-store",
@@ -32,6 +34,12 @@ class Option(NamedTuple):
 
     name: str
     value: str | None = None
+
+    @property
+    def requests_gpus(self) -> bool:
+        """Whether the option asks for GPUs, through the engine, CDI or AMD's compute device."""
+        is_device = self.name == "--device" and (self.value or "").startswith(_GPU_DEVICES)
+        return is_device or self.name == "--gpus"
 
     @property
     def words(self) -> tuple[str, ...]:
@@ -56,6 +64,12 @@ class ContainerCommand:
     def is_podman(self) -> bool:
         """Whether the client is Podman's."""
         return "podman" in next(filter(_is_client, self.client)).rpartition("/")[2]
+
+    @property
+    def requests_gpus(self) -> bool:
+        """Whether the command asks the engine for GPUs of any vendor."""
+        has_runtime = any(name in _GPU_RUNTIMES for name in self.values("--runtime"))
+        return has_runtime or any(option.requests_gpus for option in self.options)
 
     def values(self, *names: str) -> list[str]:
         """Return the values of the options with these names."""

@@ -13,7 +13,12 @@ from esnode.inputs.documents import decode_text, parse_yaml
 from esnode.inputs.errors import ERRORS_MAX, BadDocument, first_errors, shortened
 from esnode.inputs.limits import check_size
 from esnode.inputs.names import parse_name
-from esnode.workloads._model.container_command import container_command, hides_container
+from esnode.workloads._model.container_command import (
+    ContainerCommand,
+    container_command,
+    hides_container,
+)
+from esnode.workloads._model.gpu_options import uncorrectable_choice
 from esnode.workloads._model.spec import ENGINES, KEYS, SINGLE_NODE_ONLY, JobSpec, SpecKey
 
 TEXT_BYTES_MAX = 128 * 1024
@@ -141,6 +146,10 @@ def document_of(spec: JobSpec) -> dict[str, Any]:
     return document
 
 
+def _may_have_gpus(container: ContainerCommand) -> bool:
+    return container.requests_gpus or bool(container.values("--device", "--privileged"))
+
+
 def spec_notes(spec: JobSpec) -> tuple[str, ...]:
     """Return warnings about valid but probably unintended settings."""
     notes = []
@@ -166,6 +175,13 @@ def spec_notes(spec: JobSpec) -> tuple[str, ...]:
             "command: --restart is left out, because the engine could start a second copy; set "
             "restart.policy instead"
         )
+    if container and spec.gpu_count and not _may_have_gpus(container):
+        notes.append(
+            "command: the job reserves GPUs, but the container asks for none; add `--gpus all` "
+            "after `run`, unless the engine's default runtime provides them"
+        )
+    if not container and (problem := uncorrectable_choice(spec.command, spec.gpu_count)):
+        notes.append(f"command: {problem}")
     if hides_container(spec.command):
         notes.append(
             "command: the job cannot stop a container that another program starts, so the "

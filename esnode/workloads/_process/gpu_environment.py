@@ -2,14 +2,14 @@
 
 import re
 from collections.abc import Sequence
-from pathlib import PurePath
 
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.adapters import JobAllocation
 
 _ROCM_UUID = re.compile(r"GPU-[0-9a-f]{16}")
 """NVIDIA UUIDs contain further hyphens."""
-_PCI_ORDER = ("CUDA_DEVICE_ORDER", "PCI_BUS_ID")
+_APPTAINER_PREFIXES = ("APPTAINERENV_", "SINGULARITYENV_")
+"""Variables with these prefixes reach the container even with `--cleanenv` or `--containall`."""
 
 
 def visible_devices(gpus: Sequence[str]) -> dict[str, str]:
@@ -23,27 +23,37 @@ def visible_devices(gpus: Sequence[str]) -> dict[str, str]:
     return shown if gpus and not others else {"CUDA_VISIBLE_DEVICES": ",".join(others), **shown}
 
 
-def gpu_environment(spec: JobSpec, given: JobAllocation) -> dict[str, str]:
-    """Return all of a job's GPU variables."""
+def gpu_environment(
+    spec: JobSpec, given: JobAllocation, *, hides_other_gpus: bool = False
+) -> dict[str, str]:
+    """Return all of a job's GPU variables.
+
+    Many programs read `CUDA_VISIBLE_DEVICES` as numbers, so a job gets indexes whenever they are
+    reliable. A runtime counts only the GPUs that it can open, so `hides_other_gpus` says whether
+    a device cgroup denies the rest.
+    """
     variables = visible_devices(given.gpus)
-    if _wants_indexes(spec) and (cuda := _runtime_ids(given, "nvidia")):
-        variables.update([("CUDA_VISIBLE_DEVICES", cuda), _PCI_ORDER])
+    if cuda := _runtime_ids(given, "nvidia"):
+        variables["CUDA_VISIBLE_DEVICES"] = from_zero(cuda) if hides_other_gpus else cuda
+        variables["CUDA_DEVICE_ORDER"] = "PCI_BUS_ID"
     if rocm := _runtime_ids(given, "amd") or variables.get("ROCR_VISIBLE_DEVICES"):
-        variables["ROCR_VISIBLE_DEVICES"] = rocm
+        is_renumbered = hides_other_gpus and not all(map(_ROCM_UUID.fullmatch, rocm.split(",")))
+        variables["ROCR_VISIBLE_DEVICES"] = from_zero(rocm) if is_renumbered else rocm
         # Ray needs both variables. HIP's indexes count within ROCr's selection.
         if "HIP_VISIBLE_DEVICES" not in dict(spec.environment):
-            variables["HIP_VISIBLE_DEVICES"] = ",".join(map(str, range(rocm.count(",") + 1)))
+            variables["HIP_VISIBLE_DEVICES"] = from_zero(rocm)
     if level_zero := _runtime_ids(given, "intel"):
         variables["ZE_AFFINITY_MASK"] = level_zero
         variables["ZE_ENABLE_PCI_ID_DEVICE_ORDER"] = "0"  # 1 would put integrated GPUs first
         variables["ZE_FLAT_DEVICE_HIERARCHY"] = "COMPOSITE"  # the mask counts cards, not tiles
-    return variables
+    return variables | {
+        prefix + name: value for prefix in _APPTAINER_PREFIXES for name, value in variables.items()
+    }
 
 
-def _wants_indexes(spec: JobSpec) -> bool:
-    """Whether the job asks for indexes, or is vLLM, of which 0.20 and earlier reject UUIDs."""
-    is_vllm = "vllm" in (spec.engine, *(PurePath(word).name for word in spec.command[:1]))
-    return is_vllm or _PCI_ORDER in spec.environment
+def from_zero(gpus: str) -> str:
+    """Renumber a list of GPUs, as a runtime does that sees no others."""
+    return ",".join(map(str, range(gpus.count(",") + 1)))
 
 
 def _runtime_ids(allocation: JobAllocation, vendor: str) -> str:

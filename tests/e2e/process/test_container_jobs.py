@@ -20,7 +20,7 @@ from tests.support.harness.migration_racks import MovingRack
 pytestmark = pytest.mark.process
 ONE, TWO = "gpu-01", "gpu-02"
 RUN = ("run", "--network=none")
-FOREVER = 'echo "started on $CUDA_VISIBLE_DEVICES"; while sleep 1; do :; done'
+FOREVER = 'echo "started on $NVIDIA_VISIBLE_DEVICES"; while sleep 1; do :; done'
 
 
 @pytest.fixture(scope="module")

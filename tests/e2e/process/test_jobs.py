@@ -47,7 +47,7 @@ def test_job_runs_on_its_gpus_and_exit_and_output_are_recorded(place):
     gpus = ended["gpus"]
     assert isinstance(gpus, list)
     assert len(gpus) == 2
-    assert printed == f"{','.join(gpus)} 1\n"
+    assert printed == "0,1 1\n"
 
 
 def test_minimal_job_file_runs_and_is_addressable_by_name(place):

@@ -20,11 +20,11 @@ def published_speeds(agent, hardware, folder):
     (folder / "speeds").mkdir()
 
     def publish():
-        for uuid, before in speeds.items():
+        for index, (uuid, before) in enumerate(speeds.items()):
             speeds[uuid] = machine.performance_ratio(uuid) or 1.0
             if speeds[uuid] != before:
                 (folder / "speeds" / "new").write_text(str(speeds[uuid]))
-                (folder / "speeds" / "new").replace(folder / "speeds" / uuid)
+                (folder / "speeds" / "new").replace(folder / "speeds" / str(index))
 
     def follow():
         while not stopped.wait(0.25):

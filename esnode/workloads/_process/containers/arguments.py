@@ -1,25 +1,27 @@
 """Rewrites a container command so that the job can find its container, on the job's GPUs."""
 
 import csv
+import os
 import re
 from collections.abc import Iterator, Mapping
 
 from esnode.workloads._model.container_command import ContainerCommand, Option, is_client_variable
+from esnode.workloads._model.gpu_options import GPU_VARIABLES
 from esnode.workloads._model.job import Job
+from esnode.workloads._process.gpu_environment import from_zero
 
 JOB_LABEL = "io.esnode.job"
 AGENT_LABEL = "io.esnode.agent"
 _DROPPED = ("-d", "--detach", "-i", "--interactive", "--restart", "--name")
 """The client must stay attached, has no input, and only the job's owner may restart it."""
-_GPU_VARIABLES = (
-    "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "ROCR_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES",
-    "ZE_AFFINITY_MASK", "ZE_ENABLE_PCI_ID_DEVICE_ORDER", "ZE_FLAT_DEVICE_HIERARCHY",
-)  # fmt: skip
 _JOB_VARIABLES = ("ESNODE_JOB_ID", "ESNODE_JOB_NAME", "ESNODE_JOB_ATTEMPT")
 _NO_AGENT = "container"
 """The searches for leftover processes skip these processes: no epoch, and no agent's id."""
 _GPU_REQUEST_KEYS = ("capabilities", "driver", "options")
 _CDI_NVIDIA = "nvidia.com/gpu="
+_DEVICES = {"ROCR_VISIBLE_DEVICES": ("/dev/kfd", "/dev/dri"), "ZE_AFFINITY_MASK": ("/dev/dri",)}
+"""For AMD and Intel, the container gets all devices, and this variable selects the job's."""
+_WSL_DEVICE = "/dev/dxg"
 _NVIDIA_UUID = re.compile(r"(GPU|MIG)-[0-9a-f]+-.+")
 
 
@@ -41,7 +43,7 @@ def run_arguments(command: ContainerCommand, job: Job, environment: Mapping[str,
     options += [Option("--env", name) for name in names]
     if job.spec.memory_bytes and not command.values("-m", "--memory"):
         options.append(Option("--memory", str(job.spec.memory_bytes)))
-    options += _users_options(command, gpus)
+    options += _users_options(command, gpus, environment)
     # The last value wins, so the user cannot override these.
     if job.spec.restart_policy != "never":
         options.append(Option("--rm"))  # the next start needs the name
@@ -55,22 +57,26 @@ def run_arguments(command: ContainerCommand, job: Job, environment: Mapping[str,
     return [*command.client, "run", *words, command.image, *command.arguments]
 
 
-def _users_options(command: ContainerCommand, gpus: list[str]) -> Iterator[Option]:
-    """Yield the user's options, with every request for NVIDIA GPUs replaced by the job's."""
+def _users_options(
+    command: ContainerCommand, gpus: list[str], environment: Mapping[str, str]
+) -> Iterator[Option]:
+    """Yield the user's options, with every request for GPUs replaced by the job's."""
+    devices = next((paths for name, paths in _DEVICES.items() if name in environment), ())
     replaced: set[str] = set()
     for option in command.options:
-        if option.name in _DROPPED:
+        if option.name in _DROPPED or (devices and _is_render_node(option)):
             continue
-        if not _requests_gpus(option):
+        if not option.requests_gpus:
             yield option
         elif gpus and option.name not in replaced:
             replaced.add(option.name)
             yield from _gpu_request(command, option, gpus)
+    if command.requests_gpus or any(map(_is_render_node, command.options)):
+        yield from (Option("--device", path) for path in devices)
 
 
-def _requests_gpus(option: Option) -> bool:
-    is_cdi = option.name == "--device" and (option.value or "").startswith(_CDI_NVIDIA)
-    return is_cdi or option.name == "--gpus"
+def _is_render_node(option: Option) -> bool:
+    return option.name == "--device" and (option.value or "").startswith("/dev/dri")
 
 
 def _gpu_request(command: ContainerCommand, option: Option, gpus: list[str]) -> list[Option]:
@@ -87,17 +93,27 @@ def _gpu_request(command: ContainerCommand, option: Option, gpus: list[str]) -> 
 def _variables(
     command: ContainerCommand, gpus: list[str], environment: Mapping[str, str]
 ) -> dict[str, str]:
-    names = (*_JOB_VARIABLES, *_GPU_VARIABLES)
+    names = (*_JOB_VARIABLES, *GPU_VARIABLES)
     variables = {name: environment[name] for name in names if name in environment}
     variables["ESNODE_JOB_AGENT"] = _NO_AGENT
     variables["NVIDIA_VISIBLE_DEVICES"] = ",".join(gpus) or "void"
-    is_restricted = any(map(_requests_gpus, command.options)) and not command.values("--privileged")
-    if gpus and is_restricted and ("CUDA_DEVICE_ORDER" in variables or "vllm" in command.image):
-        # The container has only the job's GPUs, and numbers them from zero.
-        variables["CUDA_VISIBLE_DEVICES"] = ",".join(map(str, range(len(gpus))))
+    if "amd" in command.values("--runtime"):
+        variables["AMD_VISIBLE_DEVICES"] = "all" if "ROCR_VISIBLE_DEVICES" in variables else "void"
+    if gpus:
+        variables["CUDA_VISIBLE_DEVICES"] = _cuda_devices(command, gpus, variables)
     return variables
 
 
+def _cuda_devices(command: ContainerCommand, gpus: list[str], variables: dict[str, str]) -> str:
+    """Return indexes if it is known which GPUs the container counts, and otherwise UUIDs."""
+    uuids = ",".join(gpus)
+    if set(command.values("--privileged")) - {"false"} or os.path.exists(_WSL_DEVICE):
+        return variables["CUDA_VISIBLE_DEVICES"]  # the container has every GPU of the host
+    mounts = command.values("-v", "--volume", "--device")
+    has_others = any(re.match(r"/dev/?(:|$)|/dev/nvidia\d", mount) for mount in mounts)
+    return from_zero(uuids) if command.requests_gpus and not has_others else uuids
+
+
 def wants_gpus(command: ContainerCommand) -> bool:
-    """Whether the command asks the engine for NVIDIA GPUs."""
-    return any(map(_requests_gpus, command.options))
+    """Whether the command asks the engine for GPUs."""
+    return command.requests_gpus

@@ -78,9 +78,42 @@ def test_a_request_for_gpus_gets_the_jobs_gpus(tmp_path, command, option, values
 
     variables = dict(value.split("=", 1) for value in parsed.values("-e", "--env"))
     assert parsed.values(option) == values
-    assert (
-        variables["NVIDIA_VISIBLE_DEVICES"] == variables["CUDA_VISIBLE_DEVICES"] == ",".join(GPUS)
-    )
+    assert variables["NVIDIA_VISIBLE_DEVICES"] == ",".join(GPUS)
+    assert variables["CUDA_VISIBLE_DEVICES"] == "0,1"
+
+
+@pytest.mark.parametrize(
+    ("options", "devices"),
+    [
+        ("--runtime nvidia", "0,1"),
+        ("", ",".join(GPUS)),
+        ("--gpus all -v /dev:/dev", ",".join(GPUS)),
+    ],
+)
+def test_container_gets_indexes_only_if_it_has_just_the_jobs_gpus(tmp_path, options, devices):
+    parsed = rewritten(tmp_path, f"docker run {options} image")
+
+    assert f"CUDA_VISIBLE_DEVICES={devices}" in parsed.values("--env")
+
+
+@pytest.mark.parametrize(
+    "options",
+    ["--gpus all", "--device amd.com/gpu=0", "--device /dev/kfd --device /dev/dri/renderD128"],
+)
+def test_amd_container_gets_the_devices_and_the_jobs_selection(tmp_path, options):
+    gpu = "GPU-000000000000000a"
+
+    parsed = rewritten(tmp_path, f"docker run {options} image", gpus=(gpu,))
+
+    assert (parsed.values("--device"), parsed.values("--gpus")) == (["/dev/kfd", "/dev/dri"], [])
+    assert f"ROCR_VISIBLE_DEVICES={gpu}" in parsed.values("--env")
+
+
+def test_container_that_leaves_the_jobs_gpus_unused_gets_a_warning():
+    (note,) = spec_notes(job_of("docker run image", devices={"gpu": 1}).spec)
+
+    assert "asks for none" in note
+    assert spec_notes(job_of("docker run --gpus all image", devices={"gpu": 1}).spec) == ()
 
 
 def test_the_jobs_own_variables_reach_the_container_by_name(tmp_path):

@@ -29,30 +29,40 @@ def snapshot_of(*readings, lost=0):
     return Snapshot(taken_at_seconds=0, sequence=1, gpus=gpus, gpu_inventory=inventory)
 
 
-def variables(snapshot, **spec):
+def all_variables(snapshot, **options):
     """The variables of a job on the last GPU."""
     uuids = (snapshot.gpus[-1].uuid,)
     given = JobAllocation(gpus=uuids, boot_id="", runtime_ids=runtime_ids_of(uuids, snapshot))
-    return gpu_environment(replace(SPEC, **spec), given)
+    return gpu_environment(SPEC, given, **options)
 
 
-@pytest.mark.parametrize(
-    "spec",
-    [
-        {"engine": "vllm"},
-        {"command": ("/opt/bin/vllm", "serve")},
-        {"environment": (("CUDA_DEVICE_ORDER", "PCI_BUS_ID"),)},
-    ],
-)
-def test_cuda_indexes_are_given_only_when_wanted_and_reliable(spec):
+def variables(snapshot, **options):
+    found = all_variables(snapshot, **options)
+    return {name: value for name, value in found.items() if "ENV_" not in name}
+
+
+def test_cuda_indexes_are_given_whenever_they_are_reliable():
     first, second = bare_gpu(0), bare_gpu(1)
     by_uuid = {"CUDA_VISIBLE_DEVICES": second.identity.uuid}
     by_index = {"CUDA_VISIBLE_DEVICES": "1", "CUDA_DEVICE_ORDER": "PCI_BUS_ID"}
 
-    assert variables(snapshot_of(first, second), **spec) == by_index
-    assert variables(snapshot_of(first, second)) == by_uuid
-    assert variables(snapshot_of(second, lost=1), **spec) == by_uuid
-    assert variables(snapshot_of(bare_gpu(0, is_mig_enabled=True), second), **spec) == by_uuid
+    assert variables(snapshot_of(first, second)) == by_index
+    assert variables(snapshot_of(second, lost=1)) == by_uuid
+    assert variables(snapshot_of(bare_gpu(0, is_mig_enabled=True), second)) == by_uuid
+
+
+def test_indexes_restart_where_the_other_gpus_are_hidden():
+    found = variables(snapshot_of(bare_gpu(0), bare_gpu(1)), hides_other_gpus=True)
+
+    assert found["CUDA_VISIBLE_DEVICES"] == "0"
+
+
+@pytest.mark.parametrize("prefix", ["APPTAINERENV_", "SINGULARITYENV_"])
+def test_variables_survive_the_clean_environment_of_apptainer(prefix):
+    found = all_variables(snapshot_of(bare_gpu(0), bare_gpu(1)))
+
+    assert found[prefix + "CUDA_VISIBLE_DEVICES"] == "1"
+    assert found[prefix + "CUDA_DEVICE_ORDER"] == "PCI_BUS_ID"
 
 
 @pytest.mark.parametrize(
