@@ -116,6 +116,7 @@ def _obstacle_of(pod: Object) -> str:
         "the pod tolerates esnode's taints, so its replacement could return here": may_return,
         "the pod has resource claims (DRA), and free devices elsewhere cannot be checked": (
             pod["spec"].get("resourceClaims")
+            or pod.get("status", {}).get("extendedResourceClaimStatus")
         ),
         "if the pod exits with 0 when evicted, its controller counts the work as finished; exit "
         f"with another code on SIGTERM, and declare it in the annotation {EXIT_CODE}": (

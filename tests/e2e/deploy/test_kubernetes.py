@@ -384,6 +384,9 @@ def test_required_gate_rejects_only_gpu_pods_without_it(cluster):
             lambda: not is_admitted("nvidia.com/gpu"), seconds=60, why="the policy is active"
         )
         assert not is_admitted("nvidia.com/mig-1g.10gb", "other")
+        assert not is_admitted("deviceclass.resource.kubernetes.io/gpu.nvidia.com")
+        assert not is_admitted("example.com/gpu")
+        assert not is_admitted("amd.com/cpx_nps4")
         assert is_admitted("nvidia.com/gpu", "esnode-gate")
         assert is_admitted("nvidia.com/hostdev")
     finally:

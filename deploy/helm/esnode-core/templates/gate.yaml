@@ -1,4 +1,6 @@
 {{- define "esnode.gpuPods" }}
+{{- /* A pod can request a DRA device class as a resource: by the class's name, or by an alias such as example.com/gpu. */}}
+{{- $gpus := "^(nvidia[.]com/(gpu|mig-)|amd[.]com/(gpu|[a-z]px_nps)|gpu[.]intel[.]com/|deviceclass[.]resource[.]kubernetes[.]io/)|/gpu([.-]|$)" }}
 matchConstraints:
   namespaceSelector: {{ .namespaceSelector | default dict | toJson }}
   resourceRules:
@@ -8,8 +10,8 @@ matchConditions:
     expression: >-
       has(object.spec.resourceClaims) ||
       (object.spec.containers + object.spec.?initContainers.orValue([])).exists(container,
-        container.?resources.?limits.orValue({}).exists(name,
-          name.matches("^(nvidia[.]com/(gpu|mig-)|amd[.]com/gpu|gpu[.]intel[.]com/)")))
+        container.?resources.?limits.orValue({}).exists(name, name.matches({{ quote $gpus }})) ||
+        container.?resources.?requests.orValue({}).exists(name, name.matches({{ quote $gpus }})))
   - name: lacks-gate
     expression: '!object.spec.?initContainers.orValue([]).exists(container, container.name == "esnode-gate")'
   - name: is-not-static
