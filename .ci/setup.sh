@@ -61,6 +61,7 @@ install_debian_programs() {
     command -v snmpd >/dev/null || missing+=(snmpd)
     command -v mosquitto >/dev/null || missing+=(mosquitto)
     command -v slurmctld >/dev/null || missing+=(slurmctld slurmd slurm-client munge)
+    command -v sudo >/dev/null || missing+=(sudo)
     command -v tmux >/dev/null || missing+=(tmux)
     [ -x /usr/sbin/sshd ] || missing+=(openssh-server openssh-client)
     [ -x /lib/nut/dummy-ups ] || missing+=(nut-server nut-client)

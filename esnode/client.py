@@ -21,6 +21,7 @@ from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.config.values import BadValue, parse_url, without_credentials
 from esnode.readings.schemas.status import NodeStatus
+from esnode.runtime._socket_access import why_denied
 from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.gate_socket import read_gate_reason
 from esnode.runtime.http_deadline import DeadlineTransport
@@ -278,11 +279,7 @@ def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -
     except TimeoutError:
         raise httpx.ConnectTimeout("connection timed out") from None
     except PermissionError:
-        raise AgentForbids(
-            f"{path}: permission denied; access is limited to root, the agent's user and the "
-            "group esnode (use sudo, or `usermod -aG esnode USER`)",
-            status=403,
-        ) from None
+        raise AgentForbids(why_denied(path), status=403) from None
     except OSError as error:
         if (reason := read_gate_reason(path.parent)) is not None and path.name == "agent.sock":
             hint = "check that the disk has space and was mounted before the agent started"

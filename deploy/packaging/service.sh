@@ -34,6 +34,13 @@ join_video_group() {
     fi
 }
 
+# By default, logind deletes a user's shared memory at logout, although that user's jobs still run.
+logind_settings=/etc/systemd/logind.conf.d/60-esnode.conf
+keep_shared_memory() {
+    printf '[Login]\nRemoveIPC=no\n' | install -D -m 644 /dev/stdin $logind_settings
+    if_running kill --signal=HUP systemd-logind.service 2> /dev/null || true  # it may not be running
+}
+
 prepare() {
     relink_units
     systemd-sysusers "$(dirname "$0")/systemd/esnode.sysusers"
@@ -53,6 +60,7 @@ case $1 in
     allow-jobs)
         install -D -m 644 -t /etc/systemd/system/esnode.service.d "$(dirname "$0")/systemd/control.conf"
         if_running daemon-reload
+        keep_shared_memory
         if_running try-restart esnode.service
         echo "The agent now runs as root, and starts each job as the user who submits it." ;;
     upgrade)
@@ -61,6 +69,7 @@ case $1 in
         if [ "$(systemctl is-enabled esnode.service 2> /dev/null)" = enabled ]; then enable_agent; fi
         is_masked || if_running try-restart esnode.service ;;
     remove)
+        rm -f $logind_settings
         # Disable the gate first: stopping it would also stop the services that require it.
         systemctl --quiet disable esnode-gate.service esnode.service
         if_running stop esnode-gate.service esnode.service esnode-power.socket esnode-power.service ;;

@@ -14,12 +14,13 @@ import structlog
 
 from cluster.base import system
 from cluster.base.structs import dataclass
+from esnode.runtime import _socket_access
 from esnode.runtime.user_directory import UserLookupTimeout, run_user_lookup
 
 log = structlog.get_logger("esnode.control")
 
 NAME = "agent.sock"
-GROUP = "esnode"
+GROUP = _socket_access.GROUP
 _MODE = 0o660
 _BACKLOG = 32
 _CREDENTIALS = struct.Struct("=iII")

@@ -20,7 +20,11 @@ _PASSED = (
     # Which programs and libraries run
     "PYTHON*", "VIRTUAL_ENV", "CONDA_*", "MAMBA_*", "PYENV_*", "UV_*", "PIP_*", "PIXI_*",
     "LD_LIBRARY_PATH", "LD_PRELOAD", "LIBRARY_PATH", "CPATH", "CC", "CXX", "JAVA_HOME", "JULIA_*",
-    "R_LIBS*", "DOCKER_*", "CONTAINER_*", "CONTAINERS_*",
+    "R_LIBS*", "DOCKER_*", "CONTAINER_*", "CONTAINERS_*", "APPTAINER*", "SINGULARITY*",
+    "ENROOT_*",
+    # Environment modules: BASH_ENV defines the `module` command in a script
+    "BASH_ENV", "MODULEPATH*", "MODULESHOME", "MODULES_*", "LOADEDMODULES", "_LMFILES_", "LMOD_*",
+    "__LMOD_*", "__MODULES_*", "_ModuleTable*",
     # Caches, locale and network
     "XDG_*_HOME", "TMPDIR", "LANG", "LC_*", "TZ", "*_PROXY", "*_proxy", "SSL_CERT_*",
     "*_CA_BUNDLE", "AWS_*",
@@ -49,14 +53,16 @@ class CallerEnvironment(NamedTuple):
 
     passed: dict[str, str]
     secrets: list[str]
+    named_by_script: list[str]
+    """Passed only because the script names them. No list of names recognizes every secret."""
 
 
 def caller_environment(command: Sequence[str]) -> CallerEnvironment:
     """Select the variables for a command."""
     container = container_command(command)
     asked_for = {"XDG_RUNTIME_DIR", *container.values("-e", "--env")} if container else set()
-    used = set() if container else _names_in_scripts(command)
-    selected = CallerEnvironment({"PATH": _absolute(os.environ.get("PATH") or PATH)}, [])
+    used = _names_in_scripts(command)
+    selected = CallerEnvironment({"PATH": _absolute(os.environ.get("PATH") or PATH)}, [], [])
     for name, value in sorted(os.environ.items()):
         if name in (*_SET_BY_AGENT, *_INTERACTIVE_ONLY, "PATH") or name.startswith(RESERVED_PREFIX):
             continue
@@ -67,6 +73,8 @@ def caller_environment(command: Sequence[str]) -> CallerEnvironment:
             selected.secrets.append(name)
         else:
             selected.passed[name] = _absolute(value) if name in _SEARCH_PATHS else value
+            if not is_listed and name not in asked_for:
+                selected.named_by_script.append(name)
     return selected
 
 
@@ -76,12 +84,20 @@ def _is_listed(name: str) -> bool:
 
 def _names_in_scripts(command: Sequence[str]) -> set[str]:
     """Return the variables that the command's own scripts or Makefile may read."""
+    texts = script_texts(command)
+    return {"".join(match) for text in texts for match in _VARIABLE_USE.findall(text)}
+
+
+def script_texts(command: Sequence[str]) -> list[str]:
+    """Return the command's own scripts and Makefile. Those of a container are not here."""
+    if container_command(command):
+        return []
     texts = shell_scripts(command)
     for path in local_references(command):
         if _SCRIPT_NAME.search(path) and os.path.isfile(path):
             with contextlib.suppress(OSError), open(path, errors="replace") as file:
                 texts.append(file.read(_SCRIPT_CHARACTERS_MAX))
-    return {"".join(match) for text in texts for match in _VARIABLE_USE.findall(text)}
+    return texts
 
 
 def _absolute(search_path: str) -> str:

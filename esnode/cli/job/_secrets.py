@@ -1,21 +1,36 @@
-"""Recognizes environment variables that hold credentials."""
+"""Keeps the values of a job's environment private."""
 
 import re
+from collections.abc import Mapping
 from typing import Any
 
-_SECRET_NAME = re.compile(r"(?i)TOKEN(?!IZER|S|_PATH)|SECRET|PASSW|CREDENTIAL|_KEY(_|$)|AUTH")
+_SECRET_NAME = re.compile(
+    r"""
+    TOKEN(?!IZER|S|_PATH) | SECRET | PASSW | PASSPHRASE | PASSCODE | CREDENTIAL | AUTH | WEBHOOK
+    | (API|ACCESS|PRIVATE|LICENSE|SSH|APP)_?KEY | CONN(ECTION)?_?STR | COOKIE | BEARER
+    | (?<!BY)(?<!COM)PASS$ | (^|_)(KEY|PAT|PW|CREDS?|DSN|JWT|SAS|OTP)(_|$) | _PWD(_|$)
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
 _URL_WITH_USER = re.compile(r"://[^/\s]*@|^[^/\s:]+:[^/\s]+@")
+_SECRET_PARAMETER = re.compile(r"(?i)(^|[?&;\s])\w*(password|pwd|secret|token|key|sig)=")
+"""In a URL's query, or in a connection string."""
+_SERVICE_TOKEN = re.compile(
+    r"^(sk-|hf_|gh[opsu]_|github_pat_|glpat-|nvapi-|xox.-|AKIA|AIza|eyJ)[\w.-]{16,}$"
+)
+_PRIVATE_KEY = re.compile(r"PRIVATE\sKEY-----")
+_SECRET_VALUES = (_URL_WITH_USER, _SECRET_PARAMETER, _SERVICE_TOKEN, _PRIVATE_KEY)
+HIDDEN = "(hidden)"
 
 
 def is_secret(name: str, value: str) -> bool:
     """Whether a variable looks like a credential."""
-    return bool(_SECRET_NAME.search(name) or _URL_WITH_USER.search(value))
+    return bool(_SECRET_NAME.search(name)) or any(form.search(value) for form in _SECRET_VALUES)
 
 
-def without_secrets(spec: dict[str, Any] | None) -> dict[str, Any] | None:
-    """Return a spec document in which the values of secrets are hidden."""
-    if not spec or "environment" not in spec:
-        return spec
-    variables = spec["environment"].items()
-    shown = {name: "(hidden)" if is_secret(name, value) else value for name, value in variables}
-    return spec | {"environment": shown}
+def without_values(job: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a job's document with only the names of its variables: any value may be a secret."""
+    spec = job.get("spec")
+    if not spec or not spec.get("environment"):
+        return dict(job)
+    return dict(job) | {"spec": spec | {"environment": dict.fromkeys(spec["environment"], HIDDEN)}}

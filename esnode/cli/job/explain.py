@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from esnode.cli.job._secrets import without_values
 from esnode.cli.job.client import PATH, fetch_job
 from esnode.cli.job.placement_table import places_table, term_name, term_value
 from esnode.cli.job.routing import locate_job, with_routing
@@ -63,6 +64,7 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
             places = places or _fetch_candidates(node.endpoint, document)
     decisions, indices = _decisions(endpoint, document["id"])
     if as_json:
+        document = without_values(document)
         echo(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))
         return
     # For a finished job, show only the actions that were executed.

@@ -14,13 +14,16 @@ from typing import Any
 import click
 
 from esnode.cli.job._caller_directory import absent_script, local_references
-from esnode.cli.job._caller_environment import caller_environment
+from esnode.cli.job._caller_environment import caller_environment, script_texts
+from esnode.cli.job._logout import logout_warning
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
 from esnode.cli.shared.remote import is_remote
+from esnode.display.text import one_line
 from esnode.inputs._ranges import expand_names
+from esnode.inputs.errors import shortened
 from esnode.workloads._model.container_command import container_command
-from esnode.workloads._process.containers.arguments import wants_gpus
+from esnode.workloads._model.gpu_options import choice_in_script, uncorrectable_choice
 
 
 def command_document(command: Sequence[str], options: Mapping[str, Any]) -> dict[str, Any]:
@@ -73,6 +76,20 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
             note("note: without --checkpoint, the job starts over when preempted or migrated.")
     if not options.get("is_forced"):
         _refuse_certain_failures(document, is_local=is_local)
+    if is_local:
+        _warn_of_own_choice(document["command"])
+        if warning := logout_warning():
+            note(warning)
+
+
+def _warn_of_own_choice(command: Sequence[str]) -> None:
+    """The agent corrects the options of a command, but cannot rewrite a script."""
+    if code := next(filter(None, map(choice_in_script, script_texts(command))), ""):
+        note(
+            f"warning: the script seems to choose GPUs by itself (`{one_line(shortened(code))}`), "
+            "so it may use those of another job. Let it use $CUDA_VISIBLE_DEVICES as the job "
+            "gets it."
+        )
 
 
 def _apply_gpu_models(document: dict[str, Any], texts: Sequence[str]) -> None:
@@ -90,9 +107,17 @@ def _apply_environment(
     document: dict[str, Any], options: Mapping[str, Any], *, is_local: bool
 ) -> None:
     given = document.get("environment", {}) | dict(map(_variable, options.get("env", ())))
-    passed, secrets = caller_environment(document["command"]) if is_local else ({}, [])
-    document["environment"] = passed | given
-    if missed := [name for name in secrets if name not in given]:
+    if not is_local:
+        document["environment"] = given
+        return
+    caller = caller_environment(document["command"])
+    document["environment"] = caller.passed | given
+    if taken := [name for name in caller.named_by_script if name not in given]:
+        note(
+            f"note: the job gets your {', '.join(taken)}, which its script names. Values are "
+            f"stored on disk and sent to other nodes; to keep one back, `unset {taken[0]}` first."
+        )
+    if missed := [name for name in caller.secrets if name not in given]:
         note(
             f"note: secrets are not passed to the job: {', '.join(missed)}. "
             f"If it needs one, add `--env {missed[0]}`."
@@ -114,9 +139,12 @@ def _workdir(path: str, *, is_local: bool) -> str:
 def _refuse_certain_failures(document: dict[str, Any], *, is_local: bool) -> None:
     command, folder = document["command"], document.get("workdir", os.curdir)
     container = container_command(command)
-    if container and wants_gpus(container) and not document.get("devices", {}).get("gpu"):
+    if container and container.requests_gpus and not document.get("devices", {}).get("gpu"):
         advice = "Add --gpus N before --; the container then gets exactly those GPUs"
         fail(f"The container asks for GPUs, but the job has none. {advice}.", code=EXIT_USAGE)
+    gpus_count = document.get("devices", {}).get("gpu", 0)
+    if not container and (problem := uncorrectable_choice(command, gpus_count)):
+        fail(f"{problem}.", code=EXIT_USAGE)
     if not is_local:
         return
     if reason := _why_not_a_program(command[0], folder):

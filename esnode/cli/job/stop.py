@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from esnode.cli.job._secrets import without_values
 from esnode.cli.job.routing import job_operator, with_routing
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.exits import exit_code
@@ -159,5 +160,5 @@ def _apply_all(
             line += f": {last['trouble']}"
         if last.get("progress_lost_at") != first.get("progress_lost_at"):
             line += f"; {last['progress_lost']}"
-        echo(json.dumps(last) if as_json else one_line(line))
+        echo(json.dumps(without_values(last)) if as_json else one_line(line))
     ctx.exit(code)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from esnode.cli.job._secrets import without_values
 from esnode.cli.job.client import fetch_job
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.interrupts import message_on_interrupt
@@ -164,7 +165,7 @@ def submit(
         ):
             document = _wait(operator.agent.endpoint, job_id)
     if as_json:
-        echo(json.dumps(document))
+        echo(json.dumps(without_values(document)))
     elif is_waiting:
         outcome = one_line(_format_state(document, "{}, {}"))
         echo(f"{document['name']} ({job_id}): {outcome}")

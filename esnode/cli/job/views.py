@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.job._secrets import without_secrets
 from esnode.cli.job.client import LIVE_STATES, fetch_job, fetch_jobs
 from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.shared.interrupts import until_interrupted
@@ -280,7 +279,10 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
     facts += [("waiting", line) for line in job["waits"]]
     if job["trouble"]:
         facts.append(("problem", job["trouble"]))
-    facts.append(("spec", json.dumps(without_secrets(job["spec"]))))
+    if spec and (names := ", ".join(spec.get("environment", ()))):
+        facts.append(("variables", f"{names} (--json shows their values)"))
+    shown = spec and {key: value for key, value in spec.items() if key != "environment"}
+    facts.append(("spec", json.dumps(shown)))
     return facts
 
 

@@ -14,6 +14,7 @@ from esnode.config.keys import KEYS
 from esnode.config.load import (
     ConfigError,
     LoadedConfig,
+    agent_folder,
     find_file,
     load,
     simulated_hardware_file,
@@ -108,11 +109,21 @@ def client_config(ctx: click.Context) -> LoadedConfig:
     except ConfigError as error:
         if error.rest is None:
             fail(*error.problems, code=EXIT_USAGE)
+        if _is_private_to_agent(ctx, error.rest):
+            return error.rest
         if not ctx.meta.setdefault(_ERRORS_REPORTED, False):
             ctx.meta[_ERRORS_REPORTED] = True
             for problem in error.problems:
                 echo(f"esnode: ignored: {problem}", err=True)
         return error.rest
+
+
+def _is_private_to_agent(ctx: click.Context, loaded: LoadedConfig) -> bool:
+    """Whether the file is one that only the agent may read, and the agent is found without it."""
+    is_named = (ctx.find_root().obj or {}).get("config_file") or os.environ.get("ESNODE_CONFIG")
+    if is_named or loaded.file is None or os.access(loaded.file, os.R_OK):
+        return False
+    return os.path.exists(agent_folder(loaded) / "agent.sock")
 
 
 def fail(*lines: str, code: int) -> NoReturn:

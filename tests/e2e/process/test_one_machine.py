@@ -40,7 +40,7 @@ def failure(machine, command):
 
 
 def test_page_gives_the_documented_results(tmp_path, capfd):
-    start, budget, queue = bash_blocks("one-machine.md")
+    _, start, budget, queue = bash_blocks("one-machine.md")
     script = [
         PRELUDE,
         re.sub(r"127\.0\.0\.1:\d+", "127.0.0.1:0", start).rstrip() + " 2> agent.log &",

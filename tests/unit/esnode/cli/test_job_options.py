@@ -156,6 +156,62 @@ def test_variables_that_select_an_environment_are_passed_and_secrets_are_named(m
     assert "abc" not in noted
 
 
+SECRET_NAMES = (
+    "DB_PASS", "MYSQL_PWD", "GITHUB_PAT", "OPENAI_APIKEY", "SLACK_WEBHOOK_URL", "SSH_PASSPHRASE",
+    "AZURE_STORAGE_CONNECTION_STRING", "NGC_APIKEY", "SSHPASS", "SENTRY_DSN",
+)  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        *((name, "abc") for name in SECRET_NAMES),
+        ("DATABASE_URL", "postgres://db/x?user=a&password=abc"),
+        ("OPENAI_ACCOUNT", "sk-abcdefghijklmnopqrstuvwxyz"),
+    ],
+)
+def test_a_secret_that_the_script_names_stays_behind(tmp_path, monkeypatch, capsys, name, value):
+    (tmp_path / "train.py").write_text(f'os.environ["{name}"]')
+    monkeypatch.setenv(name, value)
+
+    assert dict(spec("python", "train.py").environment).keys() == {"PATH"}
+    assert f"secrets are not passed to the job: {name}." in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("name", ["NCCL_IB_PKEY", "NCCL_P2P_BYPASS", "BASH_ENV", "MODULEPATH"])
+def test_an_ordinary_setting_is_passed_without_a_note(monkeypatch, capsys, name):
+    monkeypatch.setenv(name, "1")
+
+    assert (name, "1") in spec("true").environment
+    assert capsys.readouterr().err == ""
+
+
+def test_each_variable_taken_for_the_script_is_named(tmp_path, monkeypatch, capsys):
+    (tmp_path / "train.py").write_text('os.environ["VAULT_ID"], os.environ["HF_HOME"]')
+    for name in ("VAULT_ID", "HF_HOME"):
+        monkeypatch.setenv(name, "abc")
+
+    spec("python", "train.py")
+
+    noted = capsys.readouterr().err
+    assert "the job gets your VAULT_ID, which" in noted
+    assert "abc" not in noted
+
+
+def test_a_launcher_that_wants_more_gpus_than_the_job_has_is_refused(capsys):
+    with pytest.raises(SystemExit, match="2"):
+        spec("deepspeed", "--num_gpus=4", "train.py", gpus=2)
+    assert "submit with --gpus 4" in capsys.readouterr().err
+
+
+def test_a_script_that_chooses_its_gpus_gets_a_warning(tmp_path, capsys):
+    (tmp_path / "run.sh").write_text("deepspeed --num_gpus 2 train.py")
+
+    spec("bash", "run.sh", gpus=2)
+
+    assert "choose GPUs by itself (`deepspeed --num_gpus`)" in capsys.readouterr().err
+
+
 def test_variables_that_the_script_names_are_passed(tmp_path, monkeypatch):
     (tmp_path / "train.py").write_text('os.environ["MAX_TOKENS"]')
     (tmp_path / "Makefile").write_text("train:\n\techo $(LR)")

@@ -31,6 +31,25 @@
         mode: "0644"
       register: esnode_unit
 
+    - name: Keep the shared memory of jobs whose user logs out
+      when: "'control' in esnode_drop_ins"
+      block:
+        - name: Create the directory of logind's drop-ins
+          ansible.builtin.file: {path: /etc/systemd/logind.conf.d, state: directory, mode: "0755"}
+
+        - name: Write logind's drop-in
+          ansible.builtin.copy:
+            content: "[Login]\nRemoveIPC=no\n"
+            dest: /etc/systemd/logind.conf.d/60-esnode.conf
+            mode: "0644"
+          register: esnode_logind
+
+        - name: Reload logind, if it runs
+          ansible.builtin.command: systemctl kill --signal=HUP systemd-logind.service
+          when: esnode_logind is changed
+          changed_when: true
+          failed_when: false
+
     - name: Install the archive
       ansible.builtin.import_tasks: install.yml
       when: not esnode_host.is_current
