@@ -125,5 +125,5 @@ def series_of(legend: str) -> tuple[Quantity, Labels] | None:
         return Quantity.DRAW, {"gpu": str(int(found["gpu"])), **({"host": node} if node else {})}
     raise BadDocument(
         f"cannot tell the GPU of {shortened(legend)!r}; export one series per GPU with the legend "
-        f"{LEGEND}, or pass --columns power=NAME"
+        f"{LEGEND}. If the log is of one GPU, pass --columns power=NAME"
     )

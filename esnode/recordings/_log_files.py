@@ -22,7 +22,8 @@ from esnode.recordings import RecordingError
 
 PIPE_BYTES_MAX = 256 << 20
 """A log is read twice, so a pipe is held in memory."""
-_LINE_CHARACTERS_MAX = 4 << 20
+_LINE_CHARACTERS_MAX = 16 << 20
+"""Enough for a header of 10,000 GPUs with all of dcgm-exporter's labels."""
 _DECOMPRESSORS: dict[bytes, Callable[[Any], Any]] = {
     b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open,
 }  # fmt: skip
@@ -67,7 +68,7 @@ class LogFile(NamedTuple):
                 stack.enter_context(text)
                 while line := text.readline(_LINE_CHARACTERS_MAX):
                     if len(line) == _LINE_CHARACTERS_MAX:
-                        raise RecordingError(f"{self.path}: has a line of over 4 MiB; pass a log")
+                        raise RecordingError(f"{self.path}: has a line of over 16 MiB; pass a log")
                     yield line
         except _ERRORS as error:
             raise _unreadable(self.path, error) from error

@@ -21,6 +21,7 @@ from esnode.recordings import RecordingError, metrics
 from esnode.recordings import _log_columns as columns
 from esnode.recordings._labels import normalized
 from esnode.recordings._log_files import LogFile
+from esnode.recordings._plausibility import names_other_load, other_loads_error
 from esnode.recordings._wide_columns import WideColumn, legend_columns, named_columns
 from esnode.recordings.csv_cells import _AmbiguousDate, parse_cell_time, parse_cell_watts
 from esnode.recordings.metrics import Labels, Quantity
@@ -34,6 +35,7 @@ _DAY_MS = 86_400_000
 _TORN_COUNT_MAX, _TORN_RATIO_MAX = 10, 0.1
 """More unreadable lines than both together mean that the format was misunderstood."""
 _SECONDS = re.compile(r"(.*\d:\d\d:)([0-5]\d(?:\.\d+)?)")
+_POWER_WORD = re.compile(r"power|pwr|watt|draw|[\W_][mk]?w\W?$", re.IGNORECASE)
 _PREFIX = re.compile(r"\S+: ")
 """pdsh and clush put the node's name before each line."""
 _LABELS = {"model", "series", "__name__", *(name.lower() for name in metrics.KNOWN_LABELS)}
@@ -89,7 +91,10 @@ class LogTable:
         found = []
         for number, line in enumerate(islice(self._file.lines(), _PREAMBLE_LINES)):
             for delimiter in _JSON if line.startswith(_JSON) else f",;\t|{_SPACES}":
-                cells = next(_split([line], delimiter, None), [])
+                try:
+                    cells = next(_split([line], delimiter, None), [])
+                except csv.Error:  # a wide header is one huge cell under the wrong delimiter
+                    continue
                 is_data = any(re.fullmatch(r"[0-9.,]+( ?W)?", cell) for cell in cells)
                 header = given or (is_data and columns.guess_header(cells)) or cells
                 names = columns.column_names(header, renames)
@@ -120,20 +125,56 @@ class LogTable:
         full = next((row for row in rows if len(row) == len(self._header)), [])
         _, renames = columns.parse_columns(self._options.columns)
         found = named_columns(self._header, full, renames)
+        found = self._without_other_loads(found)
         draws = {column.at for column in found if column.quantity is Quantity.DRAW}
         if "power" in self._names and self._names.index("power") not in draws:
             is_chosen = any(role == "power" for role, _ in renames)
             if is_chosen or not draws or {"gpu", "uuid", "series"} & {*self._names}:
+                self._check_draw_column(is_chosen=is_chosen)
                 return []
         if not draws:
             found += self._legend_columns(rows, {column.at for column in found})
+        counts = Counter(self._header)
         if len({self._header[column.at] for column in found}) < len(found) or any(
-            self._header.count(self._header[at]) > 1 for at in draws
+            counts[self._header[at]] > 1 for at in draws
         ):
             raise BadDocument(f"has columns of the same name; set the legend to {columns.LEGEND}")
         for column in found:
             self._scales[column.at] = column.scale
         return [(column.at, _key(column.quantity, column.labels)) for column in found]
+
+    def _without_other_loads(self, found: list[WideColumn]) -> list[WideColumn]:
+        """Drop columns such as `n1_watts`, whose number is not a GPU's. Refuse a log of those."""
+        gpus = [column for column in found if not names_other_load(self._header[column.at])]
+        others = [self._header[column.at] for column in found if column.quantity is Quantity.DRAW]
+        has_gpu_draw = any(column.quantity is Quantity.DRAW for column in gpus)
+        if others and not has_gpu_draw and not self._has_gpu_column():
+            raise other_loads_error(others)
+        return gpus
+
+    def _has_gpu_column(self) -> bool:
+        """Whether a column that is not numbered could hold the GPUs' draw."""
+        draw = self._header[self._names.index("power")] if "power" in self._names else ""
+        return bool({"gpu", "uuid"} & {*self._names} or (draw and not names_other_load(draw)))
+
+    def _check_draw_column(self, *, is_chosen: bool) -> None:
+        """Check the only draw of a long log, unless each row says which GPU it is about."""
+        if {"gpu", "uuid", "series"} & {*self._names}:
+            return
+        name = self._header[self._names.index("power")]
+        if names_other_load(name):
+            raise other_loads_error([name])
+        unread = [
+            cell
+            for cell, role in zip(self._header, self._names, strict=True)
+            if role not in columns.QUANTITIES and _POWER_WORD.search(cell)
+        ]
+        if is_chosen and unread:
+            self.warnings[
+                f"Only {shortened(name, 30)} was read, and not "
+                f"{shortened_list([shortened(cell, 30) for cell in unread])}. If those are more "
+                "GPUs, this estimate is too low: name the columns gpu0_power, gpu1_power and so on."
+            ] = None
 
     def _legend_columns(self, rows: Sequence[list[str]], taken: set[int]) -> list[WideColumn]:
         if {"gpu", "uuid"} & {*self._names}:
@@ -143,6 +184,16 @@ class LogTable:
             {at: name for at, name in enumerate(self._header) if name and at not in taken}
         )
         unread = [at for at in errors if any(_is_number(row[at]) for row in rows if len(row) > at)]
+        # `PSU 1` and `node 2` have the form of `HOST GPU`, but a host's name has a number.
+        others = [
+            column.at
+            for column in found
+            if (host := column.labels.get("host", "")).isalpha() and names_other_load(host)
+        ]
+        found = [column for column in found if column.at not in others]
+        unread = sorted((*unread, *others))
+        if not found and (others or any(names_other_load(self._header[at]) for at in unread)):
+            raise other_loads_error([self._header[at] for at in unread])
         if not found:
             missing = columns.missing_column("power.draw", "power", self._header)
             raise errors[unread[0]] if unread else missing

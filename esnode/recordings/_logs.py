@@ -13,6 +13,7 @@ from esnode.recordings import RecordingError, metrics
 from esnode.recordings._labels import origin_of, value_of
 from esnode.recordings._log_files import LogFile, node_names
 from esnode.recordings._log_table import LogOptions, LogTable, SeriesKey
+from esnode.recordings._plausibility import DrawCheck
 from esnode.recordings.metrics import Labels, Quantity
 from esnode.recordings.series import GPU_WATTS_MAX, GPU_WATTS_MIN, SeriesSet
 
@@ -24,8 +25,9 @@ _PROGRESS_READINGS = 200_000
 class _Scanned:
     """The first pass over one series of draws."""
 
-    def __init__(self) -> None:
+    def __init__(self, key: SeriesKey) -> None:
         self.track = Track()
+        self.check = DrawCheck(metrics.model_of(dict(key[1])))
         self.first_times: list[int] = []
 
     @property
@@ -60,12 +62,13 @@ class LogSource:
         return any(next(table.readings(lambda _: True), None) for table in tables)
 
     def _scan(self, table: LogTable) -> dict[SeriesKey, _Scanned]:
-        found: defaultdict[SeriesKey, _Scanned] = defaultdict(_Scanned)
+        found: dict[SeriesKey, _Scanned] = {}
         readings = table.readings(self._period.__contains__, only_draws=True)
         for count, (key, at_ms, watts) in enumerate(readings):
             if count % _PROGRESS_READINGS == 0:
                 self._on_progress(f"reading {table.path}: {count:,} readings")
-            one = found[key]
+            one = found.get(key) or found.setdefault(key, _Scanned(key))
+            one.check.add(watts)
             if len(one.first_times) < _FIRST_TIMES:
                 one.first_times.append(at_ms)
                 if len(found) > _SERIES_MAX:
@@ -115,6 +118,8 @@ class LogSource:
                 series.add(Quantity.DRAW, {**labels, "gpu": "0"}, ())  # reported as left out
             for key, one in scan.items():
                 if is_selected(labels := self._labels(table, key)):
+                    one.check.require_plausible(table.path)  # the windows may miss such readings
+                    series.highest_watts = max(series.highest_watts, one.check.highest_watts)
                     series.add(Quantity.DRAW, labels, ())
                     series.add_track(labels, one.track)
                     tables[table] = True

@@ -19,7 +19,7 @@ from esnode.power.report._held_demand import demand_steps
 from esnode.readings._gpu_models import GPUS_PER_MODULE, find_model, is_workstation_card
 from esnode.readings.limits import LimitRange
 from esnode.recordings import RecordingError
-from esnode.recordings.series import RecordedGpu, RecordedNode, SeriesSet
+from esnode.recordings.series import GPU_WATTS_MAX, RecordedGpu, RecordedNode, SeriesSet
 
 JobSize = Literal["gpu", "node", "all"]
 
@@ -342,6 +342,11 @@ class RecordedRack:
             )
         if count := self._series.dropped_count:
             yield f"{count:,} missing or implausible GPU reading(s) were ignored."
+        if (highest_reading := self._series.highest_watts) > GPU_WATTS_MAX:
+            yield (
+                f"Rare readings of up to {highest_reading:,.0f} W for one GPU were taken for "
+                "sensor faults. If they are true, the highest draw is above this estimate."
+            )
         if sparse := [
             name
             for name, node in self._nodes.items()

@@ -18,6 +18,7 @@ from esnode.power.capacity._track import Track
 from esnode.power.capacity.sampling import STEP_MS_MIN, nearest
 from esnode.recordings import RecordingError, metrics
 from esnode.recordings._labels import Origin, origin_of
+from esnode.recordings._plausibility import DrawCheck, require_watts
 from esnode.recordings.metrics import Labels, Quantity
 
 Points = Iterable[tuple[int, float]]
@@ -71,6 +72,7 @@ class _Source:
     gpu: RecordedGpu = field(default_factory=RecordedGpu)
     index: str = ""
     names: set[str] = field(default_factory=set)
+    check: DrawCheck | None = None
 
 
 class SeriesSet:
@@ -83,6 +85,8 @@ class SeriesSet:
         self.warnings: dict[str, None] = {}
         self.dropped_count = 0
         """Readings of GPU draw that were not plausible."""
+        self.highest_watts = 0.0
+        """The highest reading of a GPU, even if it was dropped."""
         self.round_sizes: set[int] = set()
         """The GPUs per node, where only the order of a log's rows told them apart."""
         self._tracks: defaultdict[tuple[Origin, str], list[Track]] = defaultdict(list)
@@ -145,6 +149,9 @@ class SeriesSet:
         match quantity:
             case Quantity.DRAW:
                 self.dropped_count += len(points) - len(valid)
+                source.check = source.check or DrawCheck(gpu.model)
+                for _, watts in points:
+                    source.check.add(watts)
                 valid = _thinned(valid)
                 if gaps := [later - at for (at, _), (later, _) in pairwise(valid)]:
                     self._gaps_ms.append(median_low(gaps))
@@ -189,7 +196,13 @@ class SeriesSet:
         return {name: node for name, node in sorted(nodes.items()) if node.gpus}
 
     def rack_nodes(self) -> dict[str, RecordedNode]:
-        """Return `nodes`, unless they are too many for one budget."""
+        """Return `nodes`, unless they are too many for one budget, or are not GPUs' draws."""
+        checks = [source.check for source in self._sources.values() if source.check]
+        for check in checks:
+            check.require_plausible(self.origin)
+        self.highest_watts = max([self.highest_watts, *(one.highest_watts for one in checks)])
+        if not any(source.gpu.model for source in self._sources.values()):
+            require_watts(self.origin, self.highest_watts)
         if len(nodes := self.nodes()) > SLOTS_MAX:
             raise RecordingError(
                 f"{len(nodes):,} nodes were found, but a budget has at most {SLOTS_MAX}; choose "

@@ -1,0 +1,98 @@
+"""Refuses recordings that are not the draw of single GPUs in watts.
+
+Dropping the readings that no GPU can have would drop the busy ones, and the estimate would then
+promise too much. Only a rare glitch is dropped.
+"""
+
+import re
+
+from esnode.inputs.errors import BadDocument, shortened, shortened_list
+from esnode.readings._gpu_models import find_model
+from esnode.recordings import RecordingError
+
+_GPU_WATTS_MAX = 3000
+_UNKNOWN_MODEL_WATTS_MAX = 1800
+"""Above the limit of any GPU that is sold, with room for brief peaks."""
+_PEAK_RATIO = 2.0
+"""Of a model's default limit. Peaks and raised limits stay below this."""
+_BUSY_WATTS_MIN = 15
+"""If no reading of any GPU reaches this, the unit is probably kilowatts."""
+_MILLIWATTS_MIN = 20_000
+_GLITCH_COUNT_MAX, _GLITCH_RATIO_MAX, _MANY_RATIO = 2, 0.005, 0.2
+_PLACEHOLDERS = frozenset({9999.0, 32767.0, 65535.0, 99999.0, 655.35e3})
+_PLACEHOLDER_WATTS_MIN = 4e6
+"""Exporters write such constants for a missing value. The lowest is 2**32 mW."""
+_NEEDS_GPUS = (
+    "The estimate needs each GPU's draw, as from `nvidia-smi --query-gpu=timestamp,index,"
+    "power.draw --format=csv -l 5` or dcgm-exporter"
+)
+_OTHER_LOAD = re.compile(
+    r"(?<![a-z])(n(?=[0-9])|node|host|server|srv|sys|system|chassis|rack|total|psu?|pdu|ups|outlet"
+    r"|phase|bmc|ipmi|dcmi|inlet|wall|cpu)(?![a-z])",
+    re.IGNORECASE,
+)
+_GPU = re.compile(r"gpu|card|board|graphics|dcgm|accel", re.IGNORECASE)
+
+
+class DrawCheck:
+    """Counts the readings of one GPU that it cannot have."""
+
+    def __init__(self, model: str = "") -> None:
+        part = find_model(model)
+        self._model = model if part else ""
+        self._bound_watts = _UNKNOWN_MODEL_WATTS_MAX
+        if part:
+            self._bound_watts = min(_GPU_WATTS_MAX, round(_PEAK_RATIO * part.default_watts))
+        self._count = self._high_count = 0
+        self.highest_watts = 0.0
+
+    def add(self, watts: float) -> None:
+        """Count a reading, unless it stands for a missing one."""
+        if 0 < watts < _PLACEHOLDER_WATTS_MIN and watts not in _PLACEHOLDERS:
+            self._count += 1
+            self._high_count += watts > self._bound_watts
+            if watts > self.highest_watts:
+                self.highest_watts = watts
+
+    def require_plausible(self, origin: str) -> None:
+        """Raise `RecordingError` if the high readings are more than glitches."""
+        ratio = self._high_count / max(1, self._count)
+        is_glitch = ratio <= _GLITCH_RATIO_MAX or (
+            self._high_count <= _GLITCH_COUNT_MAX and ratio <= _MANY_RATIO
+        )
+        if is_glitch:
+            return
+        cause = f"These look like whole nodes or racks. {_NEEDS_GPUS}"
+        if self.highest_watts >= _MILLIWATTS_MIN:
+            cause = (
+                "If the unit is milliwatts, end the column's name in [mW]. If these are whole "
+                f"nodes or racks, they cannot be used. {_NEEDS_GPUS}"
+            )
+        raise RecordingError(
+            f"{origin}: {ratio:.0%} of a GPU's readings are above {self._bound_watts:,} W, up to "
+            f"{self.highest_watts:,.0f} W, too much for one {self._model or 'GPU'}. {cause}"
+        )
+
+
+def require_watts(origin: str, highest_watts: float) -> None:
+    """Raise `RecordingError` if GPUs of an unknown model never draw as much as a working GPU."""
+    if 0 < highest_watts < _BUSY_WATTS_MIN:
+        raise RecordingError(
+            f"{origin}: the highest reading is {highest_watts:g}, which is too low for a GPU in "
+            "watts. If the unit is kilowatts, end the column's name in [kW]. If the GPUs were "
+            "idle, record a typical day"
+        )
+
+
+def names_other_load(column: str) -> bool:
+    """Whether a column's name says that it measures a node, a supply or a CPU."""
+    return bool(_OTHER_LOAD.search(column)) and not _GPU.search(column)
+
+
+def other_loads_error(columns: list[str]) -> BadDocument:
+    """Return the error for a log whose only draws are such columns."""
+    names = shortened_list([shortened(column, 30) for column in columns])
+    return BadDocument(
+        f"the draw in {names} looks like that of whole nodes or their parts, not of GPUs. "
+        f"{_NEEDS_GPUS}. If a column is a GPU's, put `gpu` in its name"
+    )
