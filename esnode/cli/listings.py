@@ -279,7 +279,8 @@ def gpus(
 ) -> None:
     """List the GPUs of all nodes, or of each NODE, with draw, cap, load, temperature and job.
 
-    Exits with 1 if a node did not answer. For a health check, use `esnode cluster alerts`.
+    Exits with 1 if a node did not answer, or a listed GPU is down or faulty. For a full health
+    check, use `esnode cluster alerts`.
 
     \b
     esnode gpus
@@ -317,7 +318,8 @@ def gpus(
         return _gpu_table(document, is_wide=is_wide) or none, _gpu_notes(document)
 
     shown = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)
-    if shown and _gpu_notes(shown):
+    has_failed_gpu = any(row["state"] in ("down", "faulty") for row in shown.get("gpus", ()))
+    if has_failed_gpu or (shown and _gpu_notes(shown)):
         ctx.exit(EXIT_DEGRADED)
 
 

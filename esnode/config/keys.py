@@ -243,31 +243,31 @@ class Config(WorkKeys):
     degradation_disk_busy_ratio: float = key(
         0.8,
         RATIO,
-        "Busy-time fraction at which a disk is flagged as degraded.",
+        "Busy-time fraction at which a disk with waiting requests is flagged, after a minute.",
         is_reloadable=True,
     )
     degradation_disk_latency: float = key(
         0.05,
         ("DURATION", values.parse_duration_seconds),
-        "Mean request latency at which a disk is flagged as degraded.",
+        "Mean request latency at which a disk in use is flagged, after a minute.",
         is_reloadable=True,
     )
     degradation_network_drops_per_second: float = key(
         1.0,
         POSITIVE,
-        "Dropped packets per second at which an interface is flagged as degraded.",
+        "Overruns per second that flag an interface after 15 s; 100 times as many other drops.",
         is_reloadable=True,
     )
     degradation_tcp_retransmission_ratio: float = key(
         0.02,
         RATIO,
-        "Fraction of TCP segments retransmitted at which the network is flagged as degraded.",
+        "Fraction of TCP segments retransmitted at which the network is flagged, after a minute.",
         is_reloadable=True,
     )
     degradation_swap_pages_per_second: float = key(
         256.0,
         POSITIVE,
-        "Swapped pages per second at which memory is flagged as degraded.",
+        "Swapped pages per second at which memory is flagged, after a minute.",
         is_reloadable=True,
     )
     energy_price_per_kilowatt_hour: float | None = key(

@@ -43,7 +43,7 @@ def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | 
         gpu_busy_count=sum(_is_busy(gpu) for gpu in healthy) if has_inventory else None,
         gpus=gpus[:GPUS_MAX],
         cpu_utilization_ratio=snapshot.cpu_usage.utilization_ratio,
-        memory_used_ratio=_memory_ratio(memory.total_bytes, memory.available_bytes)
+        memory_used_ratio=_memory_ratio(memory.total_bytes, memory.usable_bytes)
         if memory
         else None,
         temperature_max_celsius=max(temperatures, default=None),

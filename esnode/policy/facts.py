@@ -36,7 +36,9 @@ class GpuFacts:
     @property
     def minimum_watts(self) -> int:
         """The lowest supported power limit; 0 if unknown."""
-        return 0 if self.reading is None else math.ceil(self.reading.power_limit_min_watts or 0)
+        if self.reading is None:
+            return 0
+        return math.ceil(self.reading.capabilities.lowest_limit_watts or 0)
 
     @property
     def pids(self) -> tuple[int, ...]:

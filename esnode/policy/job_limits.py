@@ -214,7 +214,7 @@ class JobLimits:
     def _floor(self, gpu: str, request: LimitRequest) -> int:
         """Return the requested watts, or the GPU's minimum if that is higher."""
         readings = (one.reading for one in self._snapshot.gpus if one.uuid == gpu)
-        lowest = [one.power_limit_min_watts or 0 for one in readings if one]
+        lowest = [one.capabilities.lowest_limit_watts or 0 for one in readings if one]
         return math.ceil(max([request.watts or 0, *lowest]))
 
     def _is_applied(self, gpu: str) -> bool:

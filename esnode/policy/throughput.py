@@ -78,7 +78,9 @@ def sample_of(workload: Workload, snapshot: Snapshot) -> Sample:
         gpu_watts=draw,
         host_watts=_host_watts(snapshot),
         limit_watts=min(limits),
-        minimum_watts=max(round(reading.power_limit_min_watts or 0) for reading in readings),
+        minimum_watts=max(
+            round(reading.capabilities.lowest_limit_watts or 0) for reading in readings
+        ),
         maximum_watts=min(maxima),
         is_throttled=bool(reasons & HARMFUL_THROTTLE_REASONS),
         requests_running=app.requests_running if app and not timed else None,

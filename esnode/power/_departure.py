@@ -65,6 +65,6 @@ def _is_any_gpu_used(snapshot: Snapshot) -> bool:
             return True
         if (reading.utilization_ratio or 0.0) > _IDLE_RATIO_MAX:
             return True
-        if any(process.kind == "compute" for process in reading.processes or ()):
+        if reading.work_processes:
             return True
     return not snapshot.gpus

@@ -5,14 +5,23 @@
 
 from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
+from esnode.readings._gpu_capabilities import (
+    GpuCapabilities,
+    LimitControl,
+    limit_control,
+    measures_draw,
+)
+from esnode.readings._gpu_work import is_background
 from esnode.readings.host import Absence
 
 EVERYTHING = "everything"
 """`Absence.what` of a device that is not queried at all."""
 _BUSY_RATIO = 0.1
 """Utilization at which a GPU counts as in use; less may be monitoring overhead."""
-_DESKTOP_PROCESS_BYTES_MAX = 1024**3
-"""A graphics process with more GPU memory is work, even while it is idle."""
+_IDLE_PERFORMANCE_STATE = 8
+"""From P8 on, clocks are so low that drawing a desktop takes much of the time. Work wakes a GPU."""
+_DESKTOP_OVERHEAD_BYTES = 1024**3
+"""Beside a desktop, this much memory without an owner is frame buffers and unlisted programs."""
 _JOB_KINDS = ("esnode", "slurm", "kubernetes")
 
 
@@ -113,6 +122,8 @@ class GpuProcess:
     """``None`` if unknown or the same as the agent's."""
     user: str = ""
     """The uid of its owner; empty when the process is gone or in another pid namespace."""
+    has_graphics_context: bool = False
+    """Set for a compute process that also draws, as compositors and browsers do."""
     owner = FieldAlias[ProcessOwner | None]("keeper")
 
 
@@ -227,6 +238,31 @@ class GpuReading:
     """Processes omitted from `processes`, which keeps the largest by memory."""
     absent: tuple[Absence, ...] = ()
     """Unavailable fields, with the driver's return code."""
+    is_suspended: bool = False
+    """The GPU is powered down for lack of work, so its sensors were not read."""
+    is_limit_read_only: bool = False
+    """The driver takes no power limit, or cannot confirm one. See `capabilities`."""
+    are_memory_owners_hidden: bool = False
+    """The platform cannot list every user of the memory. See `capabilities`."""
+
+    @property
+    def capabilities(self) -> GpuCapabilities:
+        """What the GPU can do."""
+        low, high = self.power_limit_min_watts, self.power_limit_max_watts
+        limit = limit_control(low, high, self.why_no_limit, is_read_only=self.is_limit_read_only)
+        return GpuCapabilities(
+            limit=limit,
+            lowest_limit_watts=high if limit is LimitControl.FIRMWARE else low,
+            has_draw=measures_draw(self.power_watts, self.absent),
+            has_memory_owners=not self.are_memory_owners_hidden,
+        )
+
+    @property
+    def work_utilization_ratio(self) -> float | None:
+        """The utilization that indicates work: 0 for a GPU that is suspended or at idle clocks."""
+        ratio = self.utilization_ratio
+        is_at_rest = ratio is not None and (self.performance_state or 0) >= _IDLE_PERFORMANCE_STATE
+        return 0.0 if self.is_suspended or is_at_rest else ratio
 
     @property
     def process_count(self) -> int | None:
@@ -241,22 +277,30 @@ class GpuReading:
         """
         processes = self.processes or ()
         work = tuple(filter(_is_work, processes))
-        is_busy = (self.utilization_ratio or 0.0) >= _BUSY_RATIO
+        is_busy = (self.work_utilization_ratio or 0.0) >= _BUSY_RATIO
         return processes if is_busy and not work else work
 
     @property
     def has_work(self) -> bool:
         """Whether anything occupies the GPU, including processes that are not listed."""
-        is_busy = (self.utilization_ratio or 0.0) >= _BUSY_RATIO
+        is_busy = (self.work_utilization_ratio or 0.0) >= _BUSY_RATIO
         are_all_unlisted = self.unlisted_process_count > 0 and not self.processes
         return is_busy or are_all_unlisted or bool(self.work_processes)
 
     @property
     def desktop_memory_bytes(self) -> int:
-        """The known memory of the processes that are not work."""
-        work = self.work_processes
-        desktop = (process for process in self.processes or () if process not in work)
-        return sum(process.memory_used_bytes or 0 for process in desktop)
+        """The memory of the processes that are not work, and what is probably theirs."""
+        work, processes = self.work_processes, self.processes or ()
+        desktop = [process for process in processes if process not in work]
+        listed_bytes = sum(process.memory_used_bytes or 0 for process in desktop)
+        if self.has_work or self.memory_used_bytes is None:
+            return listed_bytes
+        # Some drivers count their reserved memory as used.
+        unlisted_bytes = self.memory_used_bytes - (self.memory_reserved_bytes or 0) - listed_bytes
+        has_display = any(process.kind == "graphics" for process in desktop)
+        is_overhead = has_display and unlisted_bytes <= _DESKTOP_OVERHEAD_BYTES
+        is_desktops = is_overhead or not self.capabilities.has_memory_owners
+        return listed_bytes + (max(0, unlisted_bytes) if is_desktops else 0)
 
     @property
     def why_no_limit(self) -> Absence | None:
@@ -286,8 +330,10 @@ class GpuReading:
 
 def _is_work(process: GpuProcess) -> bool:
     """Whether a process occupies its GPU even without load."""
-    return (
-        process.kind != "graphics"
-        or (process.memory_used_bytes or 0) > _DESKTOP_PROCESS_BYTES_MAX
-        or (process.owner is not None and process.owner.kind in _JOB_KINDS)
+    if process.owner is not None and process.owner.kind in _JOB_KINDS:
+        return True
+    return not is_background(
+        process.name or "",
+        process.memory_used_bytes or 0,
+        has_graphics_context=process.kind == "graphics" or process.has_graphics_context,
     )

@@ -120,6 +120,16 @@ class MemoryReading:
     major_page_faults_total: int | None = None
     oom_kills_total: int | None = None
     absent: tuple[Absence, ...] = ()
+    zfs_reclaimable_bytes: int = 0
+    """The part of ZFS's cache that is freed on demand. The kernel counts it as used."""
+
+    @property
+    def usable_bytes(self) -> int | None:
+        """The memory that a new program can get without swapping."""
+        if self.available_bytes is None:
+            return None
+        usable = self.available_bytes + self.zfs_reclaimable_bytes
+        return usable if self.total_bytes is None else min(usable, self.total_bytes)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -200,6 +210,8 @@ class InterfaceReading:
     mtu_bytes: int | None = None
     columns: tuple[int | None, ...] = ()
     """All 16 columns of `/proc/net/dev`, in order. Other systems have only some."""
+    receive_overruns_total: int | None = None
+    """Packets lost because the host was too slow. Other drops are mostly unwanted frames."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -39,6 +39,8 @@ class LimitRange:
     default_watts: int | None = None
     """Limit after a driver load; ``None`` if unknown."""
     is_workstation_card: bool = False
+    is_set_by_firmware: bool = False
+    """The device takes no limit from software. The range is then only its maximum."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

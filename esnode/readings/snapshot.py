@@ -46,6 +46,7 @@ class DiskUsage:
     busy_ratio: float | None = None
     latency_seconds: float | None = None
     """Mean time of the requests that ended in the interval; ``None`` when none did."""
+    requests_per_second: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +57,9 @@ class InterfaceUsage:
     receive_bytes_per_second: float | None = None
     transmit_bytes_per_second: float | None = None
     drops_per_second: float | None = None
+    overruns_per_second: float | None = None
+    """The received packets that were lost because the host was too slow."""
+    packets_per_second: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +71,8 @@ class RatesState:
     tcp_retransmission_ratio: float | None = None
     """Retransmitted per sent segment; ``None`` if too few were sent."""
     swap_pages_per_second: float | None = None
+    tcp_retransmissions_per_second: float | None = None
+    swap_in_pages_per_second: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -205,7 +205,7 @@ def thermal_sample(
     return ThermalSample(
         gpu=reading.identity.uuid,
         at_seconds=at_seconds,
-        minimum_watts=round_up(reading.power_limit_min_watts),
+        minimum_watts=round_up(reading.capabilities.lowest_limit_watts),
         maximum_watts=round_up(reading.power_limit_max_watts),
         draw_watts=reading.power_watts,
         margin_celsius=reading.temperature_margin_celsius,

@@ -78,6 +78,8 @@ class NodeReading:
     """The node's power document, even if its demand is unknown."""
     has_unknown_draw: bool = False
     """A GPU reports no draw, and counts at its limit."""
+    has_firmware_limit: bool = False
+    """A GPU's limit cannot be set, so the GPU counts at its maximum."""
     follows_rack_meter: bool = False
     is_meter_assumed: bool = False
     """A recording lacks the node's draw, so its demand has a typical meter."""
@@ -401,6 +403,7 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         is_calibrated=node.is_calibrated,
         document=node.document,
         has_unknown_draw=node.has_unknown_draw,
+        has_firmware_limit=any(gpu.get("set_by") == "firmware" for gpu in node.gpus),
         follows_rack_meter=node.machine.draw_source == RACK_METER,
         floor_parts=node.floor_parts,
         source="history" if times else "present",

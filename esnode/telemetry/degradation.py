@@ -1,13 +1,19 @@
 """Detect performance degradation over the last interval.
 
 A flag is active only while its cause persists. The score counts distinct flag kinds, so forty busy
-disks score the same as one.
+disks score the same as one. Each check also rules out what a healthy host does.
 """
 
 from cluster.base.structs import dataclass
 from esnode.readings.events import GpuFault
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
-from esnode.readings.snapshot import DegradationFlag, GpuState, HealthState, RatesState
+from esnode.readings.snapshot import (
+    DegradationFlag,
+    GpuState,
+    HealthState,
+    InterfaceUsage,
+    RatesState,
+)
 from esnode.telemetry._memory_repairs import is_repair_precautionary
 
 KINDS = (
@@ -21,6 +27,16 @@ KINDS = (
     "gpu_fault",
 )
 """Every kind of flag, in the order in which they are shown."""
+
+_QUEUED_SECONDS = 0.02
+"""A busy disk that answers faster is not saturated: SSDs and arrays serve many requests at once."""
+_REQUESTS_PER_SECOND_MIN, _STUCK_RATIO = 2.0, 0.5
+"""A few slow requests are flushes, or wake a disk, unless they keep it busy."""
+_OVERRUN_RATIO_MIN = 0.0001
+_OTHER_DROPS_FACTOR, _OTHER_DROPS_RATIO_MIN = 100, 0.01
+"""Linux counts a switch's spanning tree, loop detection and foreign VLANs as dropped frames."""
+_RETRANSMISSIONS_PER_SECOND_MIN = 10.0
+"""Fewer come from one unreachable peer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +71,13 @@ def _disk_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFl
     flags = []
     for disk in rates.disks:
         busy, latency = disk.busy_ratio, disk.latency_seconds
-        if busy is not None and busy >= thresholds.disk_busy_ratio:
+        if (
+            _is_below(disk.requests_per_second, _REQUESTS_PER_SECOND_MIN)
+            and (busy or 0.0) < _STUCK_RATIO
+        ):
+            continue
+        is_quick = _is_below(latency, min(_QUEUED_SECONDS, thresholds.disk_latency_seconds))
+        if busy is not None and busy >= thresholds.disk_busy_ratio and not is_quick:
             detail = f"busy {busy:.0%} of the time"
             flags.append(DegradationFlag(kind="disk_busy", subject=disk.device, detail=detail))
         if latency is not None and latency >= thresholds.disk_latency_seconds:
@@ -67,23 +89,39 @@ def _disk_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFl
 def _network_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFlag]:
     flags = []
     for usage in rates.interfaces:
-        drops = usage.drops_per_second
-        if drops is not None and drops >= thresholds.network_drops_per_second:
+        if drops := _lost_packets_per_second(usage, thresholds.network_drops_per_second):
             detail = f"{drops:.1f} packets dropped per second"
             flags.append(
                 DegradationFlag(kind="network_drops", subject=usage.interface, detail=detail)
             )
     ratio = rates.tcp_retransmission_ratio
-    if ratio is not None and ratio >= thresholds.tcp_retransmission_ratio:
+    is_rare = _is_below(rates.tcp_retransmissions_per_second, _RETRANSMISSIONS_PER_SECOND_MIN)
+    if ratio is not None and ratio >= thresholds.tcp_retransmission_ratio and not is_rare:
         detail = f"{ratio:.1%} of TCP segments retransmitted"
         flags.append(DegradationFlag(kind="tcp_retransmissions", subject="", detail=detail))
     return flags
+
+
+def _lost_packets_per_second(usage: InterfaceUsage, threshold: float) -> float:
+    """Return an interface's loss if it is significant, and otherwise 0."""
+    drops, overruns = usage.drops_per_second or 0.0, usage.overruns_per_second or 0.0
+    if (packets := usage.packets_per_second) is None:
+        return drops if drops >= threshold else 0.0
+    is_overrun = overruns >= max(threshold, _OVERRUN_RATIO_MIN * packets)
+    is_heavy = drops >= max(_OTHER_DROPS_FACTOR * threshold, _OTHER_DROPS_RATIO_MIN * packets)
+    return max(drops, overruns) if is_overrun or is_heavy else 0.0
+
+
+def _is_below(value: float | None, bound: float) -> bool:
+    return value is not None and value < bound
 
 
 def _swap_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFlag]:
     pages = rates.swap_pages_per_second
     if pages is None or pages < thresholds.swap_pages_per_second:
         return []
+    if _is_below(rates.swap_in_pages_per_second, thresholds.swap_pages_per_second / 2):
+        return []  # idle pages go out, and nothing waits for them
     return [
         DegradationFlag(kind="swap", subject="", detail=f"{pages:.0f} pages swapped per second")
     ]

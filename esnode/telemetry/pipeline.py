@@ -11,11 +11,12 @@ from esnode.readings.power import IpmiReading
 from esnode.readings.sample import Reading, SourceStatus
 from esnode.readings.snapshot import DegradationFlag, Snapshot
 from esnode.telemetry._gpu_problems import with_pending_recovery
+from esnode.telemetry._lasting_flags import LastingFlags
 from esnode.telemetry.degradation import Thresholds, diagnose
 from esnode.telemetry.derive.allocations import derive_gpu_jobs
 from esnode.telemetry.derive.app import AppDeriver
 from esnode.telemetry.derive.clock import ClockDeriver
-from esnode.telemetry.derive.gpu import GpuDeriver, total_draw_watts
+from esnode.telemetry.derive.gpu import GpuDeriver, _estimated_draw_watts, total_draw_watts
 from esnode.telemetry.derive.host import HostDeriver
 from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
 from esnode.telemetry.derive.work import CgroupDeriver
@@ -70,6 +71,7 @@ class TelemetryPipeline:
         self._app = AppDeriver()
         self._clock = ClockDeriver()
         self._work = CgroupDeriver()
+        self._lasting = LastingFlags()
         self._sequence = 0
         self._source_states: dict[str, SourceStatus] = {}
         self._flags: dict[tuple[str, str], DegradationFlag] = {}
@@ -101,6 +103,7 @@ class TelemetryPipeline:
             envelope_watts=settings.envelope_watts,
             now=now,
             meter_efficiency=settings.meter_efficiency,
+            estimated_gpu_watts=_estimated_draw_watts(reading, gpus, now=now),
         )
         app = self._app.derive(
             reading,
@@ -143,7 +146,7 @@ class TelemetryPipeline:
             gpus=gpus,
             troubles=faults,
             app=app,
-            health=diagnose(rates, gpus, settings.thresholds, faults),
+            health=self._lasting.update(diagnose(rates, gpus, settings.thresholds, faults), now),
             tags=settings.tags,
         )
 

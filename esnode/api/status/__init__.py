@@ -8,8 +8,8 @@ from types import MappingProxyType
 
 from esnode import __version__
 from esnode.api.status.gpu import describe_absence, describe_driver, describe_gpu
-from esnode.metrics.host import swap_used_bytes, used_bytes
-from esnode.readings.host import ROOT_MOUNTPOINTS
+from esnode.metrics.host import swap_used_bytes
+from esnode.readings.host import ROOT_MOUNTPOINTS, MemoryReading
 from esnode.readings.sample import SourceStatus
 from esnode.readings.schemas.status import (
     AbsentValue,
@@ -118,9 +118,9 @@ def _host(snapshot: Snapshot) -> HostFields:
             if sensor.kind == "temperature"
         ],
         "mem_total_bytes": memory.total_bytes if memory else None,
-        "mem_used_bytes": used_bytes(memory) if memory else None,
+        "mem_used_bytes": _unusable_bytes(memory) if memory else None,
         "mem_free_bytes": memory.free_bytes if memory else None,
-        "mem_available_bytes": memory.available_bytes if memory else None,
+        "mem_available_bytes": memory.usable_bytes if memory else None,
         "swap_total_bytes": memory.swap_total_bytes if memory else None,
         "swap_used_bytes": swap_used_bytes(memory) if memory else None,
         "disk_root_total_bytes": root.size_bytes if root else None,
@@ -131,6 +131,12 @@ def _host(snapshot: Snapshot) -> HostFields:
         "net_drops_per_sec": busiest.drops_per_second if busiest else None,
         "tcp_retransmission_ratio": snapshot.rates.tcp_retransmission_ratio,
     }
+
+
+def _unusable_bytes(memory: MemoryReading) -> int | None:
+    if memory.total_bytes is None or memory.usable_bytes is None:
+        return None
+    return memory.total_bytes - memory.usable_bytes
 
 
 def _power(snapshot: Snapshot) -> PowerFields:

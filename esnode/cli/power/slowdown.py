@@ -185,6 +185,11 @@ def _describe(
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
     if blind := [reading.name for reading in readings.values() if reading.has_unknown_draw]:
         lines.append(f"A GPU of {sentence_list(blind)} reports no draw, and counts at its limit.")
+    if fixed := [reading.name for reading in readings.values() if reading.has_firmware_limit]:
+        lines.append(
+            f"The power limit of a GPU of {sentence_list(fixed)} cannot be set, because its "
+            "firmware controls it. That GPU counts as a fixed load, at its maximum."
+        )
     if after.peak_watts and not is_metered(present):
         lines.append("Nodes without a node or rack meter count their whole reserve.")
     elif after.peak_watts:

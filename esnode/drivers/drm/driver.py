@@ -7,10 +7,13 @@ import threading
 from functools import partial
 from pathlib import Path
 
+from cluster.base.structs import replace
+from esnode.drivers._answers import require_answer
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
 from esnode.drivers.drm.cards import Card, is_asleep, list_cards
+from esnode.drivers.drm.fields import SysfsFieldReader
 from esnode.drivers.drm.vendor import Cap, Vendor
-from esnode.drivers.files import ReadFile, Unreadable, WriteFile, read_text, write_text
+from esnode.drivers.files import ReadFile, Unreadable, WriteFile, list_folder, read_text, write_text
 from esnode.drivers.pci import read_errors
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import EVERYTHING, GpuIdentity, GpuInventory, GpuReading
@@ -49,6 +52,9 @@ class DrmDriver:
         """By PCI address, including lost and unidentified cards."""
         self._cards: dict[str, Card] = {}
         """Present cards by UUID."""
+        self._runtime_ids: dict[str, tuple[str, ...]] = {}
+        self._caps: dict[str, Cap] = {}
+        """The last limit of each card, which a suspended card keeps."""
 
     def discover(self) -> GpuInventory:
         """List the cards.
@@ -98,15 +104,33 @@ class DrmDriver:
         """Read one card. Unavailable values are listed in `absent`.
 
         Raises:
-            DeviceFault: the card is gone.
+            DeviceFault: the card is gone, or answers nothing.
         """
         card = self._card(gpu)
         if is_asleep(card, self._read):
-            absence = Absence(what=EVERYTHING, reason=ASLEEP, is_passing=True)
-            return GpuReading(identity=gpu, absent=(absence,))
+            return self._read_suspended(card, gpu)
         reading = self._vendor.read(card, gpu)
         self._card(gpu)  # discard a partial reading if the card disappeared
+        if is_asleep(card, self._read):  # its sensors failed because it suspended meanwhile
+            return self._read_suspended(card, gpu)
+        require_answer(reading, had_sensor_values=False)
+        self._runtime_ids[gpu.uuid] = reading.runtime_ids
+        # amdgpu lists only compute processes, so a desktop's memory has no owner.
+        if gpu.vendor == "amd" and _drives_display(card, self._read):
+            return replace(reading, are_memory_owners_hidden=True)
         return reading
+
+    def _read_suspended(self, card: Card, gpu: GpuIdentity) -> GpuReading:
+        """Read only what the kernel knows without the card, which is enough to give it a job."""
+        return GpuReading(
+            identity=gpu,
+            is_suspended=True,
+            runtime_ids=self._runtime_ids.get(gpu.uuid, ()),
+            memory_total_bytes=SysfsFieldReader(self._read).count(
+                "memory_total_bytes", f"{card.device}/mem_info_vram_total"
+            ),
+            absent=(Absence(what=EVERYTHING, reason=ASLEEP, is_passing=True),),
+        )
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool = True) -> GpuDetail:
         """Read PCIe errors and partitions, the only details that sysfs exposes.
@@ -135,14 +159,14 @@ class DrmDriver:
             DeviceFault: the card is gone or reports no limit.
         """
         card = self._card(gpu)
-        cap = self._cap(gpu, card)
+        is_suspended = is_asleep(card, self._read)
+        cap = self._caps.get(gpu.uuid) if is_suspended else self._cap(gpu, card)
+        watts = None if cap is None else round_up(cap.watts)
         return EnforcedLimit(
             device=gpu.uuid,
-            enforced_watts=round_up(cap.watts),
-            requested_watts=round_up(cap.watts),
-            draw_watts=None
-            if is_asleep(card, self._read)
-            else round_up(self._vendor.read_draw(card)),
+            enforced_watts=watts,
+            requested_watts=watts,
+            draw_watts=None if is_suspended else round_up(self._vendor.read_draw(card)),
         )
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
@@ -198,6 +222,7 @@ class DrmDriver:
         cap = self._vendor.read_cap(card)
         if isinstance(cap, Absence):
             raise DeviceFault(f"{gpu.uuid} has no power limit: {cap.reason}")
+        self._caps[gpu.uuid] = cap
         return cap
 
     def _version(self, card: Card | None) -> str | None:
@@ -208,6 +233,13 @@ class DrmDriver:
             if not isinstance(text, Unreadable) and text.strip():
                 return text.strip()
         return None
+
+
+def _drives_display(card: Card, read: ReadFile) -> bool:
+    """Whether a connector is in use. Unlike `status`, `enabled` never probes the monitor."""
+    names = list_folder(card.card)
+    connectors = [] if isinstance(names, Unreadable) else [n for n in names if n.startswith("card")]
+    return any(read(f"{card.card}/{name}/enabled") == "enabled\n" for name in connectors)
 
 
 def _gone(gpu: GpuIdentity) -> str:

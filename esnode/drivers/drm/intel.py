@@ -35,6 +35,14 @@ _REASONS = (
 )
 """Intel throttle reasons, mapped to the NVML names used in all readings."""
 
+_RENDER_ENGINES = ("rcs", "render")
+
+
+def _is_computing(client: DrmClient) -> bool:
+    """Whether a client holds memory and has never drawn. Desktops open every card that they see."""
+    has_drawn = any(client.engines.get(name, (0.0, 0.0))[0] for name in _RENDER_ENGINES)
+    return client.memory_used_bytes > 0 and not has_drawn
+
 
 class Intel:
     """Reads i915 and xe sysfs attributes."""
@@ -165,6 +173,8 @@ class Intel:
         self, card: Card, reading: GpuReading, fields: SysfsFieldReader
     ) -> GpuReading:
         joules, watts = self._draw(card, fields)
+        if joules is not None and watts is None:
+            fields.mark_absent("power_average_watts", "requires two readings", is_passing=True)
         cap = self.read_cap(card)
         if isinstance(cap, Absence):
             fields.leave_out_cap(cap)
@@ -209,13 +219,17 @@ class Intel:
         used: dict[int, int] = {}
         for client in clients:
             used[client.pid] = used.get(client.pid, 0) + client.memory_used_bytes
+        computing = {client.pid for client in clients if _is_computing(client)}
         return replace(
             reading,
             utilization_ratio=None if before is None else busiest_ratio(before, clients),
             memory_used_bytes=None if reading.memory_total_bytes is None else sum(used.values()),
             processes=tuple(
                 GpuProcess(
-                    pid=pid, kind="compute", name=self._process(pid), memory_used_bytes=used[pid]
+                    pid=pid,
+                    kind="compute" if pid in computing else "graphics",
+                    name=self._process(pid),
+                    memory_used_bytes=used[pid],
                 )
                 for pid in sorted(used)
             ),

@@ -5,6 +5,9 @@ dedicated driver instance, since drivers expect one call per device at a time.
 
 Limits have GPU scope (nvmlDeviceSetPowerManagementLimit). The module limit of a Grace superchip is
 read, but not written. The Grace CPU counts as uncapped load.
+
+A GPU whose firmware sets the limit is a fixed load. It is reported with one possible limit, its
+maximum, because that is the only bound that holds. The setter then never writes to it.
 """
 
 import math
@@ -17,6 +20,7 @@ from esnode.drivers._limits_only import read_limits_only, read_range_only
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.clocks import set_clock_limit
 from esnode.drivers.limits.base import LOWEST_RATIO, FoundDevices
+from esnode.readings._gpu_capabilities import LimitControl
 from esnode.readings._gpu_models import is_workstation_card
 from esnode.readings.gpu import GpuIdentity
 from esnode.readings.host import Absence
@@ -35,6 +39,9 @@ class GpuLimits:
         self._gpus: dict[str, GpuIdentity] = {}
         self._found = FoundDevices()
         self._plausible_watts: dict[str, float] = {}
+        self._fixed_loads: dict[str, int] = {}
+        self._settable: set[str] = set()
+        """A reset can make limits unsupported for a while, which does not make a fixed load."""
 
     def discover(self) -> FoundDevices:
         """List responsive GPUs and report the others as absent."""
@@ -64,6 +71,11 @@ class GpuLimits:
                 if absence.is_passing:
                     raise DeviceFault(reason)
             return Absence(what=f"limit:{device}", reason=reason)
+        self._fixed_loads.pop(device, None)
+        if reading.capabilities.limit is LimitControl.FIRMWARE and device not in self._settable:
+            low = self._fixed_loads[device] = math.ceil(high)
+        elif reading.power_limit_requested_watts is not None:
+            self._settable.add(device)
         return LimitRange(
             device=device,
             kind="gpu",
@@ -71,6 +83,7 @@ class GpuLimits:
             maximum_watts=math.ceil(high),
             default_watts=round_up(reading.power_limit_default_watts),
             is_workstation_card=is_workstation_card(reading.identity.name),
+            is_set_by_firmware=device in self._fixed_loads,
         )
 
     def enforced(self, device: str) -> EnforcedLimit:
@@ -79,7 +92,7 @@ class GpuLimits:
         Raises:
             DeviceFault: the device did not answer.
         """
-        limit = self._ask(device, self._driver.read_power_limit)
+        limit = self._as_bound(self._ask(device, self._driver.read_power_limit))
         highest = self._plausible_watts.get(device, math.inf)
         if (limit.mean_draw_watts or 0) > highest:
             limit = replace(limit, mean_draw_watts=None)
@@ -87,7 +100,12 @@ class GpuLimits:
 
     def limits_only(self, device: str) -> EnforcedLimit:
         """Like `enforced`, for a caller that does not need the GPU's load."""
-        return self._ask(device, lambda gpu: read_limits_only(self._driver, gpu))
+        return self._as_bound(self._ask(device, lambda gpu: read_limits_only(self._driver, gpu)))
+
+    def _as_bound(self, limit: EnforcedLimit) -> EnforcedLimit:
+        if (watts := self._fixed_loads.get(limit.device)) is None:
+            return limit
+        return replace(limit, enforced_watts=watts, requested_watts=watts, is_held_back=False)
 
     def set_limit(self, device: str, watts: int) -> None:
         """Request a power limit.

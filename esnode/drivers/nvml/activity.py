@@ -156,19 +156,14 @@ def read_temperatures(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
 def read_draw(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read power draw and memory temperature, in one call if supported."""
     values = fields.take_field_values(_DRAW_FIELDS)
-    memory_celsius = values.get("memory_temperature_celsius")
-    if memory_celsius == 0:
-        # Parts without this sensor answer with success and 0.
-        fields.mark_absent(
-            "memory_temperature_celsius", "the device has no such sensor (it reports 0)"
-        )
-        memory_celsius = None
-    draw = {name: from_milli(values.get(name)) for name in _POWER_FIELDS}
+    what = "memory_temperature_celsius"
+    memory_celsius = fields.without_zero(what, values.get(what))
+    draw = {name: from_milli(fields.without_zero(name, values.get(name))) for name in _POWER_FIELDS}
     # nvmlDeviceGetPowerUsage is averaged or instantaneous, depending on the model.
     older = _POWER_FIELDS[0] if is_power_usage_averaged(identity) else _POWER_FIELDS[1]
     if draw[older] is None:
         milliwatts = fields.take(f"{older}.usage", pynvml.nvmlDeviceGetPowerUsage, fields.handle)
-        if milliwatts is not None:
+        if milliwatts:
             fields.absent = [absence for absence in fields.absent if absence.what != older]
             draw[older] = from_milli(milliwatts)
     return dict(memory_temperature_celsius=to_float(memory_celsius), **draw)
@@ -204,7 +199,7 @@ def read_limits_in_force(identity: GpuIdentity, fields: NvmlFieldReader) -> Valu
     """Read the requested and enforced power limits."""
 
     def take(what: str, function: Callable[[pynvml.c_nvmlDevice_t], int]) -> float | None:
-        return from_milli(fields.take(what, function, fields.handle))
+        return from_milli(fields.without_zero(what, fields.take(what, function, fields.handle)))
 
     return {
         "power_limit_enforced_watts": take(
@@ -225,8 +220,8 @@ def read_draw_now(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
             "power_instant_watts.usage", pynvml.nvmlDeviceGetPowerUsage, fields.handle
         )
     return {
-        "power_instant_watts": from_milli(milliwatts),
-        "power_average_watts": from_milli(draws.get("power_average_watts")),
+        "power_instant_watts": from_milli(milliwatts or None),
+        "power_average_watts": from_milli(draws.get("power_average_watts") or None),
         "throttle_reasons": _take_throttle_reasons(fields),
     }
 
@@ -258,6 +253,13 @@ def read_clocks(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
 def read_fans(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read all fan speeds or none, because fans are identified by position."""
     count = fields.take("fan_speed_ratios", pynvml.nvmlDeviceGetNumFans, fields.handle)
+    if count is None and "FUNCTION_NOT_FOUND" in fields.absent[-1].reason:
+        # Drivers before 510 cannot count fans, and give one speed for the card.
+        percent = fields.take("fan_speed_ratios.card", pynvml.nvmlDeviceGetFanSpeed, fields.handle)
+        if percent is None:
+            return {}
+        fields.absent.pop()
+        return {"fan_speed_ratios": (percent / 100,)}
     speeds: list[float] = []
     for fan in range(count or 0):
         percent = fields.take(
@@ -280,6 +282,10 @@ def name_throttle_reasons(bits: int) -> tuple[str, ...]:
 
 
 def _take_core_temperature(fields: NvmlFieldReader) -> int | None:
+    return fields.without_zero("temperature_celsius", _take_reported_temperature(fields))
+
+
+def _take_reported_temperature(fields: NvmlFieldReader) -> int | None:
     what = "temperature_celsius"
     if hasattr(pynvml, "nvmlDeviceGetTemperatureV"):
         celsius = fields.take(
@@ -306,9 +312,12 @@ def _take_performance_state(fields: NvmlFieldReader) -> int | None:
 
 
 def _take_throttle_reasons(fields: NvmlFieldReader) -> tuple[str, ...] | None:
-    bits = fields.take(
-        "throttle_reasons", pynvml.nvmlDeviceGetCurrentClocksEventReasons, fields.handle
+    # Driver 535 renamed the function.
+    versions = (
+        pynvml.nvmlDeviceGetCurrentClocksEventReasons,
+        pynvml.nvmlDeviceGetCurrentClocksThrottleReasons,
     )
+    bits = fields.take_newest("throttle_reasons", versions, fields.handle)
     return None if bits is None else name_throttle_reasons(bits)
 
 

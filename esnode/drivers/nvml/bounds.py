@@ -14,7 +14,8 @@ def read_thresholds(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
 
     def take(what: str, threshold: int) -> float | None:
         function = pynvml.nvmlDeviceGetTemperatureThreshold
-        return to_float(fields.take(what, function, fields.handle, threshold))
+        celsius = fields.take(what, function, fields.handle, threshold)
+        return to_float(fields.without_zero(what, celsius))
 
     memory = take("memory_limit_celsius", pynvml.NVML_TEMPERATURE_THRESHOLD_MEM_MAX)
     if memory is None:

@@ -16,7 +16,7 @@ import re
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -130,6 +130,8 @@ class NvmlDriver:
         """
         with self._calling(gpu.uuid) as session:
             reading = session.read(gpu, self._read_process_name, self._reuse_seconds())
+        if self._is_wsl:
+            reading = replace(reading, are_memory_owners_hidden=True)
         return self._with_link(reading)
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool = True) -> GpuDetail:
@@ -209,6 +211,15 @@ class NvmlDriver:
             is_idle = lease.calls == 0
         if is_idle:
             lease.session.close()
+
+    @cached_property
+    def _is_wsl(self) -> bool:
+        """Whether this is Linux under Windows, where NVML lists no Windows program."""
+        try:
+            release = (self._procfs_path / "sys/kernel/osrelease").read_text(errors="replace")
+        except OSError:
+            return False
+        return "microsoft" in release.lower()
 
     def _is_congested(self) -> bool:
         """Whether secondary reads would make the power polls time out."""

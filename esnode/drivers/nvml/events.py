@@ -10,6 +10,7 @@ from collections.abc import Mapping
 import pynvml
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable
+from esnode.drivers.nvml._older_functions import wait_for_event
 from esnode.drivers.nvml.errors import DeviceGone
 from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, describe, raise_if_gone
 from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
@@ -92,7 +93,7 @@ class EventSet:
         milliseconds = round(timeout_seconds * 1000)
         while len(events) < BATCH_MAX:
             try:
-                data = pynvml.nvmlEventSetWait_v2(self._set, milliseconds)
+                data = wait_for_event(self._set, milliseconds)
             except pynvml.NVMLError as error:
                 if error.value == pynvml.NVML_ERROR_TIMEOUT or events:
                     break  # the next call will report any error

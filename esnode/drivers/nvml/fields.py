@@ -1,6 +1,6 @@
 """Reads NVML values individually, so that one failure becomes an `Absence` for that value only."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from ctypes import Array, Structure
 from time import perf_counter
 from typing import Any, ParamSpec, TypeVar
@@ -43,8 +43,12 @@ class UnsupportedFields:
         """Clear the cache if the device's mode changed, since support depends on the mode."""
         if mode != self._mode:
             self._mode = mode
-            self._reason_of.clear()
-            self._reads_left.clear()
+            self.clear()
+
+    def clear(self) -> None:
+        """Ask for every value again."""
+        self._reason_of.clear()
+        self._reads_left.clear()
 
     def start_read(self) -> None:
         """Count a read and expire old entries."""
@@ -113,6 +117,22 @@ class NvmlFieldReader:
             NVML_CALLS.record(started)
         return None
 
+    def take_newest(
+        self, what: str, functions: Sequence[Callable[..., T]], *arguments: object
+    ) -> T | None:
+        """Like `take`, with the first of a function's versions that the library has."""
+        *newer, oldest = functions
+        for function in newer:
+            key = f"{what}.{function.__name__}"
+            value = self.take(key, function, *arguments)
+            if value is not None:
+                return value
+            absence = self.absent.pop()
+            if "FUNCTION_NOT_FOUND" not in absence.reason:
+                self.absent.append(replace(absence, what=what))
+                return None
+        return self.take(what, oldest, *arguments)
+
     def take_field_values(self, wanted: dict[str, FieldId]) -> dict[str, float]:
         """Read several field values in one call, recording failures as absent.
 
@@ -156,9 +176,20 @@ class NvmlFieldReader:
         """Whether the value is cached as unsupported."""
         return self._unsupported.reason(what) is not None
 
+    def is_unsupported(self, what: str) -> bool:
+        """Whether this read has missed the value for a lasting reason."""
+        return any(absence.what == what and not absence.is_passing for absence in self.absent)
+
     def mark_absent(self, what: str, reason: str, *, is_passing: bool = False) -> None:
         """Record a missing value."""
         self.absent.append(Absence(what=what, reason=reason, is_passing=is_passing))
+
+    def without_zero(self, what: str, value: T | None) -> T | None:
+        """Drop a 0, with which some devices answer for a sensor or a limit that they lack."""
+        if value != 0:
+            return value
+        self.mark_absent(what, "the device has no such sensor (it reports 0)")
+        return None
 
     def leave_out_too(self, what: str) -> None:
         """Record a missing value with the same reason as the previous one."""

@@ -88,7 +88,7 @@ def _count_errors(
 
 def read_lost_memory(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read retired pages (before Ampere) or remapped rows."""
-    if identity.architecture in PRE_AMPERE:
+    if identity.architecture in PRE_AMPERE or _predates_row_remapping(identity):
         values = fields.take_field_values(_RETIRED_PAGE_FIELDS)
         return {
             "retired_pages": tuple(
@@ -106,6 +106,17 @@ def read_lost_memory(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
         "is_remap_pending": bool(is_pending),
         "is_remap_failed": bool(has_failed),
     }
+
+
+def _predates_row_remapping(identity: GpuIdentity) -> bool:
+    """Whether the driver is older than 450. Such a driver names no architecture either."""
+    if identity.architecture is not None:
+        return False
+    try:
+        pynvml._nvmlGetFunctionPointer("nvmlDeviceGetRemappedRows")
+    except pynvml.NVMLError:
+        return True
+    return False
 
 
 def read_pcie(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:

@@ -3,15 +3,22 @@
 The caller resolves names, because NVML's lookup needs the process's PID namespace.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
 
 import pynvml
 
+from esnode.drivers.nvml._older_functions import older_process_lists
 from esnode.drivers.nvml.fields import NvmlFieldReader
 from esnode.readings.gpu import GpuProcess
 
 ReadName = Callable[[int], str | None]
 """Gives a process's name, or ``None`` for one that is gone or not visible."""
+
+_PROCESS_LISTS: dict[str, Sequence[Callable[..., Sequence[Any]]]] = {
+    "compute": (pynvml.nvmlDeviceGetComputeRunningProcesses_v3, *older_process_lists("Compute")),
+    "graphics": (pynvml.nvmlDeviceGetGraphicsRunningProcesses_v3, *older_process_lists("Graphics")),
+}
 
 
 def read_processes(
@@ -24,11 +31,9 @@ def read_processes(
     Raises:
         DeviceGone: as `NvmlFieldReader.take`.
     """
-    compute = fields.take(
-        "processes.compute", pynvml.nvmlDeviceGetComputeRunningProcesses_v3, fields.handle
-    )
-    graphics = fields.take(
-        "processes.graphics", pynvml.nvmlDeviceGetGraphicsRunningProcesses_v3, fields.handle
+    compute, graphics = (
+        fields.take_newest(f"processes.{kind}", versions, fields.handle)
+        for kind, versions in _PROCESS_LISTS.items()
     )
     if compute is None:
         return None
@@ -40,6 +45,7 @@ def read_processes(
             kind="compute" if pid in computing else "graphics",
             name=read_name(pid),
             memory_used_bytes=_larger(computing.get(pid), drawing.get(pid)),
+            has_graphics_context=pid in computing and pid in drawing,
         )
         for pid in sorted({*computing, *drawing})
     )

@@ -11,10 +11,16 @@ from typing import TypeVar
 import pynvml
 
 from cluster.base.structs import dataclass, replace
+from esnode.drivers._answers import has_sensor_values, require_answer
 from esnode.drivers._call_stats import NVML_CALLS
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.clocks import ClockLimitRefused
+from esnode.drivers.nvml._capabilities import (
+    are_owners_hidden,
+    check_driver_age,
+    read_limit_control,
+)
 from esnode.drivers.nvml._refresh import refreshed
 from esnode.drivers.nvml.activity import (
     read_clocks,
@@ -100,6 +106,7 @@ class Device:
     seldom: SlowFieldCache
     last: GpuReading | None = None
     full_read_seconds: float = -inf
+    had_sensor_values: bool = False
 
 
 def open_session(module_version: Callable[[], str | None]) -> "Session":
@@ -149,6 +156,7 @@ class Session:
         self._library_version = _try_call(pynvml.nvmlSystemGetNVMLVersion)
         self._cuda_version = _format_cuda_version(
             _try_call(pynvml.nvmlSystemGetCudaDriverVersion_v2)
+            or _try_call(pynvml.nvmlSystemGetCudaDriverVersion)
         )
 
     def discover(self, calls: DeviceCalls, counted: Counted) -> GpuInventory:
@@ -197,7 +205,11 @@ class Session:
             gpus=tuple(device.identity for device in devices.values()),
             lost=tuple(lost),
             found_count=count,
-            absent=(_SLOW_DRIVER,) * NVML_CALLS.is_slow + self._check_installed_library(),
+            absent=(
+                *([_SLOW_DRIVER] if NVML_CALLS.is_slow else []),
+                *self._check_installed_library(),
+                *check_driver_age(self._driver_version),
+            ),
         )
 
     def _check_installed_library(self) -> tuple[Absence, ...]:
@@ -215,6 +227,7 @@ class Session:
         """Read a device's regular metrics. Secondary ones may be `reuse_seconds` old.
 
         Raises:
+            DeviceFault: the device answers nothing.
             DeviceGone: the device or the session is invalid.
         """
         device = self._recall(gpu)
@@ -231,9 +244,19 @@ class Session:
         for step in _STEPS:
             values |= step(device.identity, fields)
         processes = read_processes(fields, read_name, values["memory_total_bytes"])
+        values |= read_limit_control(fields)
+        values["are_memory_owners_hidden"] |= are_owners_hidden(fields, processes)
         reading = GpuReading(
             identity=gpu, processes=processes, absent=tuple(fields.absent), **values
         )
+        try:
+            require_answer(reading, had_sensor_values=device.had_sensor_values)
+        except DeviceFault:
+            # What a failing device has said must not outlast its recovery.
+            device.last, device.seldom = None, SlowFieldCache(self._violation_fields)
+            device.unsupported.clear()
+            raise
+        device.had_sensor_values |= has_sensor_values(reading)
         device.last, device.full_read_seconds = reading, now
         return reading
 
@@ -253,6 +276,7 @@ class Session:
         device = self._recall(gpu)
         fields = NvmlFieldReader(device.handle, device.unsupported)
         values = read_limit_range(gpu, fields) | read_limits_in_force(gpu, fields)
+        values |= read_limit_control(fields)
         return GpuReading(identity=gpu, absent=tuple(fields.absent), **values)
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool) -> GpuDetail:

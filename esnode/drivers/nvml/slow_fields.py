@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass
+from esnode.drivers.nvml._capabilities import read_driver_model
 from esnode.drivers.nvml.activity import read_bar1, read_fans, read_violations
 from esnode.drivers.nvml.bounds import read_highest_clocks, read_limit_range, read_thresholds
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, Values
@@ -91,6 +92,7 @@ class SlowFieldCache:
                 read_highest_clocks,
                 read_limit_range,
                 read_best_pcie,
+                read_driver_model,
                 read_ecc_by_location,
             ),
             times=STATIC_CACHE_FACTOR,

@@ -16,6 +16,7 @@ from esnode.telemetry._gpu_problems import faulty_gpus
 from esnode.workloads._inventory.capping import is_power_capped
 from esnode.workloads._inventory.holders import owner_of
 from esnode.workloads._inventory.workloads import UNMANAGED
+from esnode.workloads._placement.machine import is_in_use
 
 GPU_LIST_RPC = "gpu-list/1"
 _SCHEMA = "esnode.cluster_gpus/1"
@@ -94,7 +95,7 @@ def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
         "index": gpu.index,
         "uuid": gpu.uuid,
         "name": identity.name if identity else None,
-        "state": _state(reading, has_jobs=bool(jobs)) if reading else down,
+        "state": _state(gpu, reading, has_jobs=bool(jobs)) if reading else down,
         "power_watts": reading.power_watts if reading else None,
         "cap_watts": reading.power_limit_enforced_watts if reading else None,
         "utilization_ratio": reading.utilization_ratio if reading else None,
@@ -106,9 +107,11 @@ def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
     }
 
 
-def _state(reading: GpuReading, *, has_jobs: bool) -> str:
-    if not has_jobs and reading.utilization_ratio is None:
-        return "unknown"
-    if not has_jobs and not reading.has_work:
-        return "idle"
+def _state(gpu: GpuState, reading: GpuReading, *, has_jobs: bool) -> str:
+    if not (has_jobs or reading.has_work):
+        # The queue gives out no MIG instance, so its view says nothing about their use.
+        is_split = reading.is_mig_enabled and reading.utilization_ratio is None
+        is_used = None if is_split else is_in_use(gpu)
+        if not is_used:
+            return "unknown" if is_used is None else "idle"
     return "capped" if is_power_capped(reading) else "busy"

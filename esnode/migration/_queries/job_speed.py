@@ -55,7 +55,7 @@ def estimate_speed(
             ratio = min(ratio, limited_ratio)
         if static_position is None:
             continue
-        lowest = gpu.power_limit_min_watts or 0.0
+        lowest = gpu.capabilities.lowest_limit_watts or 0.0
         static = lowest + static_position * (highest - lowest)
         if is_capped and limit_source(gpu.identity.uuid) != "rack":
             static = min(static, limit)  # heat or a policy would lower a static cap too

@@ -83,7 +83,7 @@ class NodeDemand:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Prediction:
-    """The expected effect of a budget. Values are None if no GPU has work or no limit can move."""
+    """The expected effect of a budget. Values are None if no GPU has work, or no cap can move."""
 
     speed_ratio: float | None
     """Work done, relative to the same demand without caps."""
@@ -113,9 +113,10 @@ def predict(
     nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
     gpus = [gpu for node in nodes for gpu in node.gpus]
     bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
-    if all(node.highest_watts <= node.lowest_watts for node in nodes if node.gpus):
+    is_stuck = all(node.highest_watts <= node.lowest_watts for node in nodes if node.gpus)
+    if is_stuck and any(node.gpu_range_watts for node in nodes):
         return Prediction(speed_ratio=None, gpu_watts=None)
-    pool = shared_watts * _gpu_watts_ratio(nodes)
+    pool = 0.0 if is_stuck else shared_watts * _gpu_watts_ratio(nodes)
     if shared_watts >= sum(
         node.unthrottled_watts - node.floor_watts for node in nodes if node.gpus
     ):

@@ -5,6 +5,7 @@ from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.supply import Efficiency
 from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
 from esnode.readings._clock_causes import core_clock_hertz, core_clock_max_hertz
+from esnode.readings._gpu_capabilities import LimitControl
 from esnode.readings.gpu import SW_POWER_CAP
 from esnode.readings.snapshot import GpuState, Snapshot
 
@@ -51,7 +52,9 @@ def gpus_without_persistence(snapshot: Snapshot) -> frozenset[str]:
     return frozenset(
         state.uuid
         for state in snapshot.gpus
-        if state.reading is not None and state.reading.is_persistence_enabled is False
+        if state.reading is not None
+        and state.reading.is_persistence_enabled is False
+        and state.reading.capabilities.limit not in (LimitControl.FIXED, LimitControl.FIRMWARE)
     )
 
 
@@ -74,8 +77,7 @@ def node_draw(
 
 def _lacks_limit_support(state: GpuState) -> bool:
     """Whether the GPU reports that limits are unsupported, ignoring transient errors."""
-    absence = None if state.reading is None else state.reading.why_no_limit
-    return absence is not None and not absence.is_passing
+    return state.reading is not None and state.reading.capabilities.limit is LimitControl.NONE
 
 
 def _gpu_load(state: GpuState) -> DeviceLoad:

@@ -15,7 +15,7 @@ class DeviceView:
     enforced_watts: int | None
     draw_watts: float | None
     set_by: str
-    """``esnode``, ``other``, ``default``, or ``unknown`` if the limit is unreadable."""
+    """``esnode``, ``other``, ``default``, ``firmware``, or ``unknown`` if it is unreadable."""
     is_given_up: bool
     is_refusing: bool
     """The device rejects raises, so its unused power goes to other devices."""
@@ -70,6 +70,8 @@ class DeviceViews(DeviceStates):
         limit, limits = self._limits.get(device), self._ranges[device]
         if limit is None or limit.enforced_watts is None:
             return None
+        if limits.minimum_watts == limits.maximum_watts:
+            return "vendor"
         enforced, writers = limit.enforced_watts, self.external_writers
         is_known = writers.ours_watts(device) is None or writers.ceiling_watts(device) == enforced
         if enforced < (limit.requested_watts or 0) and is_known:  # else a raise is on its way
@@ -88,6 +90,8 @@ class DeviceViews(DeviceStates):
         limit, limits = self._limits.get(device), self._ranges[device]
         if limit is None or limit.enforced_watts is None:
             return "unknown"
+        if limits.is_set_by_firmware:
+            return "firmware"
         is_others = self.external_writers.is_given_up(
             device
         ) or self.external_writers.ceiling_watts(device)

@@ -225,7 +225,7 @@ def _total(snapshot: Snapshot, draws: dict[str, float]) -> DevicesDraw:
     gpus = [gpu for gpu in snapshot.gpus if gpu.uuid in draws and gpu.reading is not None]
     readings = [gpu.reading for gpu in gpus if gpu.reading is not None]
     cpu_watts = sum(draws.values()) - sum(draws[gpu.uuid] for gpu in gpus)
-    lowest = sum_if_complete(reading.power_limit_min_watts for reading in readings)
+    lowest = sum_if_complete(reading.capabilities.lowest_limit_watts for reading in readings)
     highest = sum_if_complete(reading.power_limit_max_watts for reading in readings)
     limit = sum_if_complete(
         reading.power_limit_enforced_watts or reading.power_limit_max_watts for reading in readings

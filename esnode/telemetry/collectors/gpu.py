@@ -208,7 +208,7 @@ def _without_impossible_draw(reading: GpuReading) -> GpuReading:
             reason = f"the driver reports {watts:.0f} W, which is impossible for this GPU"
             if reading.power_limit_max_watts:
                 reason += f" (its highest limit is {reading.power_limit_max_watts:.0f} W)"
-            absent = (*reading.absent, Absence(what=name, reason=reason))
+            absent = (*reading.absent, Absence(what=name, reason=reason, is_passing=True))
             unknown: dict[str, Any] = {name: None}
             reading = replace(reading, absent=absent, **unknown)
     return reading

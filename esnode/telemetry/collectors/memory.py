@@ -3,7 +3,7 @@
 import re
 
 from cluster.base.structs import replace
-from esnode.drivers.files import parse_rows
+from esnode.drivers.files import Unreadable, parse_rows, read_text
 from esnode.readings.host import Absence, MemoryReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.root import HostRoot, note_missing, read_section
@@ -41,6 +41,7 @@ _SERVED = re.compile(
     _COUNTER.pattern.replace(r"\S+", "|".join(VMSTAT_WORDS.values())), re.MULTILINE
 )
 """Matches only the exported counters, out of about 200."""
+_ARC_SIZES = re.compile(r"^(size|c_min) +[0-9] +([0-9]{1,20})$", re.MULTILINE)
 _HUGE_PAGES = re.compile(r"^HugePages_(\w+): +(\d{1,18})$", re.MULTILINE)
 
 
@@ -110,9 +111,18 @@ class MemoryCollector:
             oom_kills_total=counted.get("oom_kill"),
             sizes=tuple(sized.items()),
             huge_pages=tuple(pages),
+            zfs_reclaimable_bytes=self._read_zfs_reclaimable(),
         )
         if sizes is not None:
             note_missing(MEMINFO_WORDS, reading, path=meminfo, absent=absent)
         if counters is not None:
             note_missing(VMSTAT_WORDS, reading, path=vmstat, absent=absent)
         return replace(reading, absent=tuple(absent))
+
+    def _read_zfs_reclaimable(self) -> int:
+        """Return the size of ZFS's cache (ARC) above its minimum; 0 without ZFS."""
+        text = read_text(self._root.proc("spl/kstat/zfs/arcstats"))
+        sizes = {} if isinstance(text, Unreadable) else parse_rows(_ARC_SIZES, text)
+        if "c_min" not in sizes:
+            return 0
+        return max(0, sizes.get("size", 0) - sizes["c_min"])

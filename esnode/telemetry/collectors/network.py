@@ -225,9 +225,23 @@ class NetworkCollector:
                     speed_bytes_per_second=link.speed_bytes_per_second,
                     mtu_bytes=link.mtu_bytes,
                     columns=tuple(counts[:_COLUMNS]),
+                    receive_overruns_total=self._read_overruns(name, counts),
                 )
             )
         return tuple(readings)
+
+    def _read_overruns(self, interface: str, counts: list[int]) -> int:
+        """Count the packets for which the card or its driver had no room.
+
+        `/proc/net/dev` adds the missed packets to the frames that no protocol wanted. Some drivers
+        count an overrun as both missed and a FIFO error.
+        """
+        dropped, fifo_errors = counts[3], counts[4]
+        if not dropped:
+            return fifo_errors
+        path = self._root.sys(f"class/net/{interface}/statistics/rx_missed_errors")
+        missed = read_number(path, parse_count, self._read_link_file)
+        return fifo_errors if isinstance(missed, Unreadable) else max(fifo_errors, missed)
 
     def _read_link(self, interface: str) -> Link:
         """Read the link state.

@@ -8,12 +8,15 @@ from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.sample import Reading, Sample, SourceStatus
 from esnode.readings.snapshot import GpuState
+from esnode.readings.totals import sum_if_complete
 from esnode.telemetry.derive.counters import Integral
 from esnode.telemetry.derive.gpu_detail import GpuDetailDeriver
 from esnode.telemetry.derive.gpu_energy import CheckedEnergy
 
 ECC_MEMORY_SECONDS = 600.0
 """How long new uncorrected errors keep a GPU flagged: long enough to be seen by an alert rule."""
+_DISPLAY_CARD_WATTS = 30.0
+"""The rating of a GeForce GT 1030 or a Quadro P400, which have no power sensor."""
 _BUSY = "the driver is busy, and no GPU answers"
 
 
@@ -186,6 +189,26 @@ def total_draw_watts(reading: Reading, states: tuple[GpuState, ...], *, now: flo
         if (gpu := state.reading) and (gpu.power_watts is not None or gpu.is_secondary_die)
     ]
     return sum(draws) if len(draws) == max(inventory.found_count, len(states)) else None
+
+
+def _estimated_draw_watts(
+    reading: Reading, states: tuple[GpuState, ...], *, now: float
+) -> float | None:
+    """Like `total_draw_watts`, but a card without a sensor does not void the measured ones."""
+    gpus = [state.reading for state in states if state.reading]
+    inventory = reading.gpu.fresh(now) if reading.gpu else None
+    if inventory is None or len(gpus) != max(inventory.found_count, len(states)):
+        return None
+    may_assume = any(gpu.capabilities.has_draw for gpu in gpus)
+    return sum_if_complete(_likely_draw_watts(gpu, may_assume=may_assume) for gpu in gpus)
+
+
+def _likely_draw_watts(gpu: GpuReading, *, may_assume: bool) -> float | None:
+    if gpu.is_secondary_die or gpu.is_suspended:
+        return gpu.power_watts or 0.0
+    if may_assume and gpu.capabilities.has_draw is False:
+        return gpu.power_limit_enforced_watts or _DISPLAY_CARD_WATTS
+    return gpu.power_watts
 
 
 def _have_stalled_together(statuses: Collection[SourceStatus]) -> bool:

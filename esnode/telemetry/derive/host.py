@@ -86,7 +86,17 @@ class HostDeriver:
             interfaces=interface_usages(network) if network else (),
             tcp_retransmission_ratio=retransmission_ratio(network) if network else None,
             swap_pages_per_second=swap_pages_per_second(memory) if memory else None,
+            tcp_retransmissions_per_second=_rate(network, "tcp_retransmitted_segments_total"),
+            swap_in_pages_per_second=_rate(memory, "swap_in_pages_total"),
         )
+
+
+def _rate(span: Span[NetworkReading] | Span[MemoryReading] | None, counter: str) -> float | None:
+    if span is None:
+        return None
+    return rate_per_second(
+        getattr(span.before, counter), getattr(span.after, counter), span.seconds
+    )
 
 
 def _monotonic_times(before: CpuTimes, now: CpuTimes) -> CpuTimes:
@@ -164,6 +174,7 @@ def disk_usages(span: Span[DiskReading]) -> tuple[DiskUsage, ...]:
                 device=after.device,
                 busy_ratio=None if busy is None else min(1.0, busy / span.seconds),
                 latency_seconds=latency,
+                requests_per_second=None if requests is None else requests / span.seconds,
             )
         )
     return tuple(usages)
@@ -189,6 +200,14 @@ def interface_usages(span: Span[NetworkReading]) -> tuple[InterfaceUsage, ...]:
                 drops_per_second=rate_per_second(
                     before.receive_dropped_total + before.transmit_dropped_total,
                     after.receive_dropped_total + after.transmit_dropped_total,
+                    span.seconds,
+                ),
+                overruns_per_second=rate_per_second(
+                    before.receive_overruns_total, after.receive_overruns_total, span.seconds
+                ),
+                packets_per_second=rate_per_second(
+                    before.receive_packets_total + before.transmit_packets_total,
+                    after.receive_packets_total + after.transmit_packets_total,
                     span.seconds,
                 ),
             )

@@ -66,8 +66,12 @@ class PowerDeriver:
         envelope_watts: float | None,
         now: float,
         meter_efficiency: float = 1.0,
+        estimated_gpu_watts: float | None = None,
     ) -> PowerState:
-        """Return the state at `now`. `gpu_watts` is the total GPU draw; ``None`` if unknown."""
+        """Return the state at `now`. `gpu_watts` is the total GPU draw; ``None`` if unknown.
+
+        `estimated_gpu_watts` then stands in for the node's estimate, but never rejects a meter.
+        """
         zones = self._derive_zones(reading.power, now=now)
         node, rejected = select_meter(reading, now=now, gpu_watts=gpu_watts)
         lagging = lagging_meter(reading, node, now=now) if rejected else None
@@ -77,7 +81,7 @@ class PowerDeriver:
                 reading,
                 zones,
                 cpu_utilization_ratio=cpu_utilization_ratio,
-                gpu_watts=gpu_watts,
+                gpu_watts=estimated_gpu_watts if gpu_watts is None else gpu_watts,
                 now=now,
             )
         if node is not None:

@@ -1,6 +1,7 @@
 """The one definition of a power-capped GPU, for `gpus`, `jobs`, `why` and `report`."""
 
 from esnode.power.capacity.demand import GpuSample
+from esnode.readings._gpu_capabilities import LimitControl
 from esnode.readings.gpu import SW_POWER_CAP, GpuReading
 
 
@@ -8,7 +9,7 @@ def is_power_capped(gpu: GpuReading, full_watts: float | None = None) -> bool:
     """Whether a limit below `full_watts`, or else below the GPU's default, holds the GPU back."""
     limit = gpu.power_limit_enforced_watts
     full_watts = full_watts or gpu.power_limit_default_watts or gpu.power_limit_max_watts
-    if limit is None or full_watts is None:
+    if limit is None or full_watts is None or gpu.capabilities.limit is LimitControl.FIRMWARE:
         return False
     if gpu.throttle_reasons is not None:
         return limit < full_watts and SW_POWER_CAP in gpu.throttle_reasons

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from cluster.base.structs import dataclass, replace
+from esnode.readings._gpu_capabilities import LimitControl
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads._inventory.holders import describe_holders
@@ -11,7 +12,7 @@ from esnode.workloads._model.job import HELD, Job, Phase
 from esnode.workloads._model.state import JobTable
 from esnode.workloads._placement.topology import groups_of
 from esnode.workloads.scheduler._gpu_speed import unlisted_peak
-from esnode.workloads.scheduler.filters import BASELINE_SLACK_BYTES
+from esnode.workloads.scheduler.filters import BASELINE_SLACK_BYTES, _taken
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
 from esnode.workloads.scheduler.queueing import effective_priority
 from esnode.workloads.scheduler.request import ResourceRequest
@@ -127,7 +128,7 @@ def machine_of(
         cpu_reserved_count=sum(spec.cpu_count for spec in specs),
         cpu_busy_count=_busy_cpu_count(snapshot),
         memory_total_bytes=None if memory is None else memory.total_bytes,
-        memory_available_bytes=None if memory is None else memory.available_bytes,
+        memory_available_bytes=None if memory is None else memory.usable_bytes,
         memory_reserved_bytes=sum(spec.memory_bytes for spec in specs),
         power=PowerCapacity(
             cap_watts=power.cap_watts,
@@ -157,7 +158,9 @@ def _gpu_capacity(
         return GpuCapacity(
             uuid=gpu.uuid, index=gpu.index or 0, model="", is_up=False, holders=holders
         )
-    lowest = reading.power_limit_min_watts
+    capabilities = reading.capabilities
+    # Under a budget, the reserve covers a GPU without a limit, so a job on it needs no more power.
+    lowest = 0.0 if capabilities.limit is LimitControl.NONE else capabilities.lowest_limit_watts
     promised = 0.0
     if holder is not None and holder.spec is not None:
         promised = max(lowest or 0.0, float(holder.spec.minimum_watts or 0))
@@ -179,7 +182,7 @@ def _gpu_capacity(
         memory_total_bytes=total_bytes,
         memory_used_bytes=used_bytes,
         memory_baseline_bytes=baseline,
-        utilization_ratio=reading.utilization_ratio,
+        utilization_ratio=reading.work_utilization_ratio,
         holders=holders,
         holder_name="" if holder is None else holder.name,
         margin_celsius=reading.temperature_margin_celsius,
@@ -190,6 +193,14 @@ def _gpu_capacity(
         default_watts=None if default == reading.power_limit_max_watts else default,
         estimated_peak=unlisted_peak(reading),
     )
+
+
+def is_in_use(gpu: GpuState) -> bool | None:
+    """Whether the queue takes a GPU without a known holder for occupied; None if it cannot tell."""
+    capacity = _gpu_capacity(gpu, None, "", PowerHeadroom())
+    if capacity.memory_used_bytes is None and capacity.utilization_ratio is None:
+        return None
+    return bool(_taken(capacity))
 
 
 def _memory_beside_desktop(reading: GpuReading) -> tuple[int | None, int | None]:
@@ -261,7 +272,7 @@ def extra_watts(book: JobTable, snapshot: Snapshot | None) -> int:
     Includes queued jobs, so that the node requests their power from the rack.
     """
     gpus = () if snapshot is None else snapshot.gpus
-    limits = [gpu.reading.power_limit_min_watts for gpu in gpus if gpu.reading is not None]
+    limits = [gpu.reading.capabilities.lowest_limit_watts for gpu in gpus if gpu.reading]
     lowest = min((limit for limit in limits if limit is not None), default=None)
     if lowest is None:
         return 0

@@ -176,7 +176,7 @@ def encode_reply(reply: Reply) -> bytes:
                     limit_range.minimum_watts,
                     limit_range.maximum_watts,
                     limit_range.default_watts,
-                    *([True] if limit_range.is_workstation_card else ()),
+                    *_range_flags(limit_range),
                 )
                 for limit_range in reply.ranges
             )
@@ -311,6 +311,13 @@ def _read_calls(fields: Document) -> tuple[int, int] | None:
             return None
 
 
+def _range_flags(limits: LimitRange) -> tuple[bool, ...]:
+    """Omit false flags at the end, as the releases without them do."""
+    if limits.is_set_by_firmware:
+        return limits.is_workstation_card, True
+    return (True,) if limits.is_workstation_card else ()
+
+
 def _read_range(item: Document) -> LimitRange:
     kinds: dict[str, Kind] = {"gpu": "gpu", "cpu": "cpu"}
     kind = kinds.get(_text(item, 1, NAME_MAX))
@@ -323,6 +330,7 @@ def _read_range(item: Document) -> LimitRange:
         maximum_watts=_watts(item, 3),
         default_watts=_optional_watts(item, 4),
         is_workstation_card=_optional_truth(item, 5) or False,
+        is_set_by_firmware=_optional_truth(item, 6) or False,
     )
 
 

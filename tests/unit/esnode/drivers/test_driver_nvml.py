@@ -160,6 +160,7 @@ def test_a_read_makes_no_slow_and_no_unused_call(library: StandInNvml) -> None:
     assert library.calls["nvmlDeviceGetMemoryErrorCounter"] == 0
 
 
+LIMITS_IN_FORCE = ("power_limit_requested_watts", "power_limit_enforced_watts")
 SINGLE_FIELDS = [
     ("nvmlDeviceGetEncoderUtilization", "encoder_utilization_ratio"),
     ("nvmlDeviceGetDecoderUtilization", "decoder_utilization_ratio"),
@@ -225,7 +226,8 @@ def test_refused_value_is_absent_with_its_function_and_code(
         for entry in fields(reading)
         if getattr(reading, entry.name) != getattr(whole, entry.name)
     }
-    assert changed - {"absent"} <= same_call | {
+    assert reading.is_limit_read_only == (what in LIMITS_IN_FORCE and code == NOT_SUPPORTED)
+    assert changed - {"absent", "is_limit_read_only"} <= same_call | {
         "bar1_used_bytes",
         "clock_memory_hertz",
         "clock_graphics_hertz",
@@ -263,7 +265,9 @@ def test_every_value_but_the_identity_may_be_missing(gpu: StandInGpu) -> None:
 
     reading = driver.read(identity)
 
-    assert replace(reading, absent=()) == GpuReading(identity=identity)
+    assert replace(reading, absent=()) == GpuReading(
+        identity=identity, is_limit_read_only=True, are_memory_owners_hidden=True
+    )
     assert all("(3)" in absence.reason for absence in reading.absent)
 
 

@@ -318,7 +318,13 @@ def test_processes_are_merged_and_named(gpu: StandInGpu, tmp_path: Path) -> None
         GpuProcess(pid=77, kind="graphics", name=None, memory_used_bytes=9 * MIB),
         GpuProcess(pid=400, kind="compute", name=None, memory_used_bytes=None),
         GpuProcess(pid=11327, kind="compute", name="memhog", memory_used_bytes=None),
-        GpuProcess(pid=11345, kind="compute", name="gpu_burn", memory_used_bytes=300 * MIB),
+        GpuProcess(
+            pid=11345,
+            kind="compute",
+            name="gpu_burn",
+            memory_used_bytes=300 * MIB,
+            has_graphics_context=True,
+        ),
     )
 
 

@@ -66,6 +66,7 @@ def test_interface_counters_and_link_are_read(tmp_path: Path) -> None:
         speed_bytes_per_second=12_500_000_000.0,
         mtu_bytes=9000,
         columns=(11, 12, 13, 14, 15, 16, 17, 18, 21, 22, 23, 24, 25, 26, 27, 28),
+        receive_overruns_total=15,
     )
     assert reading.absent == ()
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 from esnode.readings.host import DiskReading, MemoryReading
 from esnode.readings.power import DcmiPowerReading, IpmiReading
 from esnode.readings.sample import Reading
+from esnode.readings.snapshot import HealthState
 from esnode.telemetry.degradation import Thresholds
 from esnode.telemetry.pipeline import PipelineSettings, TelemetryChange, TelemetryPipeline
 from tests.support.builders.samples import bare_gpu, cpu_at, gpus_at, sample, source
@@ -176,12 +177,17 @@ def test_exceeded_envelope_is_reported_with_both_values() -> None:
 
 def test_new_settings_hold_from_the_next_tick_on() -> None:
     agent = TelemetryPipeline(SETTINGS)
-    pages = [MemoryReading(swap_in_pages_total=n, swap_out_pages_total=0) for n in (0, 500, 1000)]
-    agent.tick(Reading(memory=sample(pages[0], 0.0)), now=0.0)
-    before = agent.tick(Reading(memory=sample(pages[1], 5.0)), now=5.0).snapshot.health
+
+    def swap_for_two_minutes(start: int) -> HealthState:
+        for now in range(start, start + 120, 5):
+            memory = MemoryReading(swap_in_pages_total=100 * now, swap_out_pages_total=0)
+            snapshot = agent.tick(Reading(memory=sample(memory, now)), now=now).snapshot
+        return snapshot.health
+
+    before = swap_for_two_minutes(0)
 
     agent.settings = replace(SETTINGS, thresholds=Thresholds(swap_pages_per_second=100.0))
-    after = agent.tick(Reading(memory=sample(pages[2], 10.0)), now=10.0).snapshot.health
+    after = swap_for_two_minutes(120)
 
     assert (before.score, after.score) == (0, 1)
 
