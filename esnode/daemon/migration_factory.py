@@ -235,7 +235,9 @@ def _inbound(
 ) -> InboundMigrations:
     def closed() -> str:
         local_node = peers.own()
-        return EXPIRED if local_node and local_node.has_expired else why_closed(peers)
+        if local_node and local_node.has_expired:
+            return EXPIRED
+        return workloads.why_closed or why_closed(peers)
 
     admission = JobAdmission(
         work=workloads,

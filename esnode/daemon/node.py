@@ -87,6 +87,7 @@ from esnode.workloads._inventory.workloads import OWN
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import LIVE, Job
 from esnode.workloads._placement.speed_monitor import SpeedMonitor
+from esnode.workloads.supervisor._system_state import is_system_stopping
 
 if TYPE_CHECKING:
     from esnode.accounting.recorder import UsageRecorder
@@ -150,6 +151,7 @@ class Node:
         self._event_number = 0
         self._last_read_at = -1.0
         self._stop = trio.Event()
+        self._requested_stop: Stop | None = None
         self._replan = trio.Event()
         self._collection_needs: tuple[bool, bool, tuple[str, ...]] = (False, False, ())
         self._quick_until = 0.0
@@ -670,18 +672,33 @@ class Node:
         numbers = system.signals("SIGTERM", "SIGINT", "SIGHUP", "SIGBREAK", "SIGUSR1")
         with trio.open_signal_receiver(*numbers) as received:
             task_status.started()
-            async for number in received:
-                if number in system.signals("SIGHUP"):
-                    self._apply_new_configuration()
-                else:
+            async with trio.open_nursery() as stops:
+                async for number in received:
+                    if number in system.signals("SIGHUP"):
+                        self._apply_new_configuration()
+                        continue
                     log.info("agent_stopping", signal=signal.Signals(number).name)
                     is_shutdown = number in system.signals("SIGUSR1")
-                    await self._stop_on_request(Stop.MACHINE if is_shutdown else Stop.AGENT)
+                    if not is_shutdown and self._requested_stop is None and self.work.runners:
+                        # A site's own unit may send only SIGTERM.
+                        is_shutdown = await trio.to_thread.run_sync(is_system_stopping)
+                    stop = Stop.MACHINE if is_shutdown else Stop.AGENT
+                    stops.start_soon(self._stop_on_request, stop)
 
     async def _stop_on_request(self, stop: Stop) -> None:
-        await self.power.return_shares(stop)
-        await self.insights.stop_notices.announce()
-        self._stop.set()
+        """Stop the agent. A shutdown overrides an agent's stop, and no signal cuts it short."""
+        if self._requested_stop in (stop, Stop.MACHINE):
+            return
+        self._requested_stop = stop
+        self.work.stop_starting("the agent is stopping")
+        async with trio.open_nursery() as nursery:
+            if stop is Stop.MACHINE:
+                nursery.start_soon(self.work.shut_down)
+            await self.power.return_shares(stop)
+        if self._requested_stop is stop:
+            await self.insights.stop_notices.announce()
+        if self._requested_stop is stop:
+            self._stop.set()
 
     def _apply_new_configuration(self) -> None:
         """Reload the configuration; if it is invalid, keep the current one."""

@@ -89,7 +89,7 @@ def summarize(view: JobView) -> dict[str, Any]:
         "gpus": list(job.gpus),
         "submitted_at": optional_utc_text(job.first_submitted_unix_seconds),
         "started_at": optional_utc_text(job.started_unix_seconds),
-        "ended_at": optional_utc_text(job.ended_unix_seconds),
+        "ended_at": optional_utc_text(job.shown_end_unix_seconds),
         "promised_by": optional_utc_text(job.promised_by_unix_seconds or None),
         "attempt": job.history.attempts,
         "restarts": None if status is None else status.restarts,

@@ -15,10 +15,13 @@ import structlog
 import trio
 
 from cluster.base.durable import StorageError
+from esnode.power.gate import PowerGate
 from esnode.readings.snapshot import Snapshot
+from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.timer import next_aligned_time
 from esnode.workloads._inventory.current import Inventory
 from esnode.workloads._inventory.external import ExternalWorkloads
+from esnode.workloads._inventory.stray_processes import stray_process
 from esnode.workloads._inventory.usage_store import load_usage, persist_usage
 from esnode.workloads._inventory.workloads import OWN
 from esnode.workloads._model.ids import JobId, make_job_id
@@ -44,6 +47,11 @@ READ_AGAIN_SECONDS = 10.0
 LONG_QUEUE_COUNT = 100
 """Each multiple of this many waiting jobs adds `DECIDE_SECONDS` between idle scheduling passes."""
 IDLE_BEATS_MAX = 10
+_SHUTDOWN_SECONDS = 120.0
+"""The longest wait for jobs at a shutdown. `TimeoutStopSec` in the systemd units exceeds it."""
+_CONFIRM_SECONDS = 3.0
+"""The wait for the ends of exited jobs to be persisted; otherwise the next agent does that."""
+_SHUTDOWN_POLL_SECONDS = 0.1
 
 T = TypeVar("T")
 
@@ -71,6 +79,9 @@ class WorkloadManager:
         self._woken = trio.Event()
         self._passed = trio.Event()
         self._has_new_jobs = False
+        self.why_closed = ""
+        """Why the node accepts no job although it is healthy; empty if it does."""
+        self._shutdown_monotonic_seconds: float | None = None
 
     @property
     def job_table(self) -> JobTable:
@@ -110,6 +121,46 @@ class WorkloadManager:
                 passed.set()
                 await self._wait_for_change()
 
+    def stop_starting(self, reason: str) -> None:
+        """Start no job for the rest of the agent's life."""
+        self.deps.gate = PowerGate(reason=self.why_closed or reason)
+
+    async def shut_down(self) -> None:
+        """Requeue the running jobs for a shutdown, and wait a bounded time until they have saved.
+
+        The stops are persisted first, so the machine may go down at any moment.
+        """
+        self.why_closed = "the node is shutting down"
+        self.stop_starting(self.why_closed)
+        began = self._shutdown_monotonic_seconds = monotonic_seconds()
+        for runner in self.runners.values():
+            runner.note_shutdown(began)
+        with trio.move_on_after(_SHUTDOWN_SECONDS):
+            with trio.move_on_after(_CONFIRM_SECONDS):  # the agent may be adopting its jobs
+                await self.started.wait()
+            await self._persist_shutdown()
+            while not all(runner.has_exited for runner in self.runners.values()):  # noqa: ASYNC110
+                await trio.sleep(_SHUTDOWN_POLL_SECONDS)
+            with trio.move_on_after(_CONFIRM_SECONDS):
+                while self.runners:  # noqa: ASYNC110
+                    await trio.sleep(_SHUTDOWN_POLL_SECONDS)
+        for runner in self.runners.values():
+            if not runner.has_exited:
+                log.warning("job_outlasts_shutdown", job=runner.job.id, stage=runner.stage)
+
+    async def _persist_shutdown(self) -> None:
+        if not self.runners:
+            return
+        runners = self.runners.values()
+        try:
+            await self.deps.journal.add_made(
+                lambda: [record for runner in runners for record in runner.shutdown_records()]
+            )
+        except StorageError as failed:  # the jobs still save, and their supervisors record the stop
+            log.error("shutdown_not_persisted", detail=str(failed))
+        for runner in runners:
+            runner.wake()
+
     async def _wait_for_change(self) -> None:
         """Sleep until the next scheduling pass; the cost of a pass grows with the queue."""
         for _ in range(min(IDLE_BEATS_MAX, 1 + len(self.waits) // LONG_QUEUE_COUNT)):
@@ -143,7 +194,8 @@ class WorkloadManager:
     def tick(self, snapshot: Snapshot) -> None:
         """Update usage accounting from a telemetry snapshot."""
         self.snapshot = snapshot
-        self.deps.meter.take(snapshot, self._live())
+        earlier = {job for job, runner in self.runners.items() if runner.is_of_earlier_boot}
+        self.deps.meter.take(snapshot, [job for job in self._live() if job.id not in earlier])
         self.others.update(snapshot, self.inventory.workloads(snapshot))
 
     def wake(self) -> None:
@@ -172,7 +224,7 @@ class WorkloadManager:
             job=job,
             seen=None if runner is None else runner.seen,
             stage="" if runner is None else runner.stage,
-            trouble="" if runner is None else runner.error,
+            trouble=(runner.error if runner else "") or self._stray_process(job),
             waits=saving or self._waits_of(job),
             power_watts=meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
@@ -181,6 +233,12 @@ class WorkloadManager:
             power_limit_status=self.deps.describe_own_limit(job),
             why_no_memory_limit=self.deps.why_no_memory_limit(),
         )
+
+    def _stray_process(self, job: Job) -> str:
+        snapshot = self.snapshot
+        if snapshot is None or not job.is_live:
+            return ""
+        return stray_process(job, self.inventory.workloads(snapshot), snapshot)
 
     def _waits_of(self, job: Job) -> tuple[str, ...]:
         """Return why a job waits: first in the whole cluster, then on this node."""
@@ -203,7 +261,7 @@ class WorkloadManager:
         known = self.job_table.get(job_id)
         if known is not None:
             return _same(known, spec, owner)
-        await self._check_usable()
+        await self._check_open()
         submitted = Submitted(
             job=job_id,
             epoch=1,
@@ -287,7 +345,7 @@ class WorkloadManager:
         Raises:
             JobRefused: the job cannot be resumed.
         """
-        await self._check_usable()
+        await self._check_open()
         now = self.deps.unix_clock()
         try:
             await self.deps.journal.add_made(
@@ -306,11 +364,20 @@ class WorkloadManager:
         if self.error:
             raise JobRefused(f"jobs cannot be submitted or changed: {self.error}")
 
+    async def _check_open(self) -> None:
+        await self._check_usable()
+        if self.why_closed:
+            raise JobRefused(
+                f"job not accepted: {self.why_closed}. Use another node, or retry after the reboot."
+            )
+
     async def _enforce_time_limits(self) -> None:
-        now = self.deps.unix_clock()
         for job in self.job_table.held(Phase.RUNNING):
             limit = job.spec.time_limit_seconds if job.spec else 0.0
-            if limit and job.run_seconds(now) >= limit:
+            runner = self.runners.get(job.id)
+            if not limit or runner is None or runner.has_exited:
+                continue
+            if job.limit_used_seconds + runner.run_seconds >= limit:
                 reason = time_limit_reason(limit)
                 with suppress(JobRefused):  # the next pass retries
                     await self.stop(job.id, StopPurpose.END, by="esnode", reason=reason)
@@ -381,6 +448,8 @@ class WorkloadManager:
 
     async def _start(self, chosen: ScheduledStart) -> None:
         job = self.job_table.get(chosen.job)
+        if not self.deps.gate.is_open:
+            return  # it closed during this pass
         if job is None or job.id in self.runners:
             return  # its last run is still being cleaned up: the next pass starts it
         starting = Starting(
@@ -423,6 +492,9 @@ class WorkloadManager:
             job.id,
         )
         self.runners[job.id] = runner
+        runner.is_of_earlier_boot = allocation is None and runner.has_rebooted()
+        if self._shutdown_monotonic_seconds is not None:
+            runner.note_shutdown(self._shutdown_monotonic_seconds)
         deps.meter.begin(job, stored_usage)
         self._nursery.start_soon(self._run_tender, runner, allocation)
 

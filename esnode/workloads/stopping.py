@@ -65,6 +65,7 @@ def stop_record(job: Job, order: StopRequest, now_unix_seconds: float) -> Ended 
         promised_by_unix_seconds=order.promised_by_unix_seconds,
         to_node=order.to_node,
         decision=order.decision,
+        shutdown_monotonic_seconds=job.stop.shutdown_monotonic_seconds if job.stop else None,
     )
 
 

@@ -3,21 +3,25 @@
 import shutil
 from contextlib import suppress
 from math import inf
+from statistics import fmean
 
 from cluster.rack.rebalancing import DEADBAND_WATTS_MIN
-from esnode.power._departure import Stop
 from esnode.workloads._model.job import Phase
 from simulations.life import operations
 from simulations.life._feed_operations import feed
-from simulations.life._lower_bound import is_exempt, saturate
+from simulations.life._job_operations import shut_down
+from simulations.life._lower_bound import is_exempt, learned_watts, saturate
 from simulations.life._operator_operations import forked
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import SPREAD_SECONDS, limit_watts, static_limit_watts, wall_watts
+from simulations.life.maintenance_operations import drain, undrain
 from simulations.life.operations import _JOBS, NODES, load, operation, rack_watts, wait
 from simulations.life.server import Server
 
 _SITE_WATTS = 450
+_KEPT_RATIO = 0.75
+_WAKE_SECONDS = 12
 _BLANK_SECONDS = 6
 """An agent without an identity has set its lowest limits after this long."""
 
@@ -40,8 +44,7 @@ def shutdown(life: Cluster, node: str) -> None:
     is_calm = life.now - life.expected.all_informed_seconds <= SPREAD_SECONDS + 1
     is_calm = is_calm and life.now - life.calm_since_seconds >= SPREAD_SECONDS
     is_checked = is_calm and not is_exempt(life, server.rack) and not server.hardware.defects.active
-    life.disturb()
-    server.stop(Stop.MACHINE)
+    shut_down(life, server)
     limits = [limit_watts(gpu) for gpu in server.hardware.gpus]
     server.power_off()
     if is_checked and config and peers:
@@ -72,6 +75,88 @@ def blackout(life: Cluster, node: str) -> None:
             operations.up(life, server.name)
     wait(life, 3)
     saturate(life, node)
+
+
+def _is_plain(life: Cluster, rack: str) -> bool:
+    """Whether only the rack's budget limits its GPUs, and all of them obey."""
+    has_defect = any(server.hardware.defects.active for server in life.rack(rack))
+    return not has_defect and not is_exempt(life, rack)
+
+
+@operation("restarts", 0.5, node=NODES)
+def miss_cut(life: Cluster, node: str) -> None:
+    """Cut the budget while a busy node's agent is down, and restart its peers, which compensate."""
+    rack = _peer(life, node).rack
+    servers = life.rack(rack)
+    peers = [server for server in servers if server.name != node]
+    if not all(server.agent for server in servers) or not _is_plain(life, rack):
+        raise Skip
+    for server in servers:
+        load(life, server.name, 1.0)
+    wait(life, 4)
+    operations.down(life, node, "kill")
+    operations.budget(life, peers[0].name, 0.4, 0, ADMIN, 0)
+    wait(life, 4)
+    for server in peers:
+        operations.restart(life, server.name, "kill")
+    wait(life, 7)
+    watts = wall_watts(limit_watts(gpu) for server in servers for gpu in server.hardware.gpus)
+    allowed = life.expected.budget(rack).caps_watts
+    for server in peers if watts > allowed else ():
+        lowest = max(MODEL.limit_min_watts, static_limit_watts(life, server, 0))
+        if life.is_current(server) and min(map(limit_watts, server.hardware.gpus)) > lowest:
+            life.fail(
+                "bound",
+                f"{rack} may draw {watts:.0f} W of {allowed:.0f} W, and {server.name} does not "
+                f"compensate for {node}",
+            )
+    operations.up(life, node)
+
+
+@operation("maintenance", 0.5, node=NODES)
+def wake(life: Cluster, node: str) -> None:
+    """Load a node that has idled in a busy rack. It must have most of an equal limit in seconds."""
+    server, rack = life.running(node), _peer(life, node).rack
+    if server.hardware.running or not _is_plain(life, rack):
+        raise Skip
+    for other in life.rack(rack):
+        load(life, other.name, float(other is not server))
+    wait(life, 12)
+    load(life, node, 1.0)
+    _check_fed(life, server, _WAKE_SECONDS, "the woken")
+
+
+def _check_fed(life: Cluster, server: Server, seconds: float, adjective: str) -> None:
+    """Wait until a busy server's GPUs have most of the mean limit of its rack."""
+    servers = life.rack(server.rack)
+
+    def is_fed() -> bool:
+        if not all(one.agent for one in servers) or not _is_plain(life, server.rack):
+            return True
+        mean_watts = fmean(limit_watts(gpu) for one in servers for gpu in one.hardware.gpus)
+        return all(
+            limit_watts(gpu) + learned_watts(server)
+            >= _KEPT_RATIO * min(mean_watts, server.hardware.original_watts(gpu))
+            for gpu in server.hardware.gpus
+        )
+
+    if not life.wait_for(is_fed, seconds=seconds):
+        life.fail("lower-bound", f"{adjective} {server.name} starves: {life.describe_limits()}")
+
+
+@operation("maintenance", 0.5, node=NODES)
+def drain_busy(life: Cluster, node: str) -> None:
+    """Drain a node whose work goes on, in a busy rack. It must keep most of an equal limit."""
+    server, rack = life.running(node), _peer(life, node).rack
+    config = life.config(rack)
+    if not config or node in life.expected.drained or not _is_plain(life, rack):
+        raise Skip
+    saturate(life, node)
+    drain(life, node)
+    wait(life, 6)
+    _check_fed(life, server, 30, "the drained")
+    with suppress(Skip):
+        undrain(life, node, node)
 
 
 @operation("blank-state", 3, node=NODES)

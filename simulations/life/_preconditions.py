@@ -138,20 +138,42 @@ def _site(life: Cluster, arguments: _Arguments) -> _Steps:
 def _job(life: Cluster, arguments: _Arguments) -> _Steps:
     """A job runs, on another node than the destination."""
     unused = [job for job in _JOBS if job not in life.expected.jobs]
-    if unused and not any(server.hardware.running for server in life.servers.values()):
+    if unused and not _hosts(life):
         job = arguments["job"] if arguments["job"] in unused else unused[0]
         yield f"load {arguments['node']} 0.0"
         yield f"submit {arguments['node']} {job} 0"
         yield "wait 3"
-    hosts = {
-        process.name: name
-        for name, server in life.servers.items()
-        for process in server.hardware.running
-    }
+    hosts = _hosts(life)
     if hosts and arguments["job"] not in hosts:
         arguments["job"] = min(hosts)
     if hosts and arguments.get("to") == hosts[arguments["job"]]:
         arguments["to"] = _other(life, arguments["to"])
+
+
+def _named_job(life: Cluster, arguments: _Arguments) -> _Steps:
+    """The job runs if it is new, and otherwise any job."""
+    if arguments["job"] not in life.expected.jobs:
+        busy = [name for name, one in life.servers.items() if one.hardware.background_ratio]
+        yield from (f"load {name} 0.0" for name in busy)
+        yield f"submit {arguments['node']} {arguments['job']} 0"
+        for _ in range(3):
+            if not _hosts(life).get(arguments["job"]):
+                yield "wait 3"
+    yield from _job(life, arguments)
+
+
+def _hosts(life: Cluster) -> dict[str, str]:
+    """Return the server of each running job."""
+    return {
+        process.name: name
+        for name, server in life.servers.items()
+        for process in server.hardware.running
+        if process.name in _JOBS
+    }
+
+
+def _budget_of(ratio: float) -> Callable[[Cluster, _Arguments], _Steps]:
+    return lambda life, arguments: iter((f"budget {arguments['node']} {ratio} 0 admin 8",))
 
 
 def _two_nodes(life: Cluster, arguments: _Arguments) -> _Steps:
@@ -200,6 +222,7 @@ _UNDER_A_BUDGET = (
     "remove-budget", "reset", "limit", "confirmed-limit", "mean-limit", "churn-limits",
     "static-load", "long-log", "set-floor", "saturate", "lose-ledger",
 )  # fmt: skip
+_ON_A_JOB = ("stop-job", "reboot", "outage", "step-clock", "finish-during", "contend")
 _UNDER_A_ROW = ("limit-row", "cut-row", "freeze-row", "lose-ledgers", "reset-row", "compare-views")
 _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     **dict.fromkeys(_UNDER_A_BUDGET, (_budget,)),
@@ -207,7 +230,11 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     **dict.fromkeys(("cancel-limit", "limit-report"), (_limit,)),
     **dict.fromkeys(("feed", "remove-fallback"), (_running, _fallback)),
     **dict.fromkeys(("lose-reader", "lose-pdu"), (_peers, _enforcing, _fallback)),
-    **dict.fromkeys(("finish", "stop-job", "migrate"), (_running, _job)),
+    **dict.fromkeys(("finish", "migrate"), (_running, _job)),
+    **dict.fromkeys(_ON_A_JOB, (_running, _named_job)),
+    "miss-cut": (_peers, _enforcing, _budget_of(0.7)),
+    "wake": (_peers, _enforcing, _budget_of(0.7)),
+    "drain-busy": (_peers, _enforcing, _budget_of(0.4)),
     "crash-migration": (_connected, _job),
     "fork": (_budget, _two_nodes, _connected),
     "fork-budget": (_peers, _budget, _connected),

@@ -123,7 +123,7 @@ def note_jobs_at_risk(life: Cluster, lost: Sequence[Server]) -> None:
         )
     }
     for name, job in life.expected.jobs.items():
-        job.is_excused = job.is_excused or name not in safe
+        job.is_excused = job.is_excused or name not in safe or job.is_pinned
 
 
 def check_recovery(life: Cluster, outcome: Outcome) -> None:

@@ -52,6 +52,12 @@ class Job:
     """A submitted job."""
 
     limit_watts: int | None
+    may_restart: bool = True
+    time_limit_seconds: float = inf
+    is_pinned: bool = False
+    """It runs only on the server that it was submitted to."""
+    has_finished: bool = False
+    is_stop_requested: bool = False
     ended_on: str = ""
     """The server on which it finished, or on which its user stopped it."""
     ended_seconds: float = inf

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from itertools import count
+from math import inf
 from pathlib import Path
 
 from cluster.base.structs import replace
@@ -20,6 +21,7 @@ from esnode.drivers.simulated.machine import (
 from esnode.drivers.simulated.parts import PARTS, canonical_spec
 from esnode.drivers.simulated.physics import advance
 from esnode.drivers.simulated.store import Plan, StoreFailed
+from esnode.runtime.clock import monotonic_seconds
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import CheckpointOutcome
@@ -28,7 +30,11 @@ from simulations.power._defects import Defects
 
 MODEL = PARTS["h100"]
 _CHECKPOINT_FOLDER = "ck"
-_SAVED = CheckpointOutcome(caused_exit=False, is_saved=True)
+_SAVE_SECONDS = 1.5
+_HEARTBEAT_SECONDS = 30
+"""A supervisor persists its job's run time this often."""
+_EXITS_AFTER_SAVING = ("d",)
+_EXITS_WITH_ZERO_ON_SIGTERM = ("a", "c", "once")
 _PIDS = count(5_000_000)
 """Above the kernel's highest PID, so that no real process can be signalled."""
 
@@ -46,8 +52,22 @@ class Process:
     checkpoint: Path | None = None
     """The file that the job saves on request, and resumes from."""
     saved_text: str = ""
+    saved_seconds: float = -inf
+    saving_until_seconds: float = inf
     end: str = ""
     """``exited``, ``stopped``, ``killed``, or ``lost`` with the machine's power."""
+    exit_signal: int | None = None
+    ended_seconds: float = inf
+    ended_monotonic_seconds: float | None = None
+    is_about_to_finish: bool = False
+    """It finishes its work just before the agent's signal arrives."""
+    has_finished: bool = False
+    has_exited_on_request: bool = False
+
+    def recorded_seconds(self, now_seconds: float) -> float:
+        """Return the run time that the supervisor knows."""
+        seconds = min(now_seconds, self.ended_seconds) - self.started_seconds
+        return seconds - seconds % _HEARTBEAT_SECONDS if self.end == "lost" else seconds
 
 
 class Hardware:
@@ -73,6 +93,10 @@ class Hardware:
         self.on_write: Callable[[], None] = lambda: None
         self.on_start: Callable[[Process], None] = lambda process: None
         self.on_save: Callable[[Process], None] = lambda process: None
+        self.on_stop: Callable[[Process], None] = lambda process: None
+        self.on_end: Callable[[Process], None] = lambda process: None
+        self._service_pids: dict[str, int] = {}
+        """By GPU: a process that esnode did not start."""
         self._earlier_joules = 0.0
 
     @property
@@ -94,6 +118,7 @@ class Hardware:
     @property
     def running(self) -> list[Process]:
         """The processes that have not ended."""
+        self.finish_saves()
         return [process for process in self.processes.values() if not process.end]
 
     def original_watts(self, gpu: Gpu) -> int:
@@ -107,6 +132,7 @@ class Hardware:
     def update_loads(self) -> None:
         """Load each GPU with its job, or else with the background work."""
         pids = {uuid: process.pid for process in self.running for uuid in process.gpus}
+        pids = self._service_pids | pids
         for gpu in self.gpus:
             load = Load(ratio=self.background_ratio, memory_bytes=0)
             if gpu.uuid in pids:
@@ -115,7 +141,43 @@ class Hardware:
 
     def end(self, process: Process, how: str) -> None:
         """End a process, unless it has ended."""
-        process.end = process.end or how
+        if not process.end:
+            process.end, process.ended_seconds = how, self.now()
+            process.ended_monotonic_seconds = monotonic_seconds()
+            self.on_end(process)
+        self.update_loads()
+
+    def finish(self, process: Process) -> None:
+        """Let a process finish its work, and exit with 0."""
+        process.has_finished = True
+        self.end(process, "exited")
+
+    def terminate(self, process: Process, how: str) -> None:
+        """Send SIGTERM to a running process, whose supervisor records the end as `how`."""
+        process.exit_signal = None if process.name in _EXITS_WITH_ZERO_ON_SIGTERM else 15
+        self.end(process, how)
+
+    def terminate_jobs(self, *, are_supervisors_told: bool) -> None:
+        """Send SIGTERM to all jobs, as a shutdown does."""
+        for process in self.running:
+            self.terminate(process, "stopped" if are_supervisors_told else "exited")
+
+    def finish_saves(self) -> None:
+        """Write the checkpoints that are due."""
+        for process in self.processes.values():
+            if process.end or not process.checkpoint or self.now() < process.saving_until_seconds:
+                continue
+            process.saving_until_seconds, process.saved_seconds = inf, self.now()
+            process.saved_text = f"saved by {process.pid} at {self.now()}"
+            process.checkpoint.write_text(process.saved_text)
+            self.on_save(process)
+            if process.name in _EXITS_AFTER_SAVING:
+                process.has_exited_on_request = True
+                self.end(process, "exited")
+
+    def open_by_service(self, gpus: tuple[str, ...]) -> None:
+        """Let a service use these GPUs, and no others."""
+        self._service_pids = {uuid: next(_PIDS) for uuid in gpus}
         self.update_loads()
 
     def reset(self, *, counts_energy: bool = True) -> None:
@@ -124,7 +186,7 @@ class Hardware:
             self._earlier_joules = self.joules
         self.background_ratio = 0.0
         for process in self.running:
-            process.end = "lost"
+            self.end(process, "lost")
         self.apply(Rebooted(host_boot_id=read_host_boot_id(), is_host_reboot=False))
         if self.site_watts:
             first, *others = self.gpus
@@ -185,35 +247,51 @@ class HardwareAccess:
 
     def look(self, job: Job) -> AttemptStatus:
         """Return what the job's supervisor has recorded."""
+        self._hardware.finish_saves()
         process = self._hardware.processes.get(job.id)
         if process is None or (process.epoch, process.attempt) != (job.epoch, job.attempt):
             return AttemptStatus(
                 is_supervised=False, is_running=False, is_ended=False, may_have_run=False
             )
         end = "" if process.end == "lost" else process.end
+        outcome = CheckpointOutcome(caused_exit=process.has_exited_on_request, is_saved=True)
         return AttemptStatus(
             is_supervised=not process.end,
             is_running=not process.end,
             is_ended=bool(end),
             main_pid=process.pid,
             pids=() if process.end else (process.pid,),
-            exit_code=0 if end == "exited" else None,
-            exit_signal={"stopped": 15, "killed": 9}.get(end),
+            exit_code=0 if end and process.exit_signal is None else None,
+            exit_signal=process.exit_signal,
             end=end,
-            checkpoint=_SAVED if end and process.saved_text else None,
+            checkpoint=outcome if end and process.saved_text else None,
+            run_seconds=process.recorded_seconds(self._hardware.now()),
+            exited_monotonic_seconds=process.ended_monotonic_seconds,
         )
 
-    def _end(self, job_id: JobId, how: str) -> None:
-        if not self.is_killed and job_id in self._hardware.processes:
-            self._hardware.end(self._hardware.processes[job_id], how)
+    def _reachable(self, job_id: JobId) -> Process | None:
+        """Return the job's process, if a signal of this agent would reach it."""
+        self._hardware.finish_saves()
+        process = self._hardware.processes.get(job_id)
+        return None if self.is_killed or process is None or process.end else process
+
+    def _kill(self, job_id: JobId) -> None:
+        if process := self._reachable(job_id):
+            process.exit_signal = 9
+            self._hardware.end(process, "killed")
 
     def stop(self, job: Job) -> None:
         """Stop the job, which obeys at once."""
-        self._end(job.id, "stopped")
+        process = self._reachable(job.id)
+        if process and process.is_about_to_finish:
+            self._hardware.finish(process)
+        elif process:
+            self._hardware.on_stop(process)
+            self._hardware.terminate(process, "stopped")
 
     def kill(self, job: Job) -> None:
         """Kill the job."""
-        self._end(job.id, "killed")
+        self._kill(job.id)
 
     def why_not_dead(self, job: Job) -> str:
         """Name the job's process, if it runs."""
@@ -228,7 +306,7 @@ class HardwareAccess:
             if not process.end and owned.get(job_id) != process.epoch
         ]
         for job_id in stale:
-            self._end(job_id, "killed")
+            self._kill(job_id)
         return tuple(f"killed {job_id}" for job_id in stale)
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
@@ -244,16 +322,15 @@ class HardwareAccess:
         return "jobs are simulated"
 
     def checkpoint(self, job: Job, *, keep_running: bool = False) -> None:
-        """Let a checkpointing job save at once."""
-        process = self._hardware.processes.get(job.id)
-        if process and process.checkpoint and not (process.end or self.is_killed):
-            process.saved_text = f"saved by {process.pid}"
-            process.checkpoint.write_text(process.saved_text)
-            self._hardware.on_save(process)
+        """Let a checkpointing job begin to save, unless it is saving."""
+        process = self._reachable(job.id)
+        if process and process.checkpoint and process.saving_until_seconds == inf:
+            process.saving_until_seconds = self._hardware.now() + _SAVE_SECONDS
 
     def is_saved(self, job: Job) -> bool:
-        """Return True."""
-        return True
+        """Return whether no save is in progress."""
+        process = self._reachable(job.id)
+        return process is None or process.saving_until_seconds == inf
 
     def saved_at_unix_seconds(self, job: Job) -> float | None:
         """Return None."""

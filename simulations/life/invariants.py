@@ -12,6 +12,7 @@ from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.power.view import rack_power_of
 from simulations.life._intent import IntentCheck
+from simulations.life._job_checks import JobChecks
 from simulations.life.cluster import Cluster
 from simulations.life.expectations import Limit
 from simulations.life.hardware import MODEL, Process
@@ -61,6 +62,7 @@ class Invariants:
         self._enforced_seconds: dict[str, float] = {}
         self._over_since: dict[str, float] = {}
         self._governed_since: dict[str, tuple[object, float]] = {}
+        self._job_checks = JobChecks(cluster)
         cluster.on_join = self._watch
         cluster.loop.start(self._run)
         IntentCheck(cluster, self._capped_watts)
@@ -77,6 +79,7 @@ class Invariants:
         server.hardware.on_write = partial(self._check_write, server)
         server.hardware.on_start = partial(self._check_start, server)
         server.hardware.on_save = self._note_checkpoint
+        self._job_checks.watch(server)
 
     def _note_checkpoint(self, process: Process) -> None:
         self._checkpoints[process.name] = process.saved_text
@@ -310,6 +313,7 @@ class Invariants:
             if any(one.name == process.name for one in other.hardware.running):
                 cluster.fail("one-copy", f"{process.name} runs on {other.name} and {server.name}")
         self._check_checkpoint(server, process)
+        self._job_checks.check_start(server, process)
         if not job.ended_on:
             return
         informed = min(map(self._expected.informed, (*cluster.servers, job.ended_on)))

@@ -21,6 +21,7 @@ class Loop:
     def __init__(self) -> None:
         self._clock = trio.testing.MockClock(autojump_threshold=0)
         self._ready: deque[Callable[[], object]] = deque()
+        self.skipped_seconds = 0.0
         self._nurseries: list[trio.Nursery] = []
         trio.lowlevel.start_guest_run(
             self._main,
@@ -40,6 +41,11 @@ class Loop:
     def now(self) -> float:
         """Return the seconds since the loop began."""
         return self._clock.current_time()
+
+    def skip(self, seconds: float) -> None:
+        """Move every clock forward at once. No agent may be running."""
+        self._clock.jump(seconds)
+        self.skipped_seconds += seconds
 
     def start(self, task: Callable[[], Awaitable[object]]) -> None:
         """Start a background task. Its exception leaves through the current `call`."""

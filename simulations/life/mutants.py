@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from types import SimpleNamespace
 from typing import Any
 
 import trio
@@ -10,6 +11,7 @@ import trio.lowlevel
 from cluster.base.structs import replace
 from cluster.rack.migration.source import MigrationSource
 from esnode.power._mode import NOT_SET
+from esnode.workloads._model.records import Result
 from simulations.life.sandbox import _do_nothing, patch
 
 
@@ -149,6 +151,54 @@ def _keep_shares_at_shutdown() -> None:
     )
 
 
+def _take_throttled_draw_for_demand() -> None:
+    _wrap(
+        "esnode.power.measure.demand._hold:DemandHold.observe",
+        lambda observe, *given, **named: observe(*given, **named | {"is_throttled": False}),
+    )
+
+
+def _store_budget_as_confirmation() -> None:
+    def update(original: Callable[..., bool], store: object, configs: Any, rows: Any) -> bool:
+        signed = {config.domain_id: config for config in configs}
+        claimed = {
+            key: SimpleNamespace(row=SimpleNamespace(version=signed[key[0]].version))
+            for key in rows
+            if key[0] in signed
+        }
+        return original(store, signed.values(), claimed)
+
+    _wrap("esnode.power.rack._confirmations:ConfirmationStore.update", update)
+
+
+def _vacate_busy_node() -> None:
+    is_vacant = patch(
+        "esnode.power._departure:Departure.is_vacant",
+        property(lambda one: one._is_drained if one.stop is None else is_vacant.fget(one)),
+    )
+
+
+def _ignore_success_during_stop() -> None:
+    def result(original: Callable[..., Result], job: Any, end: Any) -> Result:
+        return original(job, replace(end, is_own=False) if job.stop else end)
+
+    _wrap("esnode.workloads._model.outcome:_result", result)
+
+
+def _stop_without_saving() -> None:
+    async def saved(*_: object, **__: object) -> bool:
+        return True
+
+    patch("esnode.workloads._process.runner:JobRunner._saved", saved)
+
+
+def _count_wall_time() -> None:
+    patch(
+        "esnode.workloads._model.state:_used_seconds",
+        lambda job, record: job.run_seconds(record.at_unix_seconds),
+    )
+
+
 def _returning(target: str, value: object) -> Callable[[], object]:
     return lambda: patch(target, lambda *_, **__: value)
 
@@ -253,5 +303,41 @@ MUTANTS: Mapping[str, Mutant] = {
     "usage-loss-forgotten": Mutant(
         summary="the report is complete after the usage file was damaged",
         inject=_returning("esnode.accounting.recorder:UsageRecorder._note_loss", None),
+    ),
+    "throttled-draw-is-demand": Mutant(
+        summary="a throttled GPU's demand is its draw", inject=_take_throttled_draw_for_demand
+    ),
+    "budget-counts-as-confirmed": Mutant(
+        summary="the signed budget is stored as each member's confirmation",
+        inject=_store_budget_as_confirmation,
+    ),
+    "busy-node-is-vacant": Mutant(
+        summary="a drained node gives up its watts although it is busy", inject=_vacate_busy_node
+    ),
+    "every-job-restarts": Mutant(
+        summary="every interrupted job starts again",
+        inject=_returning("esnode.workloads._model.outcome:may_restart_after_interruption", True),
+    ),
+    "stop-hides-success": Mutant(
+        summary="a job that succeeds during a stop or migration is not recorded as succeeded",
+        inject=_ignore_success_during_stop,
+    ),
+    "stop-without-saving": Mutant(
+        summary="a job is not asked to save before a stop", inject=_stop_without_saving
+    ),
+    "shutdown-ignores-jobs": Mutant(
+        summary="a shutdown neither saves nor requeues the jobs",
+        inject=lambda: patch("esnode.workloads.manager:WorkloadManager.shut_down", _do_nothing),
+    ),
+    "shutdown-starts-jobs": Mutant(
+        summary="a queued job starts during a shutdown",
+        inject=_returning("esnode.workloads.manager:WorkloadManager.stop_starting", None),
+    ),
+    "outage-counts-as-run-time": Mutant(
+        summary="an outage uses up a job's time limit", inject=_count_wall_time
+    ),
+    "reboot-unnoticed": Mutant(
+        summary="a process of a later boot holds a job back",
+        inject=_returning("esnode.workloads._process.runner:JobRunner.has_rebooted", False),
     ),
 }

@@ -19,7 +19,9 @@ from simulations.life.server import Server
 
 _Function = TypeVar("_Function", bound=Callable[..., None])
 NODES = ("n1", "n2", "n3", SPARE)
-_JOBS = ("a", "b", "c", "d")
+_JOBS = ("a", "b", "c", "d", "once", "timed")
+_SAVING_JOBS = ("c", "d", "timed")
+_TIME_LIMITS_SECONDS = {"a": 7200, "c": 7200, "timed": 15}
 _KEYS = (ADMIN, "ops", "ops")
 _FLOOR_WATTS_PER_GPU = 560
 _HEAL_SECONDS = 6.0
@@ -405,13 +407,18 @@ def explain(life: Cluster, node: str) -> None:
 
 @operation("jobs", 5, node=NODES, job=_JOBS, watts=(0, 350, 600))
 def submit(life: Cluster, node: str, job: str, watts: int) -> None:
-    """Submit a job on one GPU, perhaps with its own limit. Jobs c and d save checkpoints."""
+    """Submit a job, perhaps with its own limit. c, d and timed save; once never restarts."""
     server = life.running(node)
     if job in life.expected.jobs:
         raise Skip
-    life.expected.jobs[job] = expected = Job(limit_watts=watts or None)
-    options = f"--name {job} --gpus 1 --preemptible" + (f" --power-limit {watts}W" if watts else "")
-    if job in ("c", "d"):
+    life.expected.jobs[job] = expected = Job(limit_watts=watts or None, may_restart=job != "once")
+    options = f"--name {job} --gpus 1" + (f" --power-limit {watts}W" if watts else "")
+    if expected.may_restart:
+        options += " --preemptible"
+    if job in _TIME_LIMITS_SECONDS:
+        expected.time_limit_seconds = _TIME_LIMITS_SECONDS[job]
+        options += f" --time {_TIME_LIMITS_SECONDS[job]}s"
+    if job in _SAVING_JOBS:
         options += f" --checkpoint {_CHECKPOINT_FOLDER}"
     expected.is_excused = life.run(server, f"job submit {options} -- true").exit_code != 0
 
@@ -420,9 +427,7 @@ def submit(life: Cluster, node: str, job: str, watts: int) -> None:
 def finish(life: Cluster, job: str) -> None:
     """Let a running job succeed."""
     server, process = life.process(job)
-    server.hardware.end(process, "exited")
-    expected = life.expected.jobs[job]
-    expected.ended_on, expected.ended_seconds = server.name, life.now
+    server.hardware.finish(process)
 
 
 @operation("jobs", 2, job=_JOBS, via=NODES)
@@ -430,7 +435,9 @@ def stop_job(life: Cluster, job: str, via: str) -> None:
     """Stop a running job."""
     server, _ = life.process(job)
     expected = life.expected.jobs[job]
-    if life.run(life.running(via), f"job stop {job}").exit_code == 0:
+    terminal = life.running(via)
+    expected.is_stop_requested = True
+    if life.run(terminal, f"job stop {job}").exit_code == 0:
         expected.ended_on, expected.ended_seconds = server.name, life.now
     else:
         expected.is_excused = True  # the request may still take effect

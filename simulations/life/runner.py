@@ -25,6 +25,7 @@ from simulations.life.mutants import MUTANTS
 from simulations.life.operations import OPERATIONS
 from simulations.life.steps import (
     Step,
+    _drill_steps,
     _due_steps,
     _opening_steps,
     arguments_of,
@@ -34,8 +35,8 @@ from simulations.life.steps import (
 
 _MEMORY_FOLDER = "/dev/shm"
 _CPU_SECONDS_PER_SECOND = 1.0
-"""A life that needs this much CPU time for each of its seconds, and its ending, hangs."""
-_ENDING_SECONDS = 120
+"""A life that needs this much CPU time for each of its seconds, its drill and its ending, hangs."""
+_ENDING_SECONDS = 180
 _SHRINK_RUNS_MAX = 60
 _PRELOADED = (
     "esnode.cli.cluster", "esnode.cli.job", "esnode.cli.policy", "esnode.cli.power",
@@ -172,11 +173,17 @@ def _live(plan: Plan, folder: Path) -> Result:
             cause = cause.exceptions[0]
         text = describe_exception(cause if isinstance(cause, Exception) else error)
         result = replace(result, invariant="no-error", violation=f"no-error: {text}")
-    return replace(result, steps=tuple(applied), skipped=tuple(skipped), virtual_seconds=life.now)
+    seconds = _lived_seconds(life)
+    return replace(result, steps=tuple(applied), skipped=tuple(skipped), virtual_seconds=seconds)
+
+
+def _lived_seconds(life: Cluster) -> float:
+    """Return the virtual time without the outages."""
+    return life.now - life.loop.skipped_seconds
 
 
 def _draw_life(life: Cluster, plan: Plan, apply: Callable[[Step], bool]) -> None:
-    """Apply the seed's opening, then random operations with those that are due in between."""
+    """Apply the seed's opening and drill, then random operations and those that are due."""
     pauses = draw_pauses(plan.seed)
 
     def attempt(step: Step, *, repairs: bool = False) -> bool:
@@ -189,13 +196,18 @@ def _draw_life(life: Cluster, plan: Plan, apply: Callable[[Step], bool]) -> None
 
     for step in _opening_steps(plan.seed):
         attempt(step)
+    drill_seconds = -_lived_seconds(life)
+    for step in _drill_steps(plan.seed):
+        for needed in with_preconditions(life, step, repairs=True):
+            apply(needed)
+    drill_seconds += _lived_seconds(life)
     due = _due_steps(plan.seed)
     for step in draw_steps(plan.seed, plan.feature):
-        if life.now < plan.seconds:
+        if _lived_seconds(life) - drill_seconds < plan.seconds:
             attempt(step)
         elif not due:
             break
-        if due and life.now >= plan.seconds / 2:
+        if due and _lived_seconds(life) - drill_seconds >= plan.seconds / 2:
             overdue = due.pop()
             if not attempt(overdue):
                 attempt(overdue, repairs=True)

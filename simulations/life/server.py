@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cached_property
+from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,7 @@ from esnode.config import load
 from esnode.daemon.node import FIRST_TICK_SECONDS, Node
 from esnode.power._departure import Stop
 from esnode.readings.snapshot import Snapshot
-from esnode.runtime.clock import monotonic_seconds
+from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.telemetry.scheduler import CollectorScheduler
 from esnode.telemetry.worker import InlineWorkerPool
 from simulations.life.hardware import Hardware, HardwareAccess
@@ -63,6 +64,7 @@ class Agent(Node):
         )
         super().__init__(loaded, reload=lambda: loaded, environment={}, collection=collection)
         self.access.folder_of = self.work.folder_of
+        self.work.deps.unix_clock = lambda: unix_seconds() + server.job_clock_offset_seconds
         if server.meter_tables:
             self._meters.configure(server.meter_tables)
         if server.old_version:
@@ -107,6 +109,9 @@ class Server:
     version_seconds: float = 0.0
     booted_seconds: float = 0.0
     started_seconds: float = 0.0
+    shutdown_seconds: float = inf
+    """When the agent was told that the machine stops."""
+    job_clock_offset_seconds: float = 0.0
     recorded_joules: float = 0.0
     """The hardware's energy when the agent last had to persist its usage."""
     unrecorded_joules: float = 0.0
@@ -158,6 +163,12 @@ class Server:
             "sysfs_path": empty,
         }
 
+    def power_on(self) -> None:
+        """Boot the server, unless it runs."""
+        if not self.is_powered:
+            self.hardware.reset(counts_energy=False)
+            self.is_powered, self.booted_seconds = True, self.loop.now()
+
     def start(self) -> None:
         """Start the agent, and return once it serves."""
         started, self._exited = trio.Event(), trio.Event()
@@ -169,20 +180,31 @@ class Server:
                 started.set()
             self._exited.set()
 
-        if not self.is_powered:
-            self.hardware.reset(counts_energy=False)
-            self.is_powered, self.booted_seconds = True, self.loop.now()
-        self.started_seconds = self.loop.now()
+        self.power_on()
+        self.started_seconds, self.shutdown_seconds = self.loop.now(), inf
         if not self._has_recorded:
             self.unrecorded_joules = self.recorded_joules = self.hardware.joules
         self.loop.start(run)
         self.loop.call(started.wait)
 
+    @property
+    def has_exited(self) -> bool:
+        """Whether the last agent's process has ended."""
+        return self._exited.is_set()
+
+    def signal(self, stop: Stop) -> None:
+        """Send SIGTERM or SIGUSR1 to the agent, and do not wait."""
+        if self.agent is None or self.has_exited:
+            return
+        if stop is Stop.MACHINE:
+            self.shutdown_seconds = min(self.shutdown_seconds, self.loop.now())
+        self.agent.tasks.start_soon(self.agent.terminate, stop)
+
     def stop(self, stop: Stop = Stop.AGENT) -> None:
         """Stop the agent as SIGTERM does."""
         agent = self.agent
         if agent is not None:
-            agent.tasks.start_soon(agent.terminate, stop)
+            self.signal(stop)
             self.loop.call(self._exited.wait)
             self.agent = None
             if demand := agent.insights.demand:
@@ -202,6 +224,7 @@ class Server:
         if agent is None:
             return
         self._note_recording()
+        killed_seconds = self.loop.now()
         disk = self.folder.with_suffix(".killed")
         shutil.copytree(self.folder, disk, symlinks=True)
         agent.access.is_killed = True
@@ -210,6 +233,9 @@ class Server:
         self.loop.call(self._exited.wait)
         shutil.rmtree(self.folder)
         disk.rename(self.folder)
+        for process in self.hardware.processes.values():  # a job's own writes are not undone
+            if process.checkpoint and process.saved_seconds >= killed_seconds:
+                process.checkpoint.write_text(process.saved_text)
 
     def power_off(self) -> None:
         """Cut the power."""

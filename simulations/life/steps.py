@@ -8,6 +8,7 @@ from simulations.life import (  # noqa: F401  # they register
     _defect_operations,
     _feed_operations,
     _incidents,
+    _job_operations,
     _operator_operations,
     _rack_meter_operations,
     _wiring_operations,
@@ -43,6 +44,25 @@ _OPENING_TURNS = (
     "lose-pdu", "crash-migration", "shutdown", "",
 )  # fmt: skip
 """Seeds take turns to begin with these, because earlier faults would hide what they check."""
+_DRILL_TURNS = (
+    "budget n1 0.4 0 admin 0; contend c waiting; reboot c offline; reboot c *",
+    "outage c *; stop-job c *; wake *",
+    "finish-during b *; reboot once *; contend d urgent",
+    "drain-busy *; step-clock timed *; reboot timed *",
+    "miss-cut *; finish-during a stop; outage once *",
+)
+"""Seeds take turns to go on with these, in a repaired cluster. The seed chooses each `*`."""
+
+
+def _drill_steps(seed: int) -> list[Step]:
+    """Return what follows the opening."""
+    rng = random.Random(f"{seed}/drill")
+    steps = []
+    for text in _DRILL_TURNS[seed % len(_DRILL_TURNS)].split(";"):
+        name, *words = text.split()
+        pairs = zip(words, _draw_step(name, rng)[1:], strict=True)
+        steps.append((name, *(drawn if word == "*" else word for word, drawn in pairs)))
+    return steps
 
 
 def _due_steps(seed: int) -> list[Step]:

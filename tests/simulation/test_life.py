@@ -21,6 +21,7 @@ from tests.support.harness.slow_cases import slow_cases
 TWO_NODES, TWO_RACKS, SITE_LIMIT, OBSERVERS = 42, 24, 7, 62
 BUDGET = "budget n1 0.4 0 admin 8"
 SITE = "apply-site n1 together 0.6 0.7 15"
+SAVING_JOB = "submit n1 c 0; wait 3"
 
 FAULTS = {
     "lost-feed-unnoticed": (
@@ -107,6 +108,20 @@ FAULTS = {
         "load n1 1.0; wait 30; restart n1 stop; wait 3; damage-usage n1; wait 3",
         "true-report",
     ),
+    "throttled-draw-is-demand": (TWO_NODES, "budget n1 0.7 0 admin 8; wake n1", "lower-bound"),
+    "budget-counts-as-confirmed": (TWO_NODES, "budget n1 0.7 0 admin 8; miss-cut n2", "bound"),
+    "busy-node-is-vacant": (TWO_NODES, f"{BUDGET}; drain-busy n1", "lower-bound"),
+    "every-job-restarts": (TWO_NODES, "submit n1 once 0; wait 3; outage once 3", "ended-job"),
+    "stop-hides-success": (TWO_NODES, "submit n1 a 0; wait 3; finish-during a stop", "true-result"),
+    "stop-without-saving": (TWO_NODES, f"{SAVING_JOB}; stop-job c n1", "lost-work"),
+    "shutdown-ignores-jobs": (TWO_NODES, f"{SAVING_JOB}; reboot c systemd", "lost-work"),
+    "shutdown-starts-jobs": (
+        TWO_NODES,
+        f"{BUDGET}; {SAVING_JOB}; wait 3; contend c waiting; reboot c offline",
+        "shutdown",
+    ),
+    "outage-counts-as-run-time": (TWO_NODES, f"{SAVING_JOB}; outage c 3", "time-limit"),
+    "reboot-unnoticed": (TWO_NODES, f"{SAVING_JOB}; outage c 3", "lost-job"),
 }
 
 OPENING_FAULTS = {
@@ -127,6 +142,11 @@ SLOW_FAULTS = [
     "cap-ignores-row-limit",
     "apply-undoes-cuts",
     "apply-raises-early",
+    "throttled-draw-is-demand",
+    "budget-counts-as-confirmed",
+    "busy-node-is-vacant",
+    "stop-without-saving",
+    "reboot-unnoticed",
 ]
 MUTANT_CASES = [*(name for name in FAULTS if name not in SLOW_FAULTS), *slow_cases(SLOW_FAULTS)]
 

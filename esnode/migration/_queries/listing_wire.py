@@ -133,7 +133,7 @@ def listed(view: JobView) -> ListedJob:
         gpu_count=None if spec is None else spec.gpu_count,
         submitted_unix_seconds=_whole(job.first_submitted_unix_seconds),
         started_unix_seconds=_whole(job.started_unix_seconds),
-        ended_unix_seconds=_whole(job.ended_unix_seconds),
+        ended_unix_seconds=_whole(job.shown_end_unix_seconds),
         why=_text(reason, REASON_CHARACTERS_MAX),
         is_cancelled=job.is_cancelled,
         has_own_limit=bool(own_limit),

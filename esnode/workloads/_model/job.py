@@ -80,7 +80,9 @@ class Job:
     boot_id: str = ""
     started_unix_seconds: float | None = None
     ended_unix_seconds: float | None = None
-    """Also set when the job is requeued."""
+    """When the end was recorded. Also set when the job is requeued."""
+    exited_unix_seconds: float | None = None
+    """When the attempt that has ended was last seen running, perhaps long before that."""
     stop: StopRequested | None = None
     result: Result | None = None
     reason: str = ""
@@ -130,9 +132,15 @@ class Job:
         )
 
     def run_seconds(self, now_unix_seconds: float) -> float:
-        """Return the run time that counts towards `time_limit`, including the current attempt."""
+        """Return the run time by the wall clock, for an attempt whose run time was not measured."""
         started = self.started_unix_seconds if self.is_live else None
         return self.limit_used_seconds + (max(0.0, now_unix_seconds - started) if started else 0.0)
+
+    @property
+    def shown_end_unix_seconds(self) -> float | None:
+        """When the job ended or left the node; an outage does not delay that."""
+        has_exit = self.ended_unix_seconds is not None and self.phase is not Phase.GONE
+        return (has_exit and self.exited_unix_seconds) or self.ended_unix_seconds
 
     @property
     def first_submitted_unix_seconds(self) -> float | None:

@@ -7,10 +7,21 @@ from esnode.workloads._model.checkpoint_evidence import (
     describe_training,
 )
 from esnode.workloads._model.job import Job
-from esnode.workloads._model.records import AnyRecord, Ended, Result, Stopped, StopPurpose
+from esnode.workloads._model.records import (
+    AnyRecord,
+    Ended,
+    Result,
+    Stopped,
+    StopPurpose,
+    StopRequested,
+)
 
 MACHINE_RESTARTED = "the job's node rebooted"
+SHUT_DOWN = "the job's node shut down"
+BY_SHUTDOWN = "node shutdown"
+"""The requester of a stop that no user or controller has asked for. No user name has a space."""
 SUPERVISOR_GONE = "the job's supervisor was killed"
+_KILLED = (MACHINE_RESTARTED, SUPERVISOR_GONE)
 NOT_SAVED = "progress lost: the job wrote no checkpoint before it stopped"
 INCOMPLETE = "progress may be lost: the job failed or was killed while writing its checkpoint"
 FAILED_SAVES = (NOT_SAVED, INCOMPLETE)
@@ -58,15 +69,19 @@ class AttemptEnd:
     training: TrainingProgress | None = None
     warning: str = ""
     """Added to the reason of a job that has ended."""
+    run_seconds: float | None = None
+    exited_unix_seconds: float | None = None
+    exited_monotonic_seconds: float | None = None
 
 
 def is_requeued(job: Job, end: AttemptEnd) -> bool:
     """Whether the job may run again, here or on another node, without a user's request."""
-    return _result(job, end) is None
+    return _result(*_apart_from_shutdown(job, end)) is None
 
 
 def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) -> AnyRecord:
     """Build the journal record for an ended attempt."""
+    job, end = _apart_from_shutdown(job, end)
     result = _result(job, end)
     loss = _progress_lost(job, end, result)
     evidence = _evidence(job, end)
@@ -83,6 +98,9 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
             promised_by_unix_seconds=0.0 if job.stop is None else job.stop.promised_by_unix_seconds,
             energy_joules=end.energy_joules,
             tokens=end.tokens,
+            keeps_place=job.stop is None and end.has_run,
+            run_seconds=end.run_seconds if end.has_run else 0.0,
+            exited_unix_seconds=end.exited_unix_seconds,
         )
     return Ended(
         job=job.id,
@@ -98,7 +116,38 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
         exit_signal=end.exit_signal,
         energy_joules=end.energy_joules,
         tokens=end.tokens,
+        exited_unix_seconds=end.exited_unix_seconds,
     )
+
+
+def shutdown_record(job: Job, now_unix_seconds: float, monotonic_seconds: float) -> StopRequested:
+    """Return the stop of a live job at a shutdown. A stop in progress keeps its purpose."""
+    stop = job.stop or StopRequested(
+        job=job.id,
+        epoch=job.epoch,
+        at_unix_seconds=now_unix_seconds,
+        purpose=StopPurpose.REQUEUE if may_restart_after_interruption(job) else StopPurpose.END,
+        by=BY_SHUTDOWN,
+        reason=SHUT_DOWN,
+    )
+    if stop.shutdown_monotonic_seconds is not None:
+        return stop
+    return replace(stop, shutdown_monotonic_seconds=monotonic_seconds)
+
+
+def _apart_from_shutdown(job: Job, end: AttemptEnd) -> tuple[Job, AttemptEnd]:
+    """A shutdown interrupts the attempts that outlast its start, and changes no earlier exit."""
+    stop = job.stop
+    if stop is None or stop.shutdown_monotonic_seconds is None:
+        return job, end
+    exited = end.exited_monotonic_seconds
+    is_earlier = end.is_own and exited is not None and exited <= stop.shutdown_monotonic_seconds
+    if not (is_earlier or end.is_refused):
+        end = replace(end, is_own=False)
+    if stop.by != BY_SHUTDOWN:
+        return job, end
+    keeps_reason = end.is_own or end.is_time_up or end.is_fenced or end.reason in _KILLED
+    return replace(job, stop=None), end if keeps_reason else replace(end, reason=SHUT_DOWN)
 
 
 def _result(job: Job, end: AttemptEnd) -> Result | None:
@@ -130,7 +179,7 @@ def retry_in_seconds(job: Job, now_unix_seconds: float) -> float:
 def may_restart_after_interruption(job: Job) -> bool:
     """Return whether an interrupted job is restarted."""
     assert job.spec is not None
-    return job.spec.may_run_again or job.spec.restart_policy != "never"
+    return job.spec.may_move or job.spec.restart_policy != "never"
 
 
 def _why_over(job: Job, end: AttemptEnd) -> str:
@@ -157,7 +206,7 @@ def _progress_lost(job: Job, end: AttemptEnd, result: Result | None) -> str:
         restarts = result is None and job.spec.adapter != "engine"
         return "progress lost: the job has no checkpoint and starts over" if restarts else ""
     if outcome is None:
-        was_killed = job.stop is None or end.reason in (MACHINE_RESTARTED, SUPERVISOR_GONE)
+        was_killed = job.stop is None or end.reason in _KILLED
         return "progress lost: all work since the last checkpoint" if was_killed else ""
     if outcome.is_saved:
         return ""

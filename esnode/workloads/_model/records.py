@@ -117,6 +117,8 @@ class StopRequested(Record):
     """The migration's destination."""
     decision: str = ""
     """The id of the migration decision or replacement job."""
+    shutdown_monotonic_seconds: float | None = None
+    """When the node began to shut down. No later exit is the job's own."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,6 +134,12 @@ class Stopped(Record):
     tokens: float | None = None
     progress_lost: str = ""
     checkpoint: CheckpointEvidence | None = None
+    keeps_place: bool = False
+    """The job was interrupted, so it does not go to the back of the queue."""
+    run_seconds: float | None = None
+    """How long the attempt was seen running; None in records before 0.7.0."""
+    exited_unix_seconds: float | None = None
+    """When the attempt was last seen running."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -151,6 +159,8 @@ class Ended(Record):
     is_start_refused: bool = False
     """The reason names a command or path that could not be started."""
     checkpoint: CheckpointEvidence | None = None
+    exited_unix_seconds: float | None = None
+    """When the attempt was last seen running."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

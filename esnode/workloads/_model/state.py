@@ -158,7 +158,9 @@ def _after(job: Job | None, record: AnyRecord) -> Job | None:
             )
         case Stopped() | Ended():
             job = replace(
-                _apply_lifecycle(job, record), checkpoint=record.checkpoint or job.checkpoint
+                _apply_lifecycle(job, record),
+                checkpoint=record.checkpoint or job.checkpoint,
+                exited_unix_seconds=record.exited_unix_seconds,
             )
             return _with_loss(job, record.progress_lost, record.at_unix_seconds)
         case _:
@@ -200,9 +202,11 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
                 stop=None,
                 reason=record.reason,
                 ended_unix_seconds=record.at_unix_seconds,
-                requeued_unix_seconds=record.at_unix_seconds,
+                requeued_unix_seconds=(
+                    job.requeued_unix_seconds if record.keeps_place else record.at_unix_seconds
+                ),
                 requeues_count=job.requeues_count + 1,
-                limit_used_seconds=job.run_seconds(record.at_unix_seconds),
+                limit_used_seconds=_used_seconds(job, record),
                 not_before_unix_seconds=record.not_before_unix_seconds,
                 promised_by_unix_seconds=record.promised_by_unix_seconds,
                 energy_joules=_added(job.energy_joules, record.energy_joules),
@@ -224,6 +228,12 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
                 energy_joules=_added(job.energy_joules, record.energy_joules),
                 tokens=_added(job.tokens, record.tokens),
             )
+
+
+def _used_seconds(job: Job, record: Stopped) -> float:
+    if record.run_seconds is None:
+        return job.run_seconds(record.at_unix_seconds)
+    return job.limit_used_seconds + record.run_seconds
 
 
 def _cancellation(record: Ended) -> StopRequested:

@@ -29,6 +29,7 @@ from esnode.workloads._placement.machine import (
     resource_request_of,
     runtime_ids_of,
 )
+from esnode.workloads._placement.other_gpus import other_gpu_minors
 from esnode.workloads._placement.preemption import (
     preemption_request_of,
     why_not_preempted,
@@ -328,6 +329,7 @@ class LocalScheduler:
             cpus=cpus_of(nodes, snapshot),
             boot_id=self.boot_id(),
             runtime_ids=runtime_ids_of(placed.gpus, snapshot),
+            other_gpu_minors=other_gpu_minors(placed.gpus, snapshot),
         )
         return ScheduledStart(job=JobId(placed.job), given=allocation)
 

@@ -35,6 +35,8 @@ class JobAllocation:
     boot_id: str
     runtime_ids: tuple[tuple[str, str], ...] = ()
     """(vendor, name in that vendor's runtime) of the GPUs; see `gpu_environment`."""
+    other_gpu_minors: tuple[int, ...] = ()
+    """The minor numbers of the node's other NVIDIA GPUs; empty unless all are known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +76,12 @@ class AttemptStatus:
     """The hook is active, or a process handles the checkpoint signal; None if not examined."""
     save_failure: str = ""
     """Why the last checkpoint request has failed, as `is_saved` found."""
+    run_seconds: float | None = None
+    """How long the attempt has been seen running. Suspends, clock steps and outages add nothing."""
+    exited_unix_seconds: float | None = None
+    """When the attempt was last seen running; None while it runs."""
+    exited_monotonic_seconds: float | None = None
+    """The same, on the monotonic clock of the attempt's boot."""
 
     @property
     def refusal(self) -> str:

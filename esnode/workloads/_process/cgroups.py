@@ -13,7 +13,7 @@ from cluster.base.structs import dataclass
 
 ROOT = Path("/sys/fs/cgroup")
 PARENT = "esnode-jobs"
-V1_CONTROLLERS = ("freezer", "cpu", "cpuacct", "memory")
+V1_CONTROLLERS = ("freezer", "cpu", "cpuacct", "memory", "devices")
 V2_CONTROLLERS = ("cpu", "memory")
 _SUBGROUP = "agent"
 _NO_MEMORY_CONTROLLER = "the kernel's memory controller is not available to the agent"
@@ -42,6 +42,8 @@ class Cgroups:
     reason: str = ""
     """Why cgroups are unavailable or limited."""
     why_no_memory_limit: str = ""
+    earlier_parents: tuple[Path, ...] = ()
+    """Where an agent before 0.7.0 put the jobs that may still run."""
 
     def make(self, name: str, *, memory_bytes: int = 0, cpu_count: int = 0) -> tuple[str, ...]:
         """Create a job's cgroups, skipping limits without a controller. Raises `OSError`."""
@@ -52,7 +54,9 @@ class Cgroups:
             paths.append(str(path))
             if memory_bytes:
                 _try_write(path / "memory.max", str(memory_bytes))
+                _try_write(path / "memory.swap.max", "0")
                 _try_write(path / "memory.limit_in_bytes", str(memory_bytes))
+                _try_write(path / "memory.memsw.limit_in_bytes", str(memory_bytes))
             if cpu_count:
                 _try_write(path / "cpu.weight", str(min(10_000, 100 * cpu_count)))
                 _try_write(path / "cpu.shares", str(_SHARES_PER_CPU * cpu_count))
@@ -60,12 +64,13 @@ class Cgroups:
 
     def paths_of(self, name: str) -> tuple[Path, ...]:
         """Return the job's existing cgroups."""
-        return tuple(path for parent in self.parents if (path := parent / name).is_dir())
+        parents = (*self.parents, *self.earlier_parents)
+        return tuple(path for parent in parents if (path := parent / name).is_dir())
 
     def names(self) -> tuple[str, ...]:
         """List the names of all job cgroups. Raises `OSError`."""
         group_names: dict[str, None] = {}
-        for parent in self.parents:
+        for parent in (*self.parents, *self.earlier_parents):
             with contextlib.suppress(FileNotFoundError):
                 group_names.update(
                     (path.name, None) for path in sorted(parent.iterdir()) if path.is_dir()
@@ -76,10 +81,11 @@ class Cgroups:
 def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
     """Detect where this process can create cgroups.
 
-    Under systemd that is below the agent's unit, which needs Delegate=yes; otherwise at the top
-    level.
+    That is at the top level, or else below the agent's systemd unit, which needs Delegate=yes.
     """
     own = _own_groups() if own is None else own
+    if groups := _beside_unit(root, own):
+        return groups
     for mount in (root, root / "unified"):
         parent = mount / _below(own, "")
         if (mount / "cgroup.controllers").exists() and _can_make(parent):
@@ -103,6 +109,25 @@ def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
     return Cgroups(kind="none", reason=reason, why_no_memory_limit=f"the agent {reason}")
 
 
+def _beside_unit(root: Path, own: str) -> Cgroups | None:
+    """Return a top-level parent on cgroup v2, if jobs below the agent's unit could have no limits.
+
+    See `_pass_controllers_on`. systemd leaves alone a cgroup that is no unit's.
+    """
+    below_unit = root / _below(own, "")
+    parent = root / PARENT
+    if below_unit == parent or f".service/{_SUBGROUP}" in own:
+        return None
+    if "memory" not in _read(root / "cgroup.controllers").split() or not _can_make(parent):
+        return None
+    _pass_controllers_on(root, parent, own)
+    passed = _read(parent / "cgroup.subtree_control").split()
+    if "memory" not in passed:
+        return None
+    reason = "" if "cpu" in passed else f"no limits: {parent} has no cpu"
+    return Cgroups(kind="v2", parents=(parent,), reason=reason, earlier_parents=(below_unit,))
+
+
 def _has_v1_memory(parents: Sequence[Path]) -> bool:
     return any((parent / "memory.limit_in_bytes").exists() for parent in parents)
 
@@ -110,7 +135,10 @@ def _has_v1_memory(parents: Sequence[Path]) -> bool:
 def _why_no_memory(parent: Path) -> str:
     if not parent.parent.name.endswith(".service"):
         return _NO_MEMORY_CONTROLLER
-    return f"the agent's unit needs `DelegateSubgroup={_SUBGROUP}` (systemd 254 or later)"
+    return (
+        "the agent must run as root, or its unit needs "
+        f"`DelegateSubgroup={_SUBGROUP}` (systemd 254 or later)"
+    )
 
 
 def _v1_parents(root: Path, own: str, names: Sequence[str]) -> tuple[Path, ...]:

@@ -16,7 +16,7 @@ import msgspec
 
 from cluster.base.files import CredentialsError, replace_file
 from esnode._instrument import HookStatus
-from esnode.runtime.clock import unix_seconds
+from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import CheckpointOutcome
 from esnode.workloads._process import launch, processes
@@ -56,6 +56,15 @@ class _Request(msgspec.Struct, frozen=True, kw_only=True):
     """The id of the request to the training hook; empty if the hook was not active."""
     keeps_running: bool = False
     """The hook was asked to continue after saving."""
+    at_monotonic_seconds: float | None = None
+    """None if written by a version before 0.7.0."""
+
+    def age_seconds(self, state: launch.SupervisorState | None = None) -> float:
+        """Return the time until now, or until an ended attempt's exit, whatever the wall clock."""
+        until = monotonic_seconds() if state is None else state.written_monotonic_seconds
+        if until is not None and self.at_monotonic_seconds is not None:
+            return until - self.at_monotonic_seconds
+        return ((state and state.ended_unix_seconds) or unix_seconds()) - self.at_unix_seconds
 
 
 class Checkpointer:
@@ -99,13 +108,13 @@ class Checkpointer:
             return False
         if request.keeps_running and not keep_running:
             return False  # the hook finishes its save before it reads the next request
-        now = unix_seconds()
-        if not 0 <= now - request.at_unix_seconds < self._spec.checkpoint_timeout_seconds:
+        if not 0 <= request.age_seconds() < self._spec.checkpoint_timeout_seconds:
             return False
         if not self.may_stop(state):
             return not self.failure
         has_exited = bool(request.hook_request) and self._has_hook_exited()
-        return has_exited or now - (self._answered_unix_seconds or 0.0) < _SHARED_ANSWER_SECONDS
+        answer_age_seconds = unix_seconds() - (self._answered_unix_seconds or 0.0)
+        return has_exited or 0 <= answer_age_seconds < _SHARED_ANSWER_SECONDS
 
     def _ask_hook(self, *, keep_running: bool) -> bool:
         """Send the request to the hook; return whether the hook will answer it."""
@@ -140,6 +149,7 @@ class Checkpointer:
         return any(status.state == "exited" for status in self._statuses())
 
     def _store(self, request: _Request) -> None:
+        request = msgspec.structs.replace(request, at_monotonic_seconds=monotonic_seconds())
         self._request = request
         self.failure = ""
         self._answered_unix_seconds = None
@@ -200,7 +210,7 @@ class Checkpointer:
             return False
         # The job saves on the stop signal or periodically. Let a save in progress finish.
         limit = min(self._spec.stop_grace_seconds, self._spec.checkpoint_timeout_seconds / 2)
-        return unix_seconds() - request.at_unix_seconds > limit or not self._is_writing(state)
+        return request.age_seconds() > limit or not self._is_writing(state)
 
     def _has_hook_saved(self, request_id: str) -> bool:
         """Return whether every training process has saved. Set `failure` if one could not."""
@@ -245,8 +255,11 @@ class Checkpointer:
             request.saved_before_unix_seconds,
         )
         window_seconds = self._spec.checkpoint_timeout_seconds + LATE_EXIT_SECONDS
-        kept_running = ended - request.at_unix_seconds > window_seconds or (
-            is_ready and ended - (self.ready_at() or ended) > max(60, self._spec.stop_grace_seconds)
+        age_seconds = request.age_seconds(state)
+        # A file's date is by the wall clock, which also counts a suspend.
+        ready_seconds = min(age_seconds, ended - (self.ready_at() or ended))
+        kept_running = age_seconds > window_seconds or (
+            is_ready and ready_seconds > max(60, self._spec.stop_grace_seconds)
         )
         if written is None or written < (self._job.started_unix_seconds or 0.0):
             unsaved_seconds = None

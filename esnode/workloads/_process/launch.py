@@ -5,8 +5,9 @@ Both formats must stay compatible, because an upgraded agent adopts older superv
 
 import hashlib
 import json
+import math
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,9 @@ from typing import Any
 from cluster.base.structs import dataclass
 from esnode._instrument import RESUME_ARGUMENTS
 from esnode.workloads._model.container_command import container_command
+from esnode.workloads._model.gpu_options import on_own_gpus
 from esnode.workloads._model.job import Job
+from esnode.workloads._model.outcome import may_restart_after_interruption
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
 from esnode.workloads._process.containers.arguments import run_arguments
@@ -28,6 +31,8 @@ STATE_SCHEMA = "esnode.job_state/1"
 STATE = "state.json"
 FENCE = "fence"
 LOCK = "lock"
+STOP_REQUEST = "stop-request"
+"""Tells the supervisor that its SIGTERM comes from the agent, and not from a shutdown."""
 WORK = "work"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _OUTPUT_VARIABLES = {"PYTHONUNBUFFERED": "1", "TERM": "dumb", "PAGER": "cat", "GIT_PAGER": "cat"}
@@ -70,6 +75,10 @@ class SupervisorState:
     ended_unix_seconds: float | None = None
     start_error: str = ""
     is_time_up: bool = False
+    started_monotonic_seconds: float | None = None
+    """None if written by a version before 0.7.0."""
+    written_monotonic_seconds: float | None = None
+    written_unix_seconds: float | None = None
 
 
 class StateUnreadable(Exception):
@@ -93,7 +102,13 @@ def was_launched(folder: Path, job: Job) -> bool:
 
 
 def launch_document(
-    job: Job, given: JobAllocation, folder: Path, home: str, cgroups: tuple[str, Sequence[str]]
+    job: Job,
+    given: JobAllocation,
+    folder: Path,
+    home: str,
+    cgroups: tuple[str, Sequence[str]],
+    *,
+    hides_other_gpus: bool = False,
 ) -> dict[str, Any]:
     """Build the launch file's content. Raises `StartRefused` if the spec cannot run."""
     spec = job.spec
@@ -102,13 +117,19 @@ def launch_document(
     if not workdir.startswith("/"):
         raise StartRefused(f"workdir: {workdir!r} is not an absolute path")
     kind, paths = cgroups
-    environment = _environment(job, spec, given, home, workdir, agent_of(folder.parent))
+    variables = dict(given.environment)
+    variables |= gpu_environment(spec, given, hides_other_gpus=hides_other_gpus)
+    environment = _environment(job, spec, variables, home, workdir, agent_of(folder.parent))
     added = resume_arguments(job, Path(workdir))
     if spec.is_instrumented:
         environment |= training_hook(job, folder).environment()
         environment[RESUME_ARGUMENTS] = json.dumps(added)
     container = container_command(spec.command)
-    command = run_arguments(container, job, environment) if container else spec.command
+    command = (
+        run_arguments(container, job, environment)
+        if container
+        else on_own_gpus(spec.command, environment)
+    )
     return {
         "schema": LAUNCH_SCHEMA,
         "job": job.id,
@@ -134,6 +155,7 @@ def launch_document(
             "grace_seconds": spec.stop_grace_seconds,
             "after_seconds": _stop_after_seconds(job, spec),
         },
+        "may_be_requeued": may_restart_after_interruption(job),
         "restart": {
             "policy": spec.restart_policy,
             "backoff_seconds": spec.restart_backoff_seconds,
@@ -168,7 +190,7 @@ def agent_of(folder: Path) -> str:
 
 
 def _environment(
-    job: Job, spec: JobSpec, allocation: JobAllocation, home: str, workdir: str, agent: str
+    job: Job, spec: JobSpec, allocated: Mapping[str, str], home: str, workdir: str, agent: str
 ) -> dict[str, str]:
     """Build the job's environment; nothing is inherited from the agent."""
     return {
@@ -179,8 +201,7 @@ def _environment(
         "PWD": workdir,
         **_OUTPUT_VARIABLES,
         **dict(spec.environment),
-        **dict(allocation.environment),
-        **gpu_environment(spec, allocation),
+        **allocated,
         "ESNODE_JOB_ID": job.id,
         "ESNODE_JOB_NAME": spec.name,
         "ESNODE_JOB_EPOCH": str(job.epoch),
@@ -238,7 +259,14 @@ def _state_of(document: dict[str, Any]) -> SupervisorState:
         is_proved_empty=bool(document["is_proved_empty"]),
         trouble=str(document.get("trouble", "")),
         ended_unix_seconds=float(document.get("ended_at") or 0) or None,
+        started_monotonic_seconds=_seconds(document.get("started_monotonic_seconds")),
+        written_monotonic_seconds=_seconds(document.get("written_monotonic_seconds")),
+        written_unix_seconds=_seconds(document.get("written_at")),
     )
+
+
+def _seconds(value: Any) -> float | None:
+    return float(value) if value is not None and math.isfinite(value) else None
 
 
 def _process(document: dict[str, Any], boot_id: str) -> ProcessIdentity:

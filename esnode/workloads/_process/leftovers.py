@@ -71,7 +71,7 @@ class LeftoverProcesses:
 
     def kill(self, runs: JobEpochs) -> None:
         """Kill these attempts, sparing the supervisor so that it can persist the exit."""
-        spared = self._signal_supervisor(runs, signal.SIGQUIT, signal.SIGCONT)
+        spared = self.signal_supervisor(runs, signal.SIGQUIT, signal.SIGCONT)
         ends = monotonic_seconds() + ASK_SECONDS
         with contextlib.suppress(OSError):
             while self._has_supervisor(runs) and self._find(runs, spared):
@@ -80,11 +80,14 @@ class LeftoverProcesses:
                 time.sleep(POLL_SECONDS)
             self._end(runs, spared)
 
-    def _signal_supervisor(self, runs: JobEpochs, *numbers: signal.Signals) -> Identity | None:
+    def signal_supervisor(self, runs: JobEpochs, *numbers: signal.Signals) -> Identity | None:
         """Signal the supervisor and return its identity, if known."""
         state = read_state(self._folder / runs.job)
         if state is None or not runs.has(runs.job, state.epoch):
             return None
+        with contextlib.suppress(OSError):
+            if not is_locked(self._folder / runs.job / launch.LOCK):
+                return None  # after a reboot, another process can have its pid and start time
         process = state.supervisor
         for number in numbers:
             processes.signal_all([(process.pid, process.start_ticks)], number)

@@ -16,7 +16,7 @@ from pathlib import Path
 from cluster.base import system
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import replace
-from esnode.runtime.clock import monotonic_seconds
+from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
@@ -31,6 +31,7 @@ from esnode.workloads._process.adapters import (
 from esnode.workloads._process.checkpointing import Checkpointer
 from esnode.workloads._process.containers.arguments import container_name
 from esnode.workloads._process.containers.container import RECORD_FILE, Container
+from esnode.workloads._process.device_denial import deny_gpus
 from esnode.workloads._process.leftovers import (
     JobEpochs,
     LeftoverProcesses,
@@ -52,6 +53,7 @@ LEAVE_SECONDS = 2.0
 STATE_BYTES = 4096
 """Disk space needed for the supervisor's state: one typical block."""
 
+_DEVICE_FOLDER = Path("/dev")
 _FOLDER_MODE = 0o711
 """Lets the job's user reach their files by name."""
 
@@ -96,15 +98,23 @@ class LocalProcesses:
             self._prepare(folder, job)
             spec = job.spec
             assert spec is not None
+            self._leftovers.clean(_runs(job))  # an earlier attempt's cgroup denies other GPUs
             paths = self.groups.make(
                 group_of(job.id, job.epoch, self._folder),
                 memory_bytes=spec.memory_bytes,
                 cpu_count=spec.cpu_count,
             )
+            command = container_command(spec.command)  # it would run outside these cgroups
+            is_confined = not command and deny_gpus(paths, given.other_gpu_minors, _DEVICE_FOLDER)
             document = launch.launch_document(
-                job, given, folder, _home(job), (self.groups.kind, paths)
+                job,
+                given,
+                folder,
+                _home(job),
+                (self.groups.kind, paths),
+                hides_other_gpus=is_confined,
             )
-            if command := container_command(spec.command):
+            if command:
                 name = container_name(command, job)
                 self._containers[job.id] = Container.prepare(folder, document, command.client, name)
             path = folder / launch.launch_file(job.epoch)
@@ -134,6 +144,7 @@ class LocalProcesses:
         if job.spec is not None and job.spec.is_instrumented:
             launch.training_hook(job, folder).install()
         (folder / launch.STATE).unlink(missing_ok=True)
+        (folder / launch.STOP_REQUEST).unlink(missing_ok=True)
         mark_epoch(folder, job.epoch)
         replace_file(folder / launch.FENCE, f"{job.epoch}\n".encode())
 
@@ -234,6 +245,8 @@ class LocalProcesses:
         if checkpointer is not None and state.phase == "ended":
             checkpointer.refresh(state)
             outcome = checkpointer.outcome(state)
+        is_over = state.phase == "ended" or not is_supervised
+        exited_unix_seconds = _last_seen_unix_seconds(folder, state) if is_over else None
         return AttemptStatus(
             is_supervised=is_supervised,
             is_running=is_supervised and state.phase in ("running", "stopping"),
@@ -256,6 +269,9 @@ class LocalProcesses:
             training=None if checkpointer is None else checkpointer.training,
             saves_on_request=checkpointer is not None and checkpointer.saves_on_request,
             save_failure="" if checkpointer is None else checkpointer.failure,
+            run_seconds=_run_seconds(job, state, exited_unix_seconds),
+            exited_unix_seconds=exited_unix_seconds,
+            exited_monotonic_seconds=state.written_monotonic_seconds if is_over else None,
         )
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
@@ -298,10 +314,12 @@ class LocalProcesses:
 
     def stop(self, job: Job) -> None:
         """Request a graceful stop."""
-        if (state := self._state(job)) is None:
+        if self._state(job) is None:
             return
-        process = state.supervisor
-        processes.signal_all([(process.pid, process.start_ticks)], signal.SIGTERM)
+        folder = self._folder / job.id
+        with contextlib.suppress(OSError):  # an exit just before the signal then counts as stopped
+            (folder / launch.STOP_REQUEST).touch(mode=0o600)
+        self._leftovers.signal_supervisor(_runs(job), signal.SIGTERM)
         assert job.spec is not None
         container = self._container(job.id)
         if container and not container.stop(signal.Signals[f"SIG{job.spec.stop_signal}"]):
@@ -352,6 +370,27 @@ def _why_exit_not_persisted(folder: Path, state: launch.SupervisorState) -> str:
     free_blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
     is_full = free_blocks * disk.f_frsize < STATE_BYTES
     return f"cannot record the job's exit: the disk of {folder} is full" if is_full else ""
+
+
+def _last_seen_unix_seconds(folder: Path, state: launch.SupervisorState) -> float:
+    """Return when a supervisor that is gone last gave a sign of life; 0 if unknown."""
+    if seconds := state.ended_unix_seconds or state.written_unix_seconds:
+        return seconds
+    try:
+        return (folder / launch.STATE).stat().st_mtime
+    except OSError:
+        return 0.0
+
+
+def _run_seconds(
+    job: Job, state: launch.SupervisorState, exited_unix_seconds: float | None
+) -> float:
+    """Return how long the attempt has been seen running."""
+    started, written = state.started_monotonic_seconds, state.written_monotonic_seconds
+    if started is None or written is None:  # an older supervisor knows only the wall clock
+        until = unix_seconds() if exited_unix_seconds is None else exited_unix_seconds
+        return max(0.0, until - (job.started_unix_seconds or until))
+    return max(0.0, (monotonic_seconds() if exited_unix_seconds is None else written) - started)
 
 
 def _runs(job: Job) -> JobEpochs:

@@ -4,7 +4,9 @@ The exit is recorded only once confirmed, and failed writes are retried indefini
 running if the agent exits.
 """
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import contextmanager
+from math import inf
 from typing import TypeVar
 
 import structlog
@@ -21,10 +23,12 @@ from esnode.workloads._model.journal import JobJournal
 from esnode.workloads._model.outcome import (
     MACHINE_RESTARTED,
     NOT_STARTED,
+    SHUT_DOWN,
     SUPERVISOR_GONE,
     AttemptEnd,
     attempt_end_record,
     is_requeued,
+    shutdown_record,
 )
 from esnode.workloads._model.records import AnyRecord, StopPurpose, StopRequested
 from esnode.workloads._model.time_limits import time_limit_reason
@@ -52,6 +56,9 @@ SAVED_JUST_NOW_SECONDS = 2.0
 """A checkpoint this recent is not requested again before a stop."""
 KILL_AFTER_SECONDS = 10.0
 """Time past the grace period after which the agent kills the job itself."""
+_SHUTDOWN_DRAIN_SECONDS = 30.0
+_SHUTDOWN_SAVE_SECONDS = 100.0
+"""At a shutdown, the stop signal is sent after this long at the latest."""
 
 _NO_SAVE_IN_TIME = "no checkpoint within checkpoint.timeout"
 
@@ -94,7 +101,15 @@ class JobRunner:
         self._stopping_for: StopPurpose | None = None
         self._unpersisted_stop: StopRequested | None = None
         """A stop request that could not be persisted; it is executed now and written at exit."""
+        self._stop_before_unpersisted: StopRequested | None = None
         self._why_unkept = ""
+        self._shutdown_at_seconds = inf
+        """When the node began to shut down, on the event loop's clock."""
+        self._waiting: tuple[trio.CancelScope, float] | None = None
+        """The drain or save that delays the stop signal, and how long a shutdown awaits it."""
+        self.is_of_earlier_boot = False
+        """The attempt began before a reboot, so only its container can still run."""
+        self._seen_at_seconds = 0.0
         self.seen: AttemptStatus | None = None
         self._pids: tuple[int, ...] = ()
         """The last observed pids, to check for leftover GPU contexts."""
@@ -123,10 +138,51 @@ class JobRunner:
     def _stop(self) -> StopRequested | None:
         """The latest stop request, persisted or not."""
         record = self.job.stop
-        unkept = self._unpersisted_stop
-        if record is None or unkept is None:
-            return record or unkept
-        return max(record, unkept, key=lambda record: record.at_unix_seconds)
+        is_unchanged = record is self._stop_before_unpersisted
+        return (self._unpersisted_stop or record) if is_unchanged else record
+
+    @property
+    def run_seconds(self) -> float:
+        """How long the attempt has run; 0 until it has been polled."""
+        seen = self.seen
+        if seen is None:
+            return 0.0
+        is_running = seen.is_supervised and not seen.end
+        if seen.run_seconds is not None:
+            return seen.run_seconds + (trio.current_time() - self._seen_at_seconds) * is_running
+        started = self.job.started_unix_seconds
+        return max(0.0, self._deps.unix_clock() - started) if is_running and started else 0.0
+
+    @property
+    def has_exited(self) -> bool:
+        """Whether the attempt is over, although its end may not be confirmed yet."""
+        return self.is_of_earlier_boot or (self.seen is not None and bool(self.seen.end))
+
+    def has_rebooted(self) -> bool:
+        """Return whether the node is known to have rebooted since the attempt began."""
+        return self._deps.read_boot_id() not in ("", self.job.boot_id)
+
+    def note_shutdown(self, monotonic_seconds: float) -> None:
+        """Stop the job for a shutdown, even if `shutdown_records` cannot be persisted."""
+        if self.job.is_live and not self.is_of_earlier_boot:
+            job = replace(self.job, stop=self._stop)
+            self._keep_stop(shutdown_record(job, self._deps.unix_clock(), monotonic_seconds))
+        self._shutdown_at_seconds = trio.current_time()
+        self._bound_waiting()
+
+    def shutdown_records(self) -> list[StopRequested]:
+        """Return what remains to be persisted of the stop. Call under the journal's lock."""
+        stop, job = self._stop, self.job
+        if stop is None or not job.is_live or job.is_cancelled:
+            return []
+        noted = self._unpersisted_stop
+        if noted is not None and stop.shutdown_monotonic_seconds is None:  # a concurrent request
+            stop = replace(stop, shutdown_monotonic_seconds=noted.shutdown_monotonic_seconds)
+        return [] if stop == job.stop else [stop]
+
+    def _keep_stop(self, stop: StopRequested) -> None:
+        self._unpersisted_stop = stop
+        self._stop_before_unpersisted = self.job.stop
 
     def wake(self) -> None:
         """Poll the job immediately."""
@@ -140,7 +196,7 @@ class JobRunner:
         """
         if not isinstance(order, StopRequested) or order.purpose not in TERMINAL_PURPOSES:
             return False
-        self._unpersisted_stop = order
+        self._keep_stop(order)
         self.stage = "stopping"
         self._why_unkept = self.error = f"the stop request is not persisted yet: {why}"
         self.wake()
@@ -186,7 +242,7 @@ class JobRunner:
         try:
             await self._deps.lay_out(self.job)
             job = self.job  # reload: the restore may have taken minutes
-            if job.stop is not None or not job.is_live:
+            if self._stop is not None or not job.is_live:
                 return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
             if not self._deps.gate.is_open:
                 return AttemptEnd(reason=self._deps.gate.reason, is_own=False, has_run=False)
@@ -223,13 +279,15 @@ class JobRunner:
         job = self.job
         status = await self._ask(lambda: self._deps.adapter.look(job))
         self._saw(status)
+        is_over = status.is_ended or not status.is_supervised
+        is_new_boot = is_over and self.has_rebooted()
+        self.is_of_earlier_boot = is_new_boot
         if status.is_ended:
-            return await self._proved(_end_of(status, job))
+            return await self._proved(_end_of(status, job, is_new_boot=is_new_boot))
         if status.is_supervised:
             unsaved = "" if self._has_saved else self.save_failure or _NO_SAVE_IN_TIME
             self.error = status.trouble or self._why_unkept or unsaved
             return None
-        is_new_boot = self._deps.read_boot_id() != job.boot_id
         if not is_new_boot:
             await self._ask(lambda: self._deps.adapter.kill(job))
         left = await self._ask(lambda: self._deps.adapter.why_not_dead(job))
@@ -237,7 +295,7 @@ class JobRunner:
         if left:
             return None
         if status.end:
-            return await self._proved(_end_of(status, job))
+            return await self._proved(_end_of(status, job, is_new_boot=is_new_boot))
         if not status.may_have_run:
             return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
         reason = MACHINE_RESTARTED if is_new_boot else SUPERVISOR_GONE
@@ -249,6 +307,8 @@ class JobRunner:
         Any other process on the job's GPUs appeared during the attempt, and may be work that has
         escaped from the job. It is never killed, but the job does not run again beside it.
         """
+        if self.is_of_earlier_boot:
+            return end  # no process survives a reboot
         left = await self._deps.why_left_on_gpus(self.job.gpus, self._pids)
         self.error = f"the job has not released its GPUs: {left}" if left else ""
         if left:
@@ -270,21 +330,37 @@ class JobRunner:
         job = self.job
         assert job.spec is not None
         with scope:
-            if purpose is not StopPurpose.CANCEL:
+            if purpose is not StopPurpose.CANCEL and not self.is_of_earlier_boot:
                 if job.spec.adapter == "engine":
                     self.stage = "draining"
-                    with trio.move_on_after(job.spec.drain_timeout_seconds):
+                    with self._waiting_for(job.spec.drain_timeout_seconds, _SHUTDOWN_DRAIN_SECONDS):
                         await deps.drain(job)
                 age_seconds = trio.current_time() - self._saved_at_seconds
                 if job.spec.checkpoint == "app" and age_seconds > SAVED_JUST_NOW_SECONDS:
                     self.stage = "saving"
-                    self._has_saved = await self._saved(job)
+                    is_saved = False
+                    with self._waiting_for(inf, _SHUTDOWN_SAVE_SECONDS):
+                        is_saved = await self._saved(job)
+                    self._has_saved = is_saved
             self.stage = "stopping"
             await self._ask(lambda: deps.adapter.stop(job))
             await trio.sleep(job.spec.stop_grace_seconds + KILL_AFTER_SECONDS)
             while True:
                 await self._ask(lambda: deps.adapter.kill(job))
                 await trio.sleep(KILL_AFTER_SECONDS)
+
+    @contextmanager
+    def _waiting_for(self, seconds: float, shutdown_seconds: float) -> Iterator[None]:
+        """Cancel a wait after `seconds`, or `shutdown_seconds` after the start of a shutdown."""
+        with trio.move_on_at(trio.current_time() + seconds) as scope:
+            self._waiting = scope, shutdown_seconds
+            self._bound_waiting()
+            yield
+
+    def _bound_waiting(self) -> None:
+        if self._waiting is not None:
+            scope, seconds = self._waiting
+            scope.deadline = min(scope.deadline, self._shutdown_at_seconds + seconds)
 
     async def _saved(self, job: Job, *, keep_running: bool = False) -> bool:
         adapter = self._deps.adapter
@@ -332,8 +408,11 @@ class JobRunner:
     async def _persist(self, end: AttemptEnd) -> None:
         """Persist the exit, retrying until that succeeds, then clean up."""
         use = self._deps.use_of(self.job)
+        seen = self.seen
         end = replace(
             end,
+            run_seconds=self.run_seconds,
+            exited_unix_seconds=seen.exited_unix_seconds if seen else None,
             energy_joules=use.energy_joules,
             tokens=use.tokens,
             has_saved=self._has_saved,
@@ -342,7 +421,8 @@ class JobRunner:
             stop = self._stop
             now = self._deps.unix_clock()
             job = replace(self.job, stop=stop)
-            orders = [stop] if stop is not None and stop is not self.job.stop else []
+            is_new = stop is not self.job.stop and not self.job.is_cancelled
+            orders = [stop] if stop is not None and is_new else []
             try:
                 await self._deps.journal.add(
                     *orders, attempt_end_record(job, end, now_unix_seconds=now)
@@ -360,6 +440,7 @@ class JobRunner:
 
     def _saw(self, status: AttemptStatus) -> None:
         self.seen = status
+        self._seen_at_seconds = trio.current_time()
         main = () if status.main_pid is None else (status.main_pid,)
         self._pids = (*status.pids, *main) or self._pids
 
@@ -368,7 +449,7 @@ class JobRunner:
         return await trio.to_thread.run_sync(verb, abandon_on_cancel=True, limiter=self._limiter)
 
 
-def _end_of(status: AttemptStatus, job: Job) -> AttemptEnd:
+def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> AttemptEnd:
     if status.refusal:
         return AttemptEnd(reason=status.end, is_own=True, is_refused=True)
     if status.exit_signal is not None:
@@ -380,6 +461,8 @@ def _end_of(status: AttemptStatus, job: Job) -> AttemptEnd:
     assert job.spec is not None
     if status.is_time_up:
         reason = time_limit_reason(job.spec.time_limit_seconds)
+    elif is_new_boot and status.end == "stopped":
+        reason = SHUT_DOWN
     elif status.is_out_of_memory and status.exit_code != 0:
         reason += ": out of memory"
         if limit := job.spec.memory_bytes:
@@ -394,4 +477,5 @@ def _end_of(status: AttemptStatus, job: Job) -> AttemptEnd:
         exit_signal=status.exit_signal,
         is_time_up=status.is_time_up,
         training=status.training,
+        exited_monotonic_seconds=status.exited_monotonic_seconds,
     )

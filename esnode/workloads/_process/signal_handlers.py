@@ -86,6 +86,7 @@ def _topmost_handlers(
             and not defers
             and not roles.is_launcher(process.pid)
             and not roles.is_worker(process.pid)
+            and not roles.serves_files(process.pid)
         )
         processes += [process] if is_recipient else below
     return processes

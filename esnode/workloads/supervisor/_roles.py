@@ -21,6 +21,11 @@ _LAUNCHERS = (
 """Process names. PyTorch renames its launcher to `pt_elastic`."""
 _WORKERS = ("pt_data_worker", "torch_shm_manag", "wandb-core")
 """Process names, which the kernel cuts to 15 characters."""
+_FILE_SYSTEMS = (
+    "squashfuse", "squashfuse_ll", "fuse-overlayfs", "fuse2fs", "gocryptfs", "fusermount",
+    "fusermount3",
+)  # fmt: skip
+"""The names of FUSE daemons, for those whose descriptors cannot be inspected."""
 _FIRST_RANK = (b"LOCAL_RANK=0", b"OMPI_COMM_WORLD_LOCAL_RANK=0", b"MPI_LOCALRANKID=0")
 
 
@@ -57,6 +62,10 @@ class ProcessRoles:
     def is_shell(self, pid: int) -> bool:
         """Whether the process is a shell."""
         return pid in self._processes and self._processes[pid].is_shell
+
+    def serves_files(self, pid: int) -> bool:
+        """Whether the process is a FUSE daemon, such as the one that mounts an Apptainer image."""
+        return pid in self._processes and _serves_files(pid, self._processes[pid])
 
     def is_worker(self, pid: int) -> bool:
         """Whether the process only serves a training process, which fails without it."""
@@ -97,15 +106,21 @@ class ProcessRoles:
             pid
             for pid, process in self._processes.items()
             if process.catches(number)
+            and not self.serves_files(pid)
             and not (process.is_shell or self.is_worker(pid) or self.is_launcher(pid))
         ]
 
     def deferred(self, number: int) -> dict[int, set[int]]:
         """Return the processes that get this signal later, each with the savers that it awaits."""
         savers = set(self.savers(number))
+        trapping_shells = [
+            pid for pid, one in self._processes.items() if one.is_shell and one.catches(number)
+        ]
         awaited: dict[int, set[int]] = {}
         for pid in self._processes.keys() - savers:
-            if self.is_worker(pid):
+            if self.serves_files(pid):
+                owners = [*savers, *trapping_shells]
+            elif self.is_worker(pid):
                 owners = [above for above in self._above(pid) if above in savers][:1]
             else:
                 owners = [below for below in self._below(pid) if below in savers]
@@ -136,6 +151,18 @@ class ProcessRoles:
             found.append(parent)
             parent = self._processes[parent].parent
         return found
+
+
+def _serves_files(pid: int, process: _Process) -> bool:
+    if process.name in _FILE_SYSTEMS or process.executable in _FILE_SYSTEMS:
+        return True
+    if process.is_python:
+        return False  # a trainer that mounts its own data must still be asked to save
+    folder = f"/proc/{pid}/fd"
+    try:
+        return any(os.readlink(f"{folder}/{name}") == "/dev/fuse" for name in os.listdir(folder))
+    except OSError:
+        return False
 
 
 def _read_process(pid: int) -> _Process | None:

@@ -12,6 +12,7 @@ from typing import Any
 
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.workloads.supervisor._roles import ProcessRoles
+from esnode.workloads.supervisor._system_state import is_system_stopping
 from esnode.workloads.supervisor._terminal import open_output
 from esnode.workloads.supervisor.output import RotatingLog
 from esnode.workloads.supervisor.processes import (
@@ -34,6 +35,11 @@ KILL_AGAIN_SECONDS = 0.5
 _SAVERS_POLL_SECONDS = 0.05
 KEEP_OUTPUT_SECONDS = 10.0
 """Maximum age of the persisted output byte count."""
+_HEARTBEAT_SECONDS = 30.0
+"""Maximum age of the persisted run time, which is all that remains after a power loss."""
+_SETTLE_SECONDS = 2.0
+"""A shutdown signals processes in any order, so the job's exit can precede our SIGTERM."""
+_SHUTDOWN_CODES = (-signal.SIGTERM, -signal.SIGHUP, 128 + signal.SIGTERM, 128 + signal.SIGHUP)
 READ_BYTES = 65536
 LAST_READS_MAX = 64
 """Exceeds pipe capacity; bounds the final read if an outside process keeps writing."""
@@ -77,6 +83,10 @@ class JobSupervisor:
         """When to stop the job for its time limit, if the agent has not done so."""
         if (seconds := launch["stop"].get("after_seconds")) is not None:
             self.time_up_at = monotonic_seconds() + float(seconds)
+        self._settled_at: float | None = None
+        """When an exit counts as the job's own, unless a shutdown shows until then."""
+        self._is_restart_refused = False
+        self._wake_fd = -1
         self.began = 0.0
         self.restarts = 0
         self.failures = 0
@@ -93,6 +103,7 @@ class JobSupervisor:
             "supervisor": None,
             "main": None,
             "started_at": None,
+            "started_monotonic_seconds": monotonic_seconds(),
             "ended_at": None,
             "restarts": 0,
             "exit": None,
@@ -110,7 +121,7 @@ class JobSupervisor:
             "start_ticks": start_ticks(own),
             "boot_id": self.launch["boot_id"],
         }
-        wake_read, wake_write = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        self._wake_fd, wake_write = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
         for signal_number in (signal.SIGTERM, signal.SIGQUIT, signal.SIGUSR1, signal.SIGCHLD):
             signal.signal(signal_number, lambda *_: None)
@@ -119,11 +130,9 @@ class JobSupervisor:
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         self.begin()
         while not (self.state["phase"] == "ended" and self.persist_at is None):
-            streams = [fd for fd in (wake_read, self.exec_error_fd, self.pipe) if fd >= 0]
+            streams = [fd for fd in (self._wake_fd, self.exec_error_fd, self.pipe) if fd >= 0]
             ready, _, _ = select.select(streams, [], [], self.wait_seconds())
-            if wake_read in ready:
-                for number in os.read(wake_read, 4096):
-                    self.handle_signal(number)
+            self._handle_signals()
             if self.exec_error_fd in ready:
                 self.started()
             if self.pipe in ready:
@@ -134,13 +143,28 @@ class JobSupervisor:
     def wait_seconds(self) -> float:
         """Return the time until the next timer."""
         due = [self.fence_at, self.kill_at, self.restart_at, self.persist_at, self.time_up_at]
+        due.append(self._settled_at)
         seconds = max(0.0, min(at for at in due if at is not None) - monotonic_seconds())
         return min(seconds, _SAVERS_POLL_SECONDS) if self._deferred else seconds
 
+    def _handle_signals(self) -> None:
+        """Handle the signals that have arrived."""
+        try:
+            numbers = os.read(self._wake_fd, 4096)
+        except BlockingIOError:
+            return
+        for number in numbers:
+            self.handle_signal(number)
+
     def handle_signal(self, number: int) -> None:
         """Handle a signal sent to the supervisor."""
-        if number == signal.SIGTERM:
+        has_exited = self.stop_reason == "exited" and self.status is not None
+        if number == signal.SIGTERM and has_exited and os.path.exists("stop-request"):
+            self._is_restart_refused = True  # the agent's stop came too late to change the outcome
+        elif number == signal.SIGTERM:
             self.end("stopped")
+        elif number == signal.SIGQUIT and self._settled_at is not None:
+            self._settled_at = monotonic_seconds()  # nothing is left to kill
         elif number == signal.SIGQUIT:
             self.end("killed")
         elif number == signal.SIGUSR1:
@@ -153,8 +177,8 @@ class JobSupervisor:
             self.fence_at = now + FENCE_SECONDS
             if read_fence() > self.epoch:
                 self.end("fenced")
-            is_old = now - self.kept_at >= KEEP_OUTPUT_SECONDS
-            if is_old and self.state["output_bytes_total"] != self.output.written_total:
+            has_output = self.state["output_bytes_total"] != self.output.written_total
+            if now - self.kept_at >= (KEEP_OUTPUT_SECONDS if has_output else _HEARTBEAT_SECONDS):
                 self.persist()
         if self.time_up_at is not None and now >= self.time_up_at:
             self.time_up_at = None
@@ -171,6 +195,8 @@ class JobSupervisor:
             if read_fence() > self.epoch:
                 self.stop_reason = "fenced"
                 self.over(None)
+            elif is_system_stopping():
+                self.end("stopped")
             else:
                 self.begin()
         if self.persist_at is not None and now >= self.persist_at:
@@ -338,11 +364,36 @@ class JobSupervisor:
         status = self.status
         self.kill_at = None
         code = os.waitstatus_to_exitcode(status)
-        if self.stop_reason == "exited" and self.wants_restart(code):
-            self.wait_for_restart(code)
+        if self.state["phase"] == "ended" or self._is_unsettled(code):
             return
-        if self.state["phase"] != "ended":
-            self.over(code)
+        if self.stop_reason == "exited" and self.wants_restart(code):
+            if not self._is_restart_refused:
+                self.wait_for_restart(code)
+                return
+            self.stop_reason = "stopped"
+        self.over(code)
+
+    def _is_unsettled(self, code: int) -> bool:
+        """Return whether a shutdown may yet turn out to have caused the job's exit."""
+        now = monotonic_seconds()
+        if self.stop_reason == "exited" and self._settled_at is None:
+            self._settled_at = now + self._settle_seconds(code)
+        if self.stop_reason == "exited" and now < (self._settled_at or 0.0):
+            return True
+        self._settled_at = None
+        if self.stop_reason == "exited" and is_system_stopping():
+            self.stop_reason = "stopped"
+        self._handle_signals()
+        return False
+
+    def _settle_seconds(self, code: int) -> float:
+        if self.wants_restart(code):
+            return 0.0  # SIGTERM during the backoff has the same effect
+        if code in _SHUTDOWN_CODES:
+            return _SETTLE_SECONDS
+        # A program that handles SIGTERM can exit with any code. Short jobs are delayed less.
+        may_be_requeued = self.launch.get("may_be_requeued")
+        return min(_SETTLE_SECONDS, monotonic_seconds() - self.began) if may_be_requeued else 0.0
 
     def wants_restart(self, code: int) -> bool:
         """Return whether the restart policy calls for a restart."""
@@ -364,6 +415,7 @@ class JobSupervisor:
 
     def over(self, code: int | None) -> None:
         """Record that the job has ended and no process remains."""
+        self._note_time()
         self.state.update(
             phase="ended",
             main=None,
@@ -372,6 +424,9 @@ class JobSupervisor:
             is_proved_empty=True,
         )
         self.persist()
+
+    def _note_time(self) -> None:
+        self.state.update(written_at=unix_seconds(), written_monotonic_seconds=monotonic_seconds())
 
     def exit_of(self, code: int | None) -> dict[str, Any]:
         """Return the exit status for the state file."""
@@ -408,6 +463,8 @@ class JobSupervisor:
         self.state["output_bytes_total"] = self.output.written_total
         self.state["output_lost_bytes_total"] = self.output.lost_total
         self.state["trouble"] = self.output.error
+        if self.state["ended_at"] is None:
+            self._note_time()
         data = json.dumps(self.state).encode()
         self.persist_at = None
         self.kept_at = monotonic_seconds()
