@@ -36,6 +36,7 @@ nav:
   - Monitoring:
       - Running the agent: operating/running.md
       - Dashboards and alerts: operating/monitoring.md
+      - Web view: operating/web.md
       - Console: operating/console.md
       - Alerts and conditions: operating/conditions.md
       - Faults and events: operating/events.md

@@ -62,6 +62,7 @@ install_debian_programs() {
     command -v mosquitto >/dev/null || missing+=(mosquitto)
     command -v slurmctld >/dev/null || missing+=(slurmctld slurmd slurm-client munge)
     command -v sudo >/dev/null || missing+=(sudo)
+    command -v chromedriver >/dev/null || missing+=(chromium chromium-driver)
     command -v tmux >/dev/null || missing+=(tmux)
     [ -x /usr/sbin/sshd ] || missing+=(openssh-server openssh-client)
     [ -x /lib/nut/dummy-ups ] || missing+=(nut-server nut-client)

@@ -6,6 +6,7 @@ from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
 from cluster.rack._all_clear import AllClear
 from cluster.rack._unmet import NodeChecks, UnmetSummary
+from cluster.rack._work import WorkDigest
 from cluster.rack.conditions import Condition
 from cluster.rack.meter import MeterReport
 from cluster.rack.regulator import BudgetControl
@@ -121,6 +122,8 @@ class NodeState:
     """Whether the agent treats a row or feed as it treats its rack, and reads rack reports."""
     power_checks: NodeChecks | None = None
     """None for agents before 0.7.0."""
+    work: WorkDigest | None = None
+    """None for agents before 0.7.0, and if the state has no room for it."""
 
     def gpu_mean(self, values: "tuple[float | None, ...]") -> float | None:
         """The mean of one value over the GPUs that have it."""
@@ -187,6 +190,8 @@ class RackState:
     versions: tuple[tuple[str, int], ...] = ()
     jobs: JobCounts = field(default_factory=JobCounts)
     all_clear: AllClear = field(default_factory=AllClear)
+    work: WorkDigest | None = None
+    """Without names. None unless every live node reports its own."""
 
 
 def count_of(counts: tuple[tuple[str, int], ...], name: str) -> int:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Sequence
 
 from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
+from cluster.rack._work import add_work
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total
 
 NO_RACK_BUDGET = RackBudgetSummary()
@@ -32,8 +33,10 @@ def summarise(
         for state in states
         if state.temperature_max_celsius is not None
     ]
+    digests = [state.work for state in states if state.work is not None]
     return RackState(
         rack=rack,
+        work=add_work(digests).without_names() if here and len(digests) == len(here) else None,
         counts=_counted(node.status for node in nodes),
         power_draw_watts=_total(
             (

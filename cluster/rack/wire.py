@@ -19,6 +19,7 @@ from cluster.base.ids import parse_rack
 from cluster.base.structs import replace
 from cluster.rack._all_clear import AllClear, ClearDomain
 from cluster.rack._unmet import decode_checks, decode_summaries, encode_checks, encode_summaries
+from cluster.rack._work import decode_work, encode_work
 from cluster.rack.condition_wire import decode_conditions, encode_conditions
 from cluster.rack.ledger.commands import read_domain_id
 from cluster.rack.ledger.row_wire import decode_row, encode_row
@@ -101,16 +102,20 @@ def encode_node_state(state: NodeState) -> bytes:
         _CONTROLS.get(state.budget_control),
     )
     conditions = None
-    last = _trim_defaults(
-        (
-            state.supports_nested_domains,
-            _encode_meters(state.domain_meters),
-            encode_checks(state.power_checks),
-        )
+    newer = (
+        state.supports_nested_domains,
+        _encode_meters(state.domain_meters),
+        encode_checks(state.power_checks),
     )
+    last = _trim_defaults(newer)
     if state.conditions or state.omitted_condition_count:
         free_bytes = STATE_BYTES_MAX - len(encode_document((*fields, *later, *last)))
         conditions = encode_conditions(state.conditions, state.omitted_condition_count, free_bytes)
+    # The work digest only informs, so it takes no room from accounts, meters or conditions.
+    for work in (state.work, state.work.without_names()) if state.work else ():
+        data = encode_document((*fields, *later, conditions, *newer, encode_work(work)))
+        if len(data) <= STATE_BYTES_MAX:
+            return data
     return encode_document((*fields, *_trim_defaults((*later, conditions, *last))))
 
 
@@ -157,6 +162,7 @@ def decode_node_state(data: bytes) -> NodeState:
         supports_nested_domains=later.truth(),
         domain_meters=_decode_meters(later.next()),
         power_checks=decode_checks(later.next()),
+        work=decode_work(later.next()),
     )
 
 
@@ -192,6 +198,7 @@ def encode_rack_state(state: RackState) -> bytes:
         _scale(state.power.predicted_cap_min_watts, 1),
         _scale(state.power.predicted_cap_max_watts, 1),
         encode_summaries(state.power.unmet),
+        encode_work(state.work),
     )
     return encode_document((*fields, *_trim_defaults(later)))
 
@@ -235,7 +242,8 @@ def decode_rack_state(data: bytes) -> RackState:
         predicted_cap_max_watts=fields.scaled_or_none(1),
         unmet=decode_summaries(fields.next()),
     )
-    return replace(state, power=power, jobs=jobs, all_clear=all_clear)
+    work = decode_work(fields.next())
+    return replace(state, power=power, jobs=jobs, all_clear=all_clear, work=work)
 
 
 def _encode_clear_domain(one: ClearDomain) -> Value:

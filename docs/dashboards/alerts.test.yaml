@@ -276,3 +276,14 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeCollectorFailing",severity="warning",kind="failed_source"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuMemoryErrors",severity="warning",kind="gpu_ecc"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePolicyFiring",severity="warning",kind="policy_firing"}'}
+
+  - name: a job has left a GPU unused for an hour
+    interval: 1m
+    input_series:
+      - {series: 'esnode_job_gpu_unused_seconds{instance="n1",kind="slurm",job_id="7",job_name="notebook"}', values: 0+60x65}
+      - {series: 'esnode_job_gpu_unused_seconds{instance="n1",kind="slurm",job_id="8",job_name="paused"}', values: 0x30 60+60x34}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 61m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeJobGpuUnused",severity="info",instance="n1",kind="slurm",job_id="7",job_name="notebook"}'}

@@ -357,3 +357,10 @@ groups:
         annotations:
           summary: "Policy {{ $labels.subject }} is firing on {{ $labels.instance }}."
           runbook: Run `esnode policy status` on the node.
+
+      - alert: EsnodeJobGpuUnused
+        expr: esnode_job_gpu_unused_seconds >= 3600
+        labels: {severity: info}
+        annotations:
+          summary: "Job {{ $labels.job_name }} on {{ $labels.instance }} has left a GPU unused for {{ $value | humanizeDuration }}."
+          runbook: Ask the job's user to stop it or to request fewer GPUs. `esnode jobs` names the user.

@@ -23,6 +23,7 @@ from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings._speed_curves import Points
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.workloads._inventory.unused import UNUSED_AFTER_SECONDS, UnusedGpus
 from esnode.workloads._inventory.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
 from esnode.workloads._placement.running_curve import running_curve
 
@@ -102,6 +103,11 @@ class UsageMeter:
         self._held_at: dict[str, float] = {}
         self._optimizer_joules: Mapping[tuple[str, str], float] = {}
         self._latency = LatencyMeter()
+        self._unused = UnusedGpus()
+        self._keys: dict[Consumer, tuple[str, str]] = {}
+        """The `Workload.key` of each running consumer."""
+        self._pauses: dict[tuple[tuple[str, str], str], dict[int, Usage]] = {}
+        """By workload key, GPU and hour: the pauses that are still too short to count as unused."""
 
     def observe(
         self, snapshot: Snapshot, workloads: Sequence[Workload], context: MeterContext
@@ -110,6 +116,11 @@ class UsageMeter:
         readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus if gpu.reading}
         consumers = [(workload, self._identify(workload)) for workload in workloads]
         self._draws.observe(snapshot)
+        self._unused.observe(snapshot, workloads)
+        self._keys = {consumer: workload.key for workload, consumer in consumers}
+        self._pauses = {
+            key: hours for key, hours in self._pauses.items() if self._unused.quiet_seconds(*key)
+        }
         saved_watts = self._estimate(consumers, readings, context)
         for workload, latency in self._latency.observe(snapshot, workloads):
             hour = int(context.unix_seconds // HOUR_SECONDS)
@@ -226,20 +237,38 @@ class UsageMeter:
             shares = before or _IDLE  # a job that ended since the last reading
         busy = sum(share for consumer, share in shares.items() if consumer.kind != IDLE)
         is_exact = is_measured and len(shares) == 1 and not gpu.reading.is_mig_enabled
+        is_use_known = gpu.reading.utilization_ratio is not None
         for hour, part in _hours(context.unix_seconds, seconds):
             for consumer, share in shares.items():
                 usage, held = self._usage(hour, consumer, context), seconds * part * share
                 usage.gpu_seconds += held
+                weight = 1.0 if not busy else 0.0 if consumer.kind == IDLE else share / busy
+                held_joules = (joules or 0.0) * part * weight
                 if joules is not None:
-                    weight = 1.0 if not busy else 0.0 if consumer.kind == IDLE else share / busy
-                    _add_energy(usage, joules * part * weight, held, is_exact=is_exact)
+                    _add_energy(usage, held_joules, held, is_exact=is_exact)
                     context.rates.apply(usage)
+                if consumer.kind == IDLE or (is_use_known and not is_gap):
+                    usage.use_known_seconds += held
+                    pause = Usage(unused_seconds=held, unused_joules=held_joules)
+                    self._add_pause(gpu.uuid, consumer, hour, pause, context)
                 if not is_gap and (speed := self.speeds.get(consumer)):
                     _add_work(usage, speed, held, gpu.reading.utilization_ratio)
                     _add_work(self.total, speed, held, gpu.reading.utilization_ratio)
                     if speed.is_capped and consumer in self.measured:
                         usage.measured_seconds += held
                     usage.saved_joules += saved_watts.get(consumer, 0.0) * held
+
+    def _add_pause(
+        self, gpu: str, consumer: Consumer, hour: int, pause: Usage, context: MeterContext
+    ) -> None:
+        """Hold back a quiet interval, and charge the whole pause once it is long enough."""
+        key = self._keys.get(consumer)
+        if key is None or not (seconds := self._unused.quiet_seconds(key, gpu)):
+            return
+        self._pauses.setdefault((key, gpu), {}).setdefault(hour, Usage()).add(pause)
+        if seconds >= UNUSED_AFTER_SECONDS:
+            for paused_hour, usage in self._pauses.pop((key, gpu)).items():
+                self._usage(paused_hour, consumer, context).add(usage)
 
     def _usage(self, hour: int, consumer: Consumer, context: MeterContext) -> Usage:
         bucket = Bucket(hour, consumer, context.rates.currency)

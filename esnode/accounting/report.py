@@ -45,6 +45,11 @@ class ReportFigures(TypedDict):
     gained_points: NotRequired[float | None]
     """The gain in percent of the uncapped speed."""
     is_slowdown_measured: NotRequired[bool]
+    unused_gpu_hours: NotRequired[float | None]
+    """Held by a workload, at under 1% utilization for a minute or longer."""
+    unused_kilowatt_hours: NotRequired[float | None]
+    use_unknown_gpu_hours: NotRequired[float]
+    """Held with an unknown utilization. The unused figures leave these hours out."""
 
 
 class ReportRow(ReportFigures):
@@ -108,6 +113,8 @@ class _Sum:
     usage: Usage = field(default_factory=Usage)
     idle_seconds: float = 0.0
     idle_joules: float = 0.0
+    held_known_seconds: float = 0.0
+    """The part of `use_known_seconds` in which a workload held the GPU."""
     nodes: set[str] = field(default_factory=set)
     currencies: set[str] = field(default_factory=set)
     speed_ratio: float | None = None
@@ -120,6 +127,8 @@ class _Sum:
         if row.consumer.kind == IDLE:
             self.idle_seconds += row.usage.gpu_seconds
             self.idle_joules += row.usage.joules
+        else:
+            self.held_known_seconds += row.usage.use_known_seconds
         if row.speed_ratio is not None:
             self.is_speed_assumed |= not row.is_speed_measured
             slowest = 1.0 if self.speed_ratio is None else self.speed_ratio
@@ -208,6 +217,11 @@ def _figures(entry: _Sum) -> ReportFigures:
     is_priced = is_metered and len(entry.currencies) == 1 and not usage.unpriced_joules
     is_rated = is_metered and not usage.unrated_joules
 
+    held_seconds = usage.gpu_seconds - entry.idle_seconds
+    # Idle GPUs beside a job of unknown utilization must not turn its figure into a zero.
+    is_only_idle = usage.use_known_seconds > 0 and held_seconds < 1e-6
+    is_use_known = entry.held_known_seconds > 0 or is_only_idle
+
     def hours(seconds: float) -> float:
         return round(seconds / HOUR_SECONDS, 6)
 
@@ -219,6 +233,11 @@ def _figures(entry: _Sum) -> ReportFigures:
         "idle_gpu_hours": hours(entry.idle_seconds),
         "energy_kilowatt_hours": energy(usage.joules) if is_metered else None,
         "idle_kilowatt_hours": energy(entry.idle_joules) if is_metered else None,
+        "unused_gpu_hours": hours(usage.unused_seconds) if is_use_known else None,
+        "unused_kilowatt_hours": (
+            energy(usage.unused_joules) if is_use_known and is_metered else None
+        ),
+        "use_unknown_gpu_hours": hours(max(0.0, held_seconds - entry.held_known_seconds)),
         "is_estimated": usage.estimated_joules > _ESTIMATED_RATIO * usage.joules,
         "unmetered_gpu_hours": hours(max(0.0, usage.gpu_seconds - usage.metered_seconds)),
         "cost": round(usage.cost, 7) if is_priced else None,

@@ -78,7 +78,7 @@ class UsageSources:
             rates=self.rates(),
             gap_seconds=max(30.0, 3 * self._config().scrape_interval),
             static_position=self._static[1] if is_busy and self._is_cap_in_force() else None,
-            limit_source=self._limit_source,
+            limit_source=lambda uuid: self._power.limit_source(uuid),
             own_limit=lambda uuid: self._power.limits.job_limit_watts(uuid),
             own_curve_of=self._curves.own_curve_of,
             site_curve=self._curves.site,
@@ -91,12 +91,6 @@ class UsageSources:
         if power.governor is None or power.governor.actuator.is_refusing:
             return False
         return power.deps.gate.is_open and not power.unset_reason
-
-    def _limit_source(self, uuid: str) -> str:
-        hardware = self._power.hardware
-        if isinstance(hardware, NoPowerHardware):
-            return "other"
-        return hardware.devices.limit_source(uuid)
 
     def _static_position(self) -> float | None:
         """Locate the node's lowest static equal cap, of any domain, in its range of caps."""

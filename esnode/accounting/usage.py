@@ -46,6 +46,11 @@ class Usage(msgspec.Struct, omit_defaults=True):
     """The part of `static_work` that `compared_work` covers; agents before 0.5.0 record neither."""
     measured_seconds: float = 0.0
     """The part of `capped_seconds` in which the speed came from the job's own curve."""
+    use_known_seconds: float = 0.0
+    """The part of `gpu_seconds` in which use is known; agents before 0.7.0 record none."""
+    unused_seconds: float = 0.0
+    """The part of `use_known_seconds` in which a workload left a GPU unused."""
+    unused_joules: float = 0.0
 
     def add(self, other: "Usage") -> None:
         """Add another record to this one."""

@@ -9,6 +9,7 @@ from esnode.api.request_body import BadRequest, json_body, optional_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
 from esnode.federation.peers import PeerRequestFailed
+from esnode.inputs.names import fold_name
 from esnode.migration._placement.drain_plan import plan_drain
 from esnode.migration._queries.document import (
     MOVES_SCHEMA,
@@ -61,7 +62,7 @@ def add_migration_views(app: App, moves: MigrationService, workloads: WorkloadMa
         if request.query_params.get("standalone") == "1" and moves.peers.own() is None:
             return json_response(describe_standalone_jobs(moves.listing, is_all=is_all))
         try:
-            listing = await moves.listing.list_jobs(is_all=is_all)
+            listing = await moves.listing.list_jobs(is_all=is_all, rack=_rack_of(request))
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, "no-cluster")
         return json_response(describe_cluster_jobs(listing))
@@ -69,7 +70,7 @@ def add_migration_views(app: App, moves: MigrationService, workloads: WorkloadMa
     @app.get("/v1/cluster/gpus")
     async def cluster_gpus(request: Request) -> Response:
         assert moves.gpus is not None
-        return json_response(await moves.gpus.list_gpus())
+        return json_response(await moves.gpus.list_gpus(_rack_of(request)))
 
 
 def add_migration_controls(app: App, moves: MigrationService, workloads: WorkloadManager) -> None:
@@ -176,6 +177,10 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         found = workloads.find(id_of(job))
         await authorize(request, found.owner)
         return json_response(describe_trace(found, await trace(found, moves.ownership)))
+
+
+def _rack_of(request: Request) -> str:
+    return fold_name(request.query_params.get("rack", ""))
 
 
 def _node_of(text: str) -> NodeId:

@@ -24,6 +24,14 @@ def wants_openmetrics(accept: str) -> bool:
     return openmetrics > 0 and openmetrics >= text
 
 
+def _wants_html(accept: str) -> bool:
+    """Whether the client asks for HTML by name, as browsers do. ``*/*`` does not count."""
+    parts = (part.partition(";") for part in accept.split(","))
+    qualities = {media.strip().lower(): _quality(parameters) for media, _, parameters in parts}
+    html = qualities.get("text/html", 0.0)
+    return html > 0 and html >= qualities.get("text/plain", 0.0)
+
+
 def wants_gzip(accept_encoding: str) -> bool:
     """Whether the client accepts gzip; an explicit entry overrides ``*`` (RFC 9110, 12.5.3)."""
     qualities = {}

@@ -8,6 +8,7 @@ from esnode import __version__
 from esnode.api.auth import AuthMiddleware, AuthPolicy
 from esnode.api.cluster import add_cluster_routes
 from esnode.api.jobs import add_job_controls, add_job_views
+from esnode.api.negotiate import _wants_html
 from esnode.api.orchestrator import add_orchestrator_routes
 from esnode.api.power import add_power_routes
 from esnode.api.responses import error_response, json_response
@@ -82,7 +83,10 @@ def make_app(
 
     @app.get("/")
     async def index(request: Request) -> Response:
-        return Response(INDEX, media_type="text/plain")
+        is_browser = _wants_html(request.headers.get("Accept", ""))
+        if app.browser_route and (is_browser or "asset" in request.query_params):
+            return await app.browser_route(request)
+        return Response(INDEX, headers={"Vary": "Accept"}, media_type="text/plain")
 
     add_status_routes(app, board, power)
     _explain_problems(app)

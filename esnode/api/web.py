@@ -142,6 +142,8 @@ class App:
         # Quart would end event streams after 60 s.
         self.quart.config.update(MAX_CONTENT_LENGTH=BODY_BYTES_MAX, RESPONSE_TIMEOUT=None)
         self.quart.register_error_handler(Exception, self._handle_error)
+        self.browser_route: Route | None = None
+        """Answers the requests of browsers for `/`."""
         self._asgi: Any = self.quart
         self._handlers: dict[type, Callable[[Any], Response]] = {
             HTTPException: lambda error: Response(error.detail, error.status_code, error.headers),

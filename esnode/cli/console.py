@@ -74,7 +74,8 @@ def console(
 ) -> None:
     """Open the dashboard of this node and its cluster. Press ? for the keys and q to quit.
 
-    If the agent is down, the console opens on the node overview. With --agent it is read-only.
+    On a cluster member, the console opens on the rack. If the agent is down, it opens on the node
+    overview. With --agent it is read-only.
 
     \b
     esnode console

@@ -18,9 +18,13 @@ from esnode.cli.shared.text import (
     size,
     table,
 )
+from esnode.display._verdict import verdict_lines
+from esnode.display.cluster_text import colored, plain
 from esnode.readings.schemas.status import NodeStatus
 
 _HEAT_KINDS = ("overheating", "thermal_slowdown")
+_SUPPORTED_DRIVER = "supported driver"
+"""The `what` of the absence that an old driver reports."""
 _SOURCE_KINDS = ("failed_source", "stalled_source")
 
 
@@ -59,7 +63,7 @@ def render(document: NodeStatus, *, is_colored: bool) -> str:
     def paint(text: str, color: str) -> str:
         return click.style(text, fg=color) if is_colored else text
 
-    parts = [_summary(document, paint), _machine(document)]
+    parts = [_summary(document, paint), _rack(document, is_colored=is_colored), _machine(document)]
     if document["gpus"]:
         parts.append(_gpus(document, paint))
         parts.append(_instances(document))
@@ -83,6 +87,19 @@ def _summary(document: NodeStatus, paint: Any) -> str:
     )
     tags = "  ".join(f"{name}={value}" for name, value in document["tags"].items())
     return f"{head}\n{tags}" if tags else head
+
+
+def _rack(document: NodeStatus, *, is_colored: bool) -> str:
+    """Render the node's cluster and the verdict on its rack; empty outside a cluster."""
+    if not (cluster := document.get("cluster")):
+        return ""
+    first, *details = verdict_lines(cluster["verdict"], paint=colored if is_colored else plain)
+    rows = [
+        ("Cluster", f"{cluster['name']}, as node {cluster['node']} in rack {cluster['rack']}"),
+        ("Rack", first),
+        *(("", line) for line in details),
+    ]
+    return fitted("\n".join(f"{name:<9}{text}" for name, text in rows), indent=11)
 
 
 def _machine(document: NodeStatus) -> str:
@@ -167,11 +184,12 @@ def _instances(document: NodeStatus) -> str:
 
 
 def _links(document: NodeStatus) -> list[str]:
-    """One line for each GPU whose NVLinks are not all up."""
+    """One line for each GPU whose NVLinks are not all up. A card without a bridge has none up."""
     return [
         f"! GPU {gpu['gpu']}: {links['active']} of {links['links']} NVLinks are up"
         for gpu in document["gpus"]
         if (links := gpu.get("nvlink")) and links["active"] < links["links"]
+        if links["active"] or gpu.get("fabric")
     ]
 
 
@@ -238,6 +256,11 @@ def _problem_lines(document: NodeStatus, paint: Any) -> list[str]:
         paint(f"! gpu_{entry['what'].replace(':', ' entry ', 1)}: {entry['reason']}", "yellow")
         for entry in (driver.get("absent", ()) if driver else ())
         if entry["what"].startswith("visible_devices:")
+    ]
+    lines += [
+        paint(f"! {entry['reason']}", "yellow")
+        for entry in (driver.get("absent", ()) if driver else ())
+        if entry["what"] == _SUPPORTED_DRIVER
     ]
     for source in document["sources"]:
         if source["state"] in ("failed", "stalled") and source["target"] not in down:

@@ -25,6 +25,7 @@ from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo, fitted
+from esnode.display._job_causes import CLOCK_CAUSES, unused_gpus_text
 from esnode.display._training import training_lines
 from esnode.display.gpu_names import named_gpus
 from esnode.display.text import duration, one_line
@@ -49,13 +50,6 @@ _KEPT_WATTS = (
 )
 _FEED_FIRST = "Restore the feed or its meter; see `esnode cluster alerts`."
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
-_CLOCK_CAUSES = {
-    "power": "throttled by its power limit",
-    "heat": "throttled by heat, so more power would not help; check its cooling",
-    "brake": "throttled by a power brake, so more power would not help; check the power supplies",
-    "hardware": "throttled by a hardware slowdown; check the node's cooling and power supplies",
-    "lock": "limited by a clock setting, so more power would not help",
-}
 _LATENCIES = {"first_token_seconds": "to the first token", "next_token_seconds": "per later token"}
 
 
@@ -80,6 +74,8 @@ class _CurrentDecisions:
     """The job's rows of `esnode jobs`, if it is queued or has its own power limit."""
     training_jobs: tuple[dict[str, Any], ...] = ()
     """The job's rows of `esnode jobs`, if it counts steps."""
+    unused_jobs: tuple[dict[str, Any], ...] = ()
+    """The job's rows of `esnode jobs`, if it has left a GPU unused."""
     slowest_gpu: dict[str, Any] | None = None
     """The job's throttled GPU with the lowest SM clock, on any node."""
     move_refusals: tuple[str, ...] = ()
@@ -144,6 +140,8 @@ def why(
             index = now.gpu_indices.get(uuid)
             name = uuid if index is None else f"GPU {index}"
             echo(fitted(one_line(f"{name} gets no new jobs: {reason}")))
+        for job in now.unused_jobs:
+            echo(fitted(one_line(f"{job['name']} on {job['node_name']} {unused_gpus_text(job)}.")))
         for job in now.training_jobs:
             for sentence in training_lines(job):
                 echo(fitted(one_line(sentence)))
@@ -192,6 +190,7 @@ def why(
         or now.scheduler_runs
         or now.listed_jobs
         or now.training_jobs
+        or now.unused_jobs
         or now.usage
         or now.unusable_gpus
     ):
@@ -217,6 +216,7 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         "rca_events": None if now.error else list(now.slowdowns),
         **({"scheduler_runs": list(now.scheduler_runs)} if now.scheduler_runs else {}),
         **({"jobs": list(now.listed_jobs)} if now.listed_jobs else {}),
+        **({"unused_jobs": list(now.unused_jobs)} if now.unused_jobs else {}),
         **({"training_jobs": list(now.training_jobs)} if now.training_jobs else {}),
         "before": [dict(entry.fields) for entry in before],
     }
@@ -265,6 +265,7 @@ def _with_listing(
         listed_jobs=tuple(
             job for job in jobs if now.is_job and (job["phase"] == "queued" or has_own_limit(job))
         ),
+        unused_jobs=tuple(job for job in jobs if job.get("unused_seconds")),
         training_jobs=tuple(job for job in jobs if job.get("training")),
         is_node=not now.is_job and any(node["name"] == what for node in listing["nodes"]),
     )
@@ -284,7 +285,7 @@ def _job_line(job: Mapping[str, Any]) -> str:
 def _slowest_line(gpu: Mapping[str, Any]) -> str:
     return one_line(
         f"GPU {gpu['gpu_index']} on {gpu['node']} has the job's lowest SM clock, "
-        f"{gpu['clock_megahertz']:,} MHz: {_CLOCK_CAUSES.get(gpu['cause'], gpu['cause'])}."
+        f"{gpu['clock_megahertz']:,} MHz: {CLOCK_CAUSES.get(gpu['cause'], gpu['cause'])}."
     )
 
 

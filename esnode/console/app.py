@@ -62,7 +62,7 @@ class Console(App[None]):
         is_readonly: bool = False,
         read_caption: Callable[[], str] = str,
     ) -> None:
-        """Without `screen`, open the overview, or the node overview if the agent is down."""
+        """Without `screen`, open a member's rack, another agent's overview, or the machine."""
         super().__init__(ansi_color="NO_COLOR" in os.environ)
         self.store = Store(interval_seconds)
         self.navigation = Navigation(
@@ -71,9 +71,8 @@ class Console(App[None]):
         self.poller = Poller(backend, self.store, self._on_documents)
         self._backend = backend
         self._read_caption = read_caption
-        self._may_fall_back = (
-            screen is None and backend.control is not None and not backend.is_remote
-        )
+        self._is_screen_chosen = screen is not None
+        self._may_fall_back = backend.control is not None and not backend.is_remote
         self._prompt = ""
         """The line being typed, including its leading `/` or `:`."""
         self._header, self._body, self._footer = (
@@ -106,10 +105,12 @@ class Console(App[None]):
 
     def _on_documents(self) -> None:
         status = self.store.entries[STATUS]
-        if self._may_fall_back and (status.error or status.document):
-            self._may_fall_back = False
-            if status.error:
+        if not self._is_screen_chosen and (status.error or status.document):
+            self._is_screen_chosen = True
+            if status.error and self._may_fall_back:
                 self.navigation.switch("machine")
+            elif (status.document or {}).get("cluster") and self.navigation.route.screen == MENU[0]:
+                self.navigation.switch("power")
         with suppress(*MALFORMED):  # the page reports it
             sample_status(self.store)
             sample_racks(self.store)

@@ -12,7 +12,9 @@ from esnode.api.responses import error_response, json_response
 from esnode.api.snapshot_cache import SnapshotCache
 from esnode.api.web import App, Request, Response
 from esnode.config import Config
+from esnode.daemon._web_view import LazyWebView
 from esnode.daemon.controller import Controller
+from esnode.federation._node_cluster import describe_node_cluster
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.service import ClusterService
 from esnode.federation.stop_notices import STOP_NOTICE_RPC, StopNotices
@@ -21,6 +23,7 @@ from esnode.history.timeline import EventFilter
 from esnode.kubernetes.settings import kubernetes_settings
 from esnode.metrics.model import AiopsStats, HistoryStats
 from esnode.power.controller import PowerController
+from esnode.power.view import _rack_verdict_of
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
@@ -48,6 +51,7 @@ class Insights:
         work: WorkloadManager,
         hardware_events: EventWatch,
     ) -> None:
+        self._cluster = cluster
         peers = ClusterPeers(cluster, state_folder)
         self.timeline = timeline_log.TimelineLog(state_folder, cluster.events, peers)
         self.recorder = _make_recorder(config, environment, cache)
@@ -90,7 +94,8 @@ class Insights:
         return by_name
 
     def add_routes(self, app: App) -> None:
-        """Add the read-only routes."""
+        """Add the read-only routes, and the web view that renders them."""
+        app.browser_route = LazyWebView(app)
         app.explain(BadQuery, lambda error: error_response(str(error), 400, "bad-order"))
         app.get("/v1/aiops")(self._aiops_api.get)
         app.get("/v1/cluster/timeline")(self._get_timeline)
@@ -124,6 +129,7 @@ class Insights:
         """Return the fields of `/status`; those of a disabled component are null."""
         stats = self.history_stats()
         return {
+            "cluster": describe_node_cluster(self._cluster),
             "history": stats and {"size_bytes": stats.size_bytes, "error": stats.error or None},
             **(
                 self.aiops.status()
@@ -158,7 +164,7 @@ def _make_demand_recorder(
         assert cache.latest is not None  # the recorder wakes after a tick
         return cache.latest.unix_seconds, cache.latest.snapshot
 
-    return DemandRecorder(state_folder, config, power, latest)
+    return DemandRecorder(state_folder, config, power, latest, partial(_rack_verdict_of, power))
 
 
 def _make_recorder(

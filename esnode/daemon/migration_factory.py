@@ -162,6 +162,7 @@ def make_migration_service(
         curves=local_scheduler.curves,
         uncapped_ratio=power.uncapped_draws.ratio,
         own_limit=power.limits.job_limit_watts,
+        limit_source=power.limit_source,
     )
     gpus = GpuLister(listing, peers)
     migration = MigrationService(

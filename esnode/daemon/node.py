@@ -628,6 +628,7 @@ class Node:
             state,
             metrics_endpoint=metrics_endpoint_of(self.addresses[0]) if self.addresses else None,
             jobs=count_for_rack(self.work, self.migration),
+            work=self.migration.listing.digest(),
             flags=flags_of(self._monitor.conditions),
             conditions=self._monitor.conditions,
         )

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
 
 from cluster.base.structs import dataclass, replace
+from esnode.display._verdict import protection_text
 from esnode.display.cluster_text import (
     Units,
     cell_text,
@@ -84,6 +85,7 @@ def _quantity(
     name: str, write: Callable[[float], str], *path: str, scale: float = 1.0, **options: Any
 ) -> Column:
     """`scale` makes the sort key what the screen shows, e.g. a percentage of a ratio."""
+    unit = "°C" if write is celsius else "%"
 
     def read(row: Row) -> Key:
         value = figure(find(row, *path, "value"))
@@ -91,7 +93,11 @@ def _quantity(
 
     return Column(
         name=name,
-        write=lambda row, _: quantity(find(row, *path), write, is_last_known=_is_silent(row)),
+        write=lambda row, units: quantity(
+            find(row, *path),
+            lambda value: write(value) + (unit if units is Units.AUTO else ""),
+            is_last_known=_is_silent(row),
+        ),
         read=read,
         is_right=True,
         measure=CELSIUS if write is celsius else PERCENT,
@@ -102,7 +108,7 @@ def _quantity(
 def _watts(name: str, *path: str, **options: Any) -> Column:
     def write(row: Row, units: Units) -> str:
         return quantity(
-            find(row, *path), lambda value: watts(value, units), is_last_known=_is_silent(row)
+            find(row, *path), lambda value: _watts_text(value, units), is_last_known=_is_silent(row)
         )
 
     return Column(
@@ -113,6 +119,50 @@ def _watts(name: str, *path: str, **options: Any) -> Column:
         measure=WATTS,
         **options,
     )
+
+
+def _watts_text(value: float, units: Units) -> str:
+    """A cell is one word, so that scripts can split rows. With a fixed unit, it is a number."""
+    return watts(value, units) + ("W" if units is Units.AUTO else "")
+
+
+def _rack_watts(name: str, key: str, verdict_key: str, **options: Any) -> Column:
+    """A column of a rack's watts: those of its verdict, or the totals of an older agent."""
+    column = _watts(name, "watts", **options)
+
+    def narrowed(row: Row) -> Row:
+        return {"watts": _rack_quantity(row, key, verdict_key)}
+
+    return replace(
+        column,
+        write=lambda row, units: column.write(narrowed(row), units),
+        read=lambda row: column.read(narrowed(row)),
+    )
+
+
+def _rack_quantity(row: Row, key: str, verdict_key: str) -> Any:
+    total = find(row, "power", key)
+    if (value := find(row, "verdict", verdict_key)) is None:
+        return total
+    verdict = row["verdict"]
+    is_inexact = verdict["is_draw_estimated"] or not verdict["is_draw_complete"]
+    return {
+        "value": value,
+        "age_seconds": find(total, "age_seconds"),
+        "estimated": verdict_key == "draw_watts" and is_inexact,
+    }
+
+
+def _protection(row: Row) -> str | None:
+    return protection_text(row["verdict"]) if "verdict" in row else None
+
+
+def _slowdown(row: Row) -> float | None:
+    """Return the worst slowdown in percent; 0 only if every node reports that none is capped."""
+    verdict = row.get("verdict") or {}
+    if (ratio := verdict.get("worst_slowdown_ratio")) is not None:
+        return float(100 * ratio)
+    return 0.0 if verdict.get("is_work_complete") and not verdict["throttled_job_count"] else None
 
 
 def _is_silent(row: Row) -> bool:
@@ -153,7 +203,7 @@ def _flags(row: Row) -> list[str]:
 
 def _share(row: Row) -> float | None:
     """Return a rack's draw as a fraction of its budget."""
-    draw = figure(find(row, "power", "draw_watts", "value"))
+    draw = figure(find(_rack_quantity(row, "draw_watts", "draw_watts"), "value"))
     budget = whole_figure(find(row, "power", "budget_watts"))
     return None if draw is None or not budget else draw / budget
 
@@ -207,7 +257,7 @@ NODE_COLUMNS: tuple[Column, ...] = (
     ),
     _text("VER", "version", keeps=4),
     _watts("DRAW", "power", "draw_watts", keeps=16),
-    _watts("CAP", "power", "cap_watts", keeps=8),
+    _watts("CAP", "power", "cap_watts", keeps=13),
     Column(
         name="GPU",
         write=lambda row, _: _as_last_known(
@@ -266,19 +316,34 @@ RACK_COLUMNS: tuple[Column, ...] = (
         measure=PART,
         keeps=15,
     ),
-    _watts("DRAW", "power", "draw_watts", keeps=16),
-    _watts("BUDGET", "power", "budget_watts", keeps=13),
+    _rack_watts("DRAW", "draw_watts", "draw_watts", keeps=18),
+    _rack_watts("BUDGET", "budget_watts", "budget_watts", keeps=17),
     Column(
         name="%",
         write=lambda row, _: UNKNOWN if (share := _share(row)) is None else percent(share),
         read=lambda row: None if (share := _share(row)) is None else 100 * share,
         is_right=True,
         measure=PERCENT,
-        keeps=14,
+        keeps=7,
     ),
-    _watts("CAP", "power", "cap_watts", keeps=9),
-    _watts("USABLE", "power", "usable_watts", keeps=8),
-    _watts("RESERVED", "power", "reserved_watts", keeps=7),
+    _rack_watts("CAP", "cap_watts", "caps_watts", keeps=9),
+    _rack_watts("PEAK", "peak_watts", "peak_watts", keeps=14),
+    _watts("USABLE", "power", "usable_watts", keeps=12),
+    _watts("RESERVED", "power", "reserved_watts", keeps=6),
+    Column(
+        name="PROTECTION",
+        write=lambda row, _: cell_text(_protection(row)),
+        read=_protection,
+        keeps=19,
+    ),
+    Column(
+        name="SLOWER",
+        write=lambda row, _: UNKNOWN if (worst := _slowdown(row)) is None else f"{worst:.0f}%",
+        read=_slowdown,
+        is_right=True,
+        measure=PERCENT,
+        keeps=13,
+    ),
     _text("STATE", "state", keeps=ALWAYS),
     Column(
         name="GPUS",
@@ -286,9 +351,9 @@ RACK_COLUMNS: tuple[Column, ...] = (
         read=_healthy,
         is_right=True,
         measure=PART,
-        keeps=11,
+        keeps=8,
     ),
-    _quantity("TMAX", celsius, "temperature_max_celsius", keeps=10),
+    _quantity("TMAX", celsius, "temperature_max_celsius", keeps=7),
     Column(
         name="SOURCE",
         write=lambda row, _: _source(row),

@@ -151,7 +151,8 @@ def _figure_condition(column: Column, measure: Measure, sign: str, operand: str)
         if not isinstance(value, float):
             return False
         if sign in ("=", "!="):  # also match the rounded value that the table shows
-            is_same = value == number or column.write(row, Units.AUTO).strip("~?") == operand
+            shown = column.write(row, Units.AUTO).strip("~?")
+            is_same = value == number or operand in (shown, shown.rstrip("W%°C"))
             return is_same is (sign == "=")
         return number is not None and _compared(value, sign, number)
 

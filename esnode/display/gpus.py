@@ -2,20 +2,31 @@
 
 from collections.abc import Iterator
 
+from cluster.base.structs import replace
 from esnode.display import fields
-from esnode.display.columns import ALWAYS
+from esnode.display.cluster_text import Units, cell_text, short_duration
+from esnode.display.columns import ALWAYS, Row
 from esnode.readings.schemas.gpus import ClusterGpus
+
+
+def _state_text(gpu: Row, units: Units) -> str:
+    """In JSON, a GPU that is held but unused stays `busy`."""
+    if gpu.get("unused_seconds") and gpu["state"] in ("busy", "capped"):
+        return f"unused {short_duration(gpu['unused_seconds'])}"
+    return cell_text(gpu["state"])
+
 
 CLUSTER_GPU_COLUMNS = (
     fields.text("NODE", "node_name", keeps=ALWAYS),
     fields.numeric("GPU", "index", keeps=ALWAYS),
     fields.text("MODEL", fields.gpu_model, keeps=4, is_flexible=True),
-    fields.text("STATE", "state", keeps=3),
+    replace(fields.text("STATE", "state", keeps=5), write=_state_text),
     fields.watts("DRAW", "power_watts"),
     fields.watts("CAP", "cap_watts"),
     fields.ratio("UTIL", "utilization_ratio"),
     fields.celsius("TEMP", "temperature_celsius"),
     fields.gpu_memory(keeps=2),
+    fields.text("USER", lambda row: ", ".join(row.get("users") or ()), keeps=10),
     fields.prose("JOB", lambda row: ", ".join(row["jobs"]) or None, keeps=ALWAYS),
 )
 

@@ -105,12 +105,7 @@ def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:
     if not times or min(times) == max(times):
         return ""
     first, seconds = min(times), max(times) - min(times)
-    days = _DAY_SECONDS * math.ceil(seconds / _LABELS_COUNT / _DAY_SECONDS)
-    tick = next(one for one in (*_TICKS_SECONDS, days) if one >= seconds / _LABELS_COUNT)
-    part = slice(5 if seconds > _DAY_SECONDS else 11, 16 if tick >= 60 else 19)
-    part = slice(10) if tick == days else part
-    ticks = range(math.ceil(first / tick) * tick, int(first + seconds) + 1, tick)
-    labels = [{"value": at, "label": utc_text(at)[part].replace("T", " ")} for at in ticks]
+    labels = _time_labels(first, seconds, _LABELS_COUNT)
     in_kilowatts = {
         name: (
             colour,
@@ -119,6 +114,16 @@ def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:
         for name, (colour, points) in series.items()
     }
     return line_chart(in_kilowatts, x_title="UTC", y_title="kW", x_labels=labels, show_dots=False)
+
+
+def _time_labels(first: float, seconds: float, count: float) -> list[dict[str, Any]]:
+    """Return about `count` labels at round times of a period, in UTC."""
+    days = _DAY_SECONDS * math.ceil(seconds / count / _DAY_SECONDS)
+    tick = next(one for one in (*_TICKS_SECONDS, days) if one >= seconds / count)
+    part = slice(5 if seconds > _DAY_SECONDS else 11, 16 if tick >= 60 else 19)
+    part = slice(10) if tick == days else part
+    ticks = range(math.ceil(first / tick) * tick, int(first + seconds) + 1, tick)
+    return [{"value": at, "label": utc_text(at)[part].replace("T", " ")} for at in ticks]
 
 
 def _stepped(points: Points) -> Points:

@@ -60,6 +60,9 @@ _POWER = (
         ),
     ),
 )
+_UNUSED = fields.seconds(
+    "UNUSED", "unused_seconds", write=lambda seconds: duration(seconds) if seconds else "", keeps=8
+)
 _USAGE = (
     fields.numeric("ENERGY", "energy_joules", joules_text, keeps=7),
     fields.seconds("CAPPED", "capped_seconds", write=duration, keeps=7),
@@ -71,6 +74,8 @@ def cluster_job_columns(jobs: Sequence[Row]) -> tuple[Column, ...]:
     job_id, name, *details, reason = JOB_COLUMNS
     if any("power_watts" in job for job in jobs):  # agents before 0.3.0 report neither
         details += _POWER
+    if any(job.get("unused_seconds") for job in jobs):
+        details.append(_UNUSED)
     details += training_columns(jobs)
     if not any(job.get("scheduler") for job in jobs):
         return (job_id, name, _NODE, *details, reason)

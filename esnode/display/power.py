@@ -15,6 +15,7 @@ STATE_WORDS = {
 
 _HEADROOM_PARTS = (
     ("usable", "usable_watts", "available to new load without slowing running jobs"),
+    ("row or feed", "above_watts", "reserved: a budget above the rack has no room for it"),
     ("floors", "floors_watts", "reserved: slots that draw less than their floor"),
     ("busy nodes", "busy_reserve_watts", "reserved: paused jobs, serving, bursts, fans, CPUs"),
     ("unreported", "unreported_watts", "may be in use: floors of nodes whose draw is unknown"),
@@ -36,6 +37,9 @@ def state_of_slot(slot: Mapping[str, Any]) -> str:
 def headroom_parts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     """Return (name, watts, purpose) of the usable headroom, then of each reserve that exists."""
     parts = domain.get("headroom")  # older agents do not report it
+    usable = (domain.get("verdict") or {}).get("usable_watts")
+    if parts and usable is not None and usable < parts["usable_watts"]:
+        parts = {**parts, "usable_watts": usable, "above_watts": parts["usable_watts"] - usable}
     return [
         (name, parts[key], purpose)
         for name, key, purpose in _HEADROOM_PARTS

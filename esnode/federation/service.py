@@ -48,7 +48,8 @@ from esnode.inputs.names import fold_name
 from esnode.power.controller import PowerController
 from esnode.power.report._fixed_racks import all_fixed_racks
 from esnode.power.report.status_rack import describe_domain
-from esnode.power.view import _other_circuits_of, power_status_of, rack_power_of
+from esnode.power.view import _other_circuits_of, _rack_verdict_of, power_status_of, rack_power_of
+from esnode.readings.schemas._verdict import RackVerdict
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 
 log = structlog.get_logger("esnode.cluster")
@@ -324,6 +325,11 @@ class ClusterService:
     def rack_power(self) -> RackBudgetSummary:
         """The power budget and enforcement status of this node's rack."""
         return RackBudgetSummary() if self._power is None else rack_power_of(self._power)
+
+    @property
+    def rack_verdict(self) -> RackVerdict | None:
+        """The verdict on this node's rack, as in `/v1/power`; None if it knows no budget."""
+        return None if self._power is None else _rack_verdict_of(self._power)
 
     async def answer_rack(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
         """Handle a request for the state of this rack's nodes.

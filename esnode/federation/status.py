@@ -40,8 +40,9 @@ from esnode.federation.status_rows import (
     member_row,
 )
 from esnode.federation.status_warnings import ClusterFaults, find_warnings
-from esnode.power.report.headroom import unclaimed_watts
+from esnode.power.report._rack_verdict import describe_work, verdict_of_summary, work_of_nodes
 from esnode.power.report.status import BudgetConsumers
+from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.cluster import ClusterStatus, ClusterWarning, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.readings.totals import sum_if_complete
@@ -98,6 +99,8 @@ class ClusterSnapshot:
     """The domains of those racks, from their summaries."""
     unknown_headroom: frozenset[RackId] = field(repr=False, default=frozenset())
     """The racks that share a domain with an unread rack."""
+    own_verdict: RackVerdict | None = field(repr=False, default=None)
+    """Of this node's rack if it has a budget, as `/v1/power` gives it."""
     reported = FieldAlias[Mapping[NodeId, ReportedNodeState]]("told")
 
 
@@ -377,19 +380,51 @@ def _rack_row_steps(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[li
             jobs = add_jobs([known_rack.state.jobs, *held])
             known_rack = replace(known_rack, state=replace(known_rack.state, jobs=jobs))
         slots = known.slots.get(rack, BudgetConsumers())
-        unclaimed = None if rack in known.unknown_headroom else _unclaimed_watts(rack, here)
-        domain = known.rack_domains.get(rack)
-        if unclaimed and domain and any(slot["is_behind"] for slot in domain["slots"]):
-            unclaimed = (domain.get("headroom") or {}).get("usable_watts")  # peers cover for it
+        verdict = _verdict(known, known_rack, inside)
         return replace(
             known_rack,
             away_count=len(slots.holders - present),  # includes forgotten nodes, which have no row
             unmetered_watts=slots.unmetered_watts,
-            unclaimed_watts=usable_watts(rack, unclaimed, known.domains),
+            unclaimed_watts=verdict["usable_watts"],
+            verdict=verdict,
             is_overheating=any(row.is_overheating for row in here),
         )
 
     return (yield from mapped(rack_row, sorted(by_rack)))
+
+
+def _verdict(known: ClusterSnapshot, row: RackRow, nodes: Sequence[NodeRow]) -> RackVerdict:
+    """Choose the best informed verdict: this node's own, the rack's reports, or its summary."""
+    rack = row.rack
+    if rack == known.own.rack and known.own_verdict:
+        return known.own_verdict
+    is_answering = any(map(_is_reporting, nodes))
+    domain = known.rack_domains.get(rack)
+    if domain and "verdict" in domain and is_answering:
+        # A rack's own reports do not show what the budgets above it have left.
+        usable = usable_watts(rack, domain["verdict"]["usable_watts"], known.domains)
+        is_known = rack not in known.unknown_headroom
+        return {**domain["verdict"], "usable_watts": usable if is_known else None}
+    if row.source == "summary":
+        is_complete = all(node.status != "failed" for node in nodes)
+        is_live = any(node.status in LIVE_STATES for node in nodes)
+        work = describe_work(row.state.work if is_live else None, is_complete=is_complete)
+    else:
+        work = work_of_nodes(
+            [
+                (node.name, node.state.work if node.state and _is_reporting(node) else None)
+                for node in nodes
+                if node.status not in DEPARTED_STATES
+            ]
+        )
+    has_budget = rack in known.slots or row.state.power.budget_watts is not None
+    all_clear = known.summarized.get(rack_domain_id(rack))
+    return verdict_of_summary(row.state, all_clear, work, has_budget=has_budget)
+
+
+def _is_reporting(node: NodeRow) -> bool:
+    is_recent = (node.state_age_seconds or 0) <= STALE_SECONDS
+    return node.state is not None and node.status in LIVE_STATES and is_recent
 
 
 def _forgotten_jobs(known: ClusterSnapshot) -> dict[RackId, list[JobCounts]]:
@@ -402,21 +437,6 @@ def _forgotten_jobs(known: ClusterSnapshot) -> dict[RackId, list[JobCounts]]:
         if is_forgotten and (report := known.reported.get(one.node_id)):
             jobs.setdefault(one.rack, []).append(JobCounts(held=report.state.jobs.total))
     return jobs
-
-
-def _unclaimed_watts(rack: RackId, rows: Sequence[NodeRow]) -> int | None:
-    """Unknown unless every reachable node's state is recent."""
-    states = [
-        row.state for row in rows if row.state and (row.state_age_seconds or 0) <= STALE_SECONDS
-    ]
-    if len(states) < len(rows):
-        return None
-    return unclaimed_watts(
-        report
-        for state in states
-        for domain, report in state.power_rows
-        if domain == rack_domain_id(rack)
-    )
 
 
 def _describe_view(known: ClusterSnapshot, views: Sequence[RemoteView] | None) -> Document:

@@ -6,6 +6,7 @@ from math import inf
 from cluster.rack.declarations import Declaration, leaves_of
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.units import PowerDomainId
+from esnode.power.report._rack_verdict import is_draw_complete, whole_draw_watts
 from esnode.power.report._verdict import domain_problem
 from esnode.readings.schemas.cluster import DomainSummary
 from esnode.readings.schemas.power import DomainStatus
@@ -14,15 +15,11 @@ from esnode.readings.totals import sum_if_complete
 
 def domain_draw_watts(domain: DomainStatus) -> int | None:
     """Return the metered draw, or else that of the reporting nodes plus the static loads."""
-    if domain["metered_watts"] is not None or domain["draw_watts"] is None:
-        return domain["metered_watts"]
-    unread = (slot for slot in domain["slots"] if slot["is_static"] and slot["draw_watts"] is None)
-    return domain["draw_watts"] + sum(slot["floor_watts"] for slot in unread)
+    return whole_draw_watts(domain)
 
 
 def domain_summary(domain: DomainStatus, cuts: Mapping[PowerDomainId, int]) -> DomainSummary:
     """Return a domain's totals, without its slots."""
-    nodes = [slot for slot in domain["slots"] if slot["state"] not in ("static", "empty", "off")]
     limit, before_cut = domain.get("limit"), cuts.get(PowerDomainId(domain["currency"]), 0)
     return {
         "id": domain["currency"],
@@ -31,8 +28,7 @@ def domain_summary(domain: DomainStatus, cuts: Mapping[PowerDomainId, int]) -> D
         "peak_watts": domain["peak_watts"],
         "limit_watts": limit["watts"] if limit else None,
         "draw_watts": domain_draw_watts(domain),
-        "is_draw_complete": domain["metered_watts"] is not None
-        or all(slot["draw_watts"] is not None for slot in nodes),
+        "is_draw_complete": is_draw_complete(domain),
         "caps_watts": domain["caps_watts"],
         "grade": domain["grade"],
         "is_binding": domain["is_binding"],

@@ -16,6 +16,7 @@ from cluster.rack.conditions import ConditionKind
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total, count_of
 from cluster.rack.summary import ObservedNode, summarise
 from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN, conditions_of
+from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.cluster import MemberStatus, PowerTotals, Quantity, RackStatus
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
@@ -79,6 +80,7 @@ class RackRow:
     is_overheating: bool = False
     unclaimed_watts: int | None = None
     """Shared power that no reachable node needs."""
+    verdict: RackVerdict | None = None
 
 
 def quantity(
@@ -250,7 +252,7 @@ def build_rack_row(
 def describe_rack(row: RackRow) -> RackStatus:
     """Serialize a rack row."""
     state = row.state
-    return {
+    document: RackStatus = {
         "id": row.rack,
         "state": "degraded" if row.is_overheating else rack_state(state),
         "speaker": row.speaker,
@@ -272,6 +274,9 @@ def describe_rack(row: RackRow) -> RackStatus:
         ),
         "jobs": describe_jobs(state.jobs),
     }
+    if row.verdict is not None:
+        document["verdict"] = row.verdict
+    return document
 
 
 def rack_state(state: RackState) -> str:
@@ -311,8 +316,7 @@ def describe_power(
         headroom = budget_watts - draw.value - unmetered_watts
     usable, reserved = unclaimed_watts, None
     if usable is not None and headroom is not None:
-        usable = min(usable, max(0.0, headroom))
-        reserved = max(0.0, headroom) - usable
+        reserved = max(0.0, headroom - usable)
     return {
         "budget_watts": quantity(budget_watts, source="operator"),
         "cap_watts": _describe_total(cap, nodes_count),

@@ -7,7 +7,7 @@ import math
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cache, partial
-from typing import Any
+from typing import Any, cast
 
 import trio
 
@@ -156,6 +156,11 @@ class ClusterView:
         document = describe_remote_rack_power(
             RackId(rack), configs, nodes, limits, now, wiring(rack)
         )
+        for domain in cast("list[DomainStatus]", document["currencies"]):
+            if rack == host.keys.identity.rack and (verdict := self._cluster.rack_verdict):
+                domain["verdict"] = verdict
+            elif _is_nested(configs, nodes):  # the other racks of its row were not read
+                domain["verdict"]["usable_watts"] = None
         freeze = freeze_of(active_freezes(roster.log), rack)
         return document if freeze is None else {**document, "freeze": describe_freeze(freeze)}
 
@@ -192,6 +197,8 @@ class ClusterView:
         wanted = racks.keys() - known.unread_racks
         racks = {one: racks[one] for one in (*order, *racks) if one in wanted}
         known = replace(known, told=await self._reader.read(host, racks))
+        if known.power.budget_watts is not None:
+            known = replace(known, own_verdict=self._cluster.rack_verdict)
         reports = self._reports(host, racks, known.reported)
         wiring = cache(partial(signed_wiring, roster.log))
         return await in_turns(_with_power(known, configs, racks_of, reports, limits, wiring))
@@ -345,6 +352,12 @@ def _nested(
     inside = {rack: reports[rack] for rack in sorted(racks) if rack in reports}
     own = wiring(min(racks)) if racks and rack_tag_in(key) else NO_WIRING
     return describe_nested_domains(parts, inside, limits, now, own)[0]
+
+
+def _is_nested(configs: _Configs, nodes: Collection[NodeId]) -> bool:
+    """Whether any of the nodes is under a budget that spans racks."""
+    above = (one for key, one in configs.items() if not (is_rack_domain(key) or rack_tag_in(key)))
+    return any(node_id in nodes for config in above for node_id in config.holders)
 
 
 def _with_power(

@@ -14,6 +14,7 @@ from esnode.history.series import series_key
 from esnode.power.capacity import record
 from esnode.power.controller import PowerController
 from esnode.readings.gpu import SW_POWER_CAP
+from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.snapshot import Snapshot
 
 FOLDER = "demand"
@@ -30,6 +31,7 @@ class DemandRecorder(Recorder):
         config: Config,
         power: PowerController,
         latest: Callable[[], tuple[float, Snapshot]],
+        verdict: Callable[[], RackVerdict | None] = lambda: None,
     ) -> None:
         """`latest` returns the Unix time and snapshot of the newest tick."""
         limits = replace(
@@ -39,6 +41,7 @@ class DemandRecorder(Recorder):
             local_tsdb_max_disk_mb=_DISK_MIB_MAX,
         )
         super().__init__(state_folder / FOLDER, limits, lambda: self._exposition(*latest()))
+        self._verdict = verdict
         self._deps, self._is_observing = power.deps, config.power_control == "observe"
 
     def observe(self, snapshot: Snapshot) -> None:
@@ -59,6 +62,10 @@ class DemandRecorder(Recorder):
         if (config := self._deps.rack_state.rack_config) is not None:
             limits = levels(self._deps.rack_state.limits, config.budget_watts, now, now)
             yield record.BUDGET, min([config.budget_watts, *limits.values()])
+        if verdict := self._verdict():
+            yield record._RACK_DRAW, verdict["draw_watts"] if verdict["is_draw_complete"] else None
+            yield record._RACK_CAPS, verdict["caps_watts"]
+            yield record._RACK_PEAK, verdict["peak_watts"]
 
 
 def _node_samples(snapshot: Snapshot) -> Iterator[tuple[str, float | None]]:

@@ -1,4 +1,4 @@
-"""Job and migration metrics. To bound cardinality, only jobs that count steps have an ID label."""
+"""Job and migration metrics. To bound cardinality, only running jobs have an ID label."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -74,6 +74,12 @@ JOBS = (
             "gauge",
             "Estimated time until a job's last step, at its present speed.",
             _training("remaining_seconds"),
+        ),
+        (
+            "job_gpu_unused_seconds",
+            "gauge",
+            "Time for which a running job has left a GPU below 1% utilization; 0 until that lasts 60 s, and absent if the utilization is unknown.",
+            _each(lambda j: j.unused_seconds),
         ),
     ),
     *_family(

@@ -123,6 +123,8 @@ class JobStats:
     move_downtime_seconds_total: float | None = None
     training: tuple[tuple[tuple[str, ...], Mapping[str, float | None]], ...] = ()
     """The labels and figures of each running workload that counts steps."""
+    unused_seconds: tuple[Sample, ...] = ()
+    """For each running job with GPUs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

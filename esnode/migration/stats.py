@@ -7,6 +7,7 @@ from cluster.rack.migration.messages import printable
 from cluster.rack.model import JobCounts
 from esnode.metrics.model import JobStats
 from esnode.migration.service import MigrationService
+from esnode.workloads._inventory.workloads import Workload
 from esnode.workloads._model.job import HELD, Phase
 from esnode.workloads.manager import WorkloadManager
 
@@ -59,7 +60,22 @@ def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
         move_bytes_total=moved.checkpoint_bytes,
         move_downtime_seconds_total=moved.downtime_seconds,
         training=tuple(_training_figures(workloads)),
+        unused_seconds=tuple(_unused_seconds(workloads)),
     )
+
+
+def _job_labels(workload: Workload) -> tuple[str, ...]:
+    name = workload.tracked.job.name if workload.tracked else workload.name
+    return workload.manager, printable(workload.id), printable(name[:128])
+
+
+def _unused_seconds(workloads: WorkloadManager) -> Iterator[tuple[tuple[str, ...], float]]:
+    if workloads.snapshot is None:
+        return
+    for workload in workloads.inventory.workloads(workloads.snapshot):
+        is_job = workload.job is not None or workload.is_scheduled
+        if is_job and (unused := workloads.inventory.unused.of(workload)) is not None:
+            yield _job_labels(workload), int(unused.seconds)
 
 
 def _training_figures(
@@ -70,7 +86,6 @@ def _training_figures(
     for workload in workloads.inventory.with_cpu_jobs(workloads.snapshot):
         if workload.pace is None or (training := workload.pace.training) is None:
             continue
-        name = workload.tracked.job.name if workload.tracked else workload.name
-        labels = (workload.manager, printable(workload.id), printable(name[:128]))
+        labels = _job_labels(workload)
         done = min(1.0, training.step / training.last_step) if training.last_step else None
         yield labels, training._asdict() | {"total": workload.pace.total, "done_ratio": done}

@@ -267,6 +267,12 @@ class PowerController:
         """Whether a GPU would lose its limit while no process has it open."""
         return bool(self._persistence_warnings)
 
+    def limit_source(self, gpu: str) -> str:
+        """Return what sets a GPU's power limit: ``rack``, or the name of a `ClaimSource`."""
+        if isinstance(self.hardware, NoPowerHardware):
+            return "other"
+        return self.hardware.devices.limit_source(gpu)
+
     def with_power_state(self, state: NodeState) -> NodeState:
         """Add this node's cap and ledger rows to its gossip state."""
         checks = NodeChecks(

@@ -28,6 +28,7 @@ from esnode.power.report.status_rack import (
     stranded_watts,
 )
 from esnode.power.report.status_remote import RemoteNodeReport, describe_nested_domains
+from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.clock import unix_seconds
 
@@ -183,6 +184,13 @@ def _other_circuits_of(controller: PowerController, status: PowerStatus) -> list
     limits = controller.host.peer.roster.limit_log.limits
     racks = {RackId(status.rack): nodes}
     return describe_nested_domains(configs, racks, limits, unix_seconds(), status.wiring)
+
+
+def _rack_verdict_of(controller: PowerController) -> RackVerdict | None:
+    """Return the verdict on this node's rack, as in `/v1/power`; None if it knows no budget."""
+    if (config := controller.deps.rack_state.rack_config) is None:
+        return None
+    return describe_domain(power_status_of(controller), config.domain_id).get("verdict")
 
 
 def rack_power_of(powering: PowerController) -> RackBudgetSummary:

@@ -7,6 +7,8 @@ from esnode.readings.gpu import SW_POWER_CAP, GpuReading
 
 ClockCause = Literal["brake", "heat", "hardware", "lock", "power"]
 
+HARDWARE_CAUSES = ("brake", "heat", "hardware")
+"""The causes whose slowdown no speed curve estimates."""
 _CAUSES: dict[str, ClockCause] = {
     "hw_power_brake_slowdown": "brake",
     "hw_thermal_slowdown": "heat",

@@ -15,7 +15,7 @@ from esnode.accounting.collector import collect_report
 from esnode.accounting.store import FILE_NAME
 from esnode.accounting.usage import UsageQuery
 from esnode.api.report import _encode
-from esnode.cli.report import _table
+from esnode.display._usage import usage_table
 from tests.benchmarks.measuring import cpu_seconds, machine_line
 from tests.support.harness.agents import running_agent
 from tests.support.harness.usage import UsagePeers, stored_node
@@ -37,7 +37,7 @@ def report_seconds(own, peers):
     started = time.process_time()
     report = trio.run(collect_report, peers, own.recorder.page, UsageQuery())
     assert not report["unreachable"]
-    _table(json.loads(_encode(report)))
+    usage_table(json.loads(_encode(report)))
     return time.process_time() - started
 
 

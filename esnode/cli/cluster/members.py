@@ -9,7 +9,7 @@ from urllib.parse import quote
 import click
 
 from esnode.cli.cluster.health import exit_code
-from esnode.cli.cluster.screen import StatusOptions, selected_rows, table_of, warnings
+from esnode.cli.cluster.screen import StatusOptions, _verdicts, selected_rows, table_of, warnings
 from esnode.cli.cluster.status import SCHEMA, parse_status_options, usage_errors, with_table_options
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
@@ -93,6 +93,7 @@ def _render(document: dict[str, Any], options: StatusOptions) -> str:
     )
     head = dataclasses.replace(options, columns=None, condition=None, order=None)
     blocks = [
+        _verdicts([document["rack"]], options.style),
         table_of([document["rack"]], RACK_COLUMNS, head, is_asked=False),
         table_of(document["nodes"], NODE_COLUMNS, options, is_asked=True),
         warnings(document["warnings"], options.style),

@@ -14,6 +14,7 @@ from esnode.display._folding import (
     names_line,
     summaries_note,
 )
+from esnode.display._verdict import protection_counts, verdict_lines, work_lines, worst_work
 from esnode.display.cluster_text import (
     cell_text,
     count,
@@ -30,10 +31,12 @@ from esnode.display.filter import Condition, SortOrder, sort_rows
 from esnode.display.freeze import freeze_line
 from esnode.display.site_tree import _fold_tree, indented_name, notes_of, overview_rows
 from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
+from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.cluster import (
     ClusterStatus,
     ClusterSummary,
     ClusterWarning,
+    RackStatus,
     SiteRow,
 )
 
@@ -75,6 +78,8 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
     blocks = []
     if "summary" in wish.parts:
         blocks.append(summary(document, wish.style))
+    if "summary" in wish.parts and _only_verdict(document) is None:
+        blocks.append(_verdicts(document["racks"], wish.style))
     is_filtered = wish.condition is not None  # an empty result is then reported
     if "racks" in wish.parts and document.get("domains") and not is_filtered:
         blocks.append(_domains(overview_rows(document), wish.style))
@@ -99,6 +104,7 @@ def _folded_screen(document: ClusterStatus, options: StatusOptions) -> str:
     subjects |= {rack["id"] for rack in document["racks"] if rack["state"] != "ok"}
     troubled = [rack for rack in document["racks"] if rack["id"] in subjects]
     troubled.sort(key=lambda rack: (rack["state"] != "dark", rack["power"].get("grade") != "C"))
+    verdicts = "" if _only_verdict(document) else _verdicts(document["racks"], style)
     domains, domain_notes = _fold_tree(overview_rows(document), TROUBLED_MAX)
     notes = (
         names_line("More racks with problems", [one["id"] for one in troubled[TROUBLED_MAX:]]),
@@ -110,6 +116,7 @@ def _folded_screen(document: ClusterStatus, options: StatusOptions) -> str:
     )
     blocks = (
         summary(document, style),
+        verdicts,
         warnings(list(folded_warnings(given)), style),
         "\n".join([_domains(domains, style), *domain_notes] if domains else domain_notes),
         table_of(troubled[:TROUBLED_MAX], RACK_COLUMNS, options, is_asked=False)
@@ -119,6 +126,29 @@ def _folded_screen(document: ClusterStatus, options: StatusOptions) -> str:
         at_width("\n".join(filter(None, notes)), style.width),
     )
     return "\n\n".join(filter(None, blocks))
+
+
+def _only_verdict(document: ClusterStatus) -> RackVerdict | None:
+    """Return the verdict of a cluster that is one rack; the summary then shows it."""
+    racks = document["racks"]
+    is_whole = len(racks) == 1 and racks[0]["nodes"] == document["cluster"]["nodes"]
+    return racks[0].get("verdict") if is_whole else None
+
+
+def _verdicts(racks: Sequence[RackStatus], style: TableStyle) -> str:
+    """Render each rack's verdict or, of many racks, their counts and the worst jobs."""
+    verdicts = {rack["id"]: rack["verdict"] for rack in racks if "verdict" in rack}
+    if len(verdicts) <= _RACKS_SHOWN_MAX:
+        return "\n".join(_rack_verdict(name, one, style) for name, one in verdicts.items())
+    lines = [f"RACKS  {protection_counts(verdicts.values(), style.paint)}"]
+    lines += [f" rack {cell_text(name)}: {line}" for name, line in worst_work(verdicts)]
+    return at_width("\n".join(lines), style.width)
+
+
+def _rack_verdict(rack: str, verdict: RackVerdict, style: TableStyle) -> str:
+    first, *details = verdict_lines(verdict, style.units, style.paint)
+    lines = (f"RACK {cell_text(rack)}  {first}", *(f" {line}" for line in details))
+    return at_width("\n".join(lines), style.width)
 
 
 def _domains(domains: Sequence[SiteRow], style: TableStyle) -> str:
@@ -156,7 +186,8 @@ def table_of(
     if not shown:
         return "(no rows match --filter)"
     laid_out = lay_out(shown, chosen, wish.style, is_fixed=is_asked and wish.columns is not None)
-    return with_left_out(laid_out, wish.style)
+    # The default columns are ranked so that a narrow screen loses only details.
+    return with_left_out(laid_out, wish.style) if wish.is_wide else laid_out.text
 
 
 def summary(document: ClusterStatus, look: TableStyle) -> str:
@@ -170,7 +201,7 @@ def summary(document: ClusterStatus, look: TableStyle) -> str:
     asked = document.get("asked") or {}
     time = cell_text(document.get("generated_at"))[11:]
     parts = [
-        f"{head}{_view(cluster)}",
+        f"{head}{_slowed(document)}{_view(cluster)}",
         f"as seen by {cell_text(asked.get('name'))}  {time}".rstrip(),
     ]
     plain_length = len(parts[0]) - (len(look.paint(state, state)) - len(state)) + len(parts[1]) + 3
@@ -180,11 +211,39 @@ def summary(document: ClusterStatus, look: TableStyle) -> str:
         beside = f"{lines[-1]:<52}versions {versions}"
         fits = look.width is None or len(beside) <= look.width
         lines[-1:] = [beside] if fits else [lines[-1], f" agents {versions}"]
-    lines += [f" power  {_power(document, look)}", f" gpus   {_gpus(cluster)}"]
-    if work := _work(cluster):
-        lines.append(f" work   {work}")
+    if verdict := _only_verdict(document):
+        lines.append(_labelled("power", _rack_power(document, verdict, look), look))
+    else:
+        lines.append(f" power  {_power(document, look)}")
+    lines.append(f" gpus   {_gpus(cluster)}")
+    if work := list(filter(None, [_work(cluster), *(work_lines(verdict) if verdict else ())])):
+        lines.append(_labelled("work", work, look))
     lines += [f" {freeze_line(freeze)}" for freeze in cluster.get("freezes") or ()]
     return at_width("\n".join(lines), look.width)
+
+
+def _slowed(document: ClusterStatus) -> str:
+    """Qualify the cluster's state: a healthy cluster can still slow its jobs."""
+    ratios = (find(rack, "verdict", "worst_slowdown_ratio") or 0.0 for rack in document["racks"])
+    worst = max(ratios, default=0.0)
+    return f", jobs up to {percent(worst)}% slower" if worst else ""
+
+
+def _labelled(label: str, lines: Sequence[str], style: TableStyle) -> str:
+    text = f" {label:<7}" + f"\n{_INDENT}".join(lines)
+    return at_width(text, style.width, indent=len(_INDENT) + 2)
+
+
+def _rack_power(document: ClusterStatus, verdict: RackVerdict, style: TableStyle) -> list[str]:
+    """Render the power of a cluster that is one rack."""
+    lines = list(verdict_lines(verdict, style.units, style.paint, with_work=False))
+    power = document["cluster"]["power"]
+    if reporting := _partial_count(power["draw_watts"]):
+        lines.append(f"{reporting} nodes reporting")
+    if stranded := figure(power["stranded_watts"]["value"]):
+        watts = long_watts(stranded, style.units)
+        lines.append(f"unreachable nodes may draw {watts} above their floors")
+    return lines
 
 
 def _view(cluster: ClusterSummary) -> str:
@@ -231,6 +290,8 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
     if is_known("cap_watts"):
         is_whole = whole_figure(power.get("cap_watts")) is not None
         parts.append(f"caps {shown('cap_watts')}{'' if is_whole else ' (some nodes only)'}")
+        if any(find(rack, "verdict", "peak_watts") for rack in document["racks"]):
+            parts[-1] += " (racks have peaks)"
     if is_known("usable_watts") and is_known("budget_watts"):
         reserved = f", {shown('reserved_watts')} reserved" if is_known("reserved_watts") else ""
         parts.append(f"{shown('usable_watts')} usable{reserved}")

@@ -255,7 +255,7 @@ def _show_live(
         text = render(fetch_status(url), is_colored=wants_color(ctx))
         head = f"esnode demo  {url}  {SCENES[scene][0]}  (Ctrl-C to exit)"
         if caption:
-            caption(f"Demo: {SCENES[scene][0]}. q exits.")
+            caption(f"Demo: {SCENES[scene][0]}. q exits. Web view: {url}/")
         else:
             screen.draw(head, text)
         time.sleep(1.0)

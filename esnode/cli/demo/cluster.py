@@ -28,6 +28,7 @@ from esnode.client import (
 )
 from esnode.readings.codes import WarningCode
 from esnode.runtime.clock import monotonic_seconds
+from esnode.runtime.state_dir import announced_address
 from esnode.sdk._authority import create_cluster_keys, create_invite
 from esnode.sdk._enrolment import save_stopped_node
 
@@ -69,6 +70,11 @@ class DemoNode:
     def endpoint(self) -> AgentEndpoint:
         """The agent's control socket."""
         return socket_endpoint(self.folder / SOCKET_NAME)
+
+    @property
+    def web_address(self) -> str:
+        """The address of the agent's web view. It changes when the agent restarts."""
+        return f"{announced_address(self.folder)}/"
 
     @property
     def hardware_path(self) -> Path:

@@ -159,7 +159,8 @@ def _show_live(
                 over = "".join(
                     f"{rack.rack} exceeded its budget. " for rack in checks if rack.verdict.over
                 )
-                screen(f"Demo: {over}{events[-1] if events else 'q exits.'}")
+                news = events[-1].rstrip(".") if events else "q exits"
+                screen(f"Demo: {over}{news}. Web view: {demo.machines[0].web_address}")
             time.sleep(1.0)
     except KeyboardInterrupt:
         pass
@@ -184,7 +185,9 @@ def _draw(
     )
     looked = [] if racks is None else racks.states()
     # Rack tables come last, because a small terminal cuts off the end.
+    viewer = next(machine for machine in demo.machines if machine.name == name)
     blocks = [
+        f"Web view: {viewer.web_address}",
         "\n".join(f"{rack.rack}: {_verdict_text(rack, style)}" for rack in looked),
         _cluster_text(document, style, has_budget=racks is not None),
         "\n".join(events),

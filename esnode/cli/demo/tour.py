@@ -73,6 +73,7 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
     try:
         with running_demo(folder, nodes=3, racks=1, hardware="h100x2", tell=lambda _: None) as demo:
             state_dir = demo.machines[0].folder
+            echo(f"Watch it in a browser: {demo.machines[0].web_address}\n")
             tour = _Tour(demo, folder, started)
             tour.create_budget()  # first, or the console would open on caps above the budget
             with demo_console(state_dir, "power", demo.operator_folder) as caption:
@@ -84,8 +85,9 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
                         + (
                             f"Use --state-dir {state_dir} in commands."
                             if keep_running
-                            else "j: jobs, t: events, q: quit"
+                            else "j: jobs, t: events, q: quit."
                         )
+                        + f" Web view: {demo.machines[0].web_address}"
                     )
                     signal.pause()
             if keep_running:
@@ -93,6 +95,7 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
                 echo(f"  export ESNODE_STATE_DIR={shlex.quote(str(state_dir))}")
                 echo("  esnode cluster status\n  esnode power status\n  esnode jobs")
                 echo("  esnode policy status\n  esnode efficiency")
+                echo(f"Or open {demo.machines[0].web_address} in a browser.")
                 signal.pause()
             else:
                 echo("\nTo try commands on such a cluster, run `esnode demo --keep-running`.")
@@ -279,5 +282,6 @@ class _Tour:
 
     def _narrate(self, text: str, caption: str = "") -> None:
         if self._caption:
-            self._caption(f"Demo: {(caption or text).rstrip(':.')}.")
+            address = self._demo.machines[0].web_address
+            self._caption(f"Demo: {(caption or text).rstrip(':.')}. Web view: {address}")
         echo(fitted(f"[{monotonic_seconds() - self._started:3.0f}s] {text}", indent=7))

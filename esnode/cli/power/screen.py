@@ -9,6 +9,7 @@ from esnode.cli.power.meter_screen import render_meters
 from esnode.cli.power.text import figures, name_or
 from esnode.cli.shared.text import UNKNOWN, at_width
 from esnode.display import fields
+from esnode.display._verdict import power_text, work_lines
 from esnode.display.cluster_text import (
     Units,
     cell_text,
@@ -18,9 +19,8 @@ from esnode.display.cluster_text import (
     long_watts,
     percent,
     quantity,
-    watts,
 )
-from esnode.display.columns import ALWAYS, Column, Row
+from esnode.display.columns import ALWAYS, Column, Row, _watts_text
 from esnode.display.freeze import freeze_line
 from esnode.display.limits import limit_facts
 from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
@@ -181,7 +181,11 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
     ]
     if domain.get("is_shadow"):  # without caps, nothing is reserved or usable
         facts = [one for one in facts if one[0] not in ("caps", "blocked") and one[0][0] != " "]
-    lines = [head, figures([*facts, *_prediction(domain)], right=(), indent=" ")]
+    lines = [head]
+    if verdict := domain.get("verdict"):
+        answer = (power_text(verdict, style.units, style.paint), *work_lines(verdict))
+        lines += [*(f" {line}" for line in answer), ""]
+    lines += [figures([*facts, *_prediction(domain)], right=(), indent=" ")]
     missing = [cell_text(one) for one in domain.get("missing_slots") or () if one not in observed]
     missing += [f"a slot for {cell_text(name)}" for name in domain.get("outside_nodes") or ()]
     if missing:
@@ -266,7 +270,9 @@ def _watts_column(name: str, field: fields.Field, *, keeps: int) -> Column:
     column = fields.numeric(name, field, keeps=keeps)
 
     def write(row: Row, units: Units) -> str:
-        return UNKNOWN if (amount := figure(column.read(row))) is None else watts(amount, units)
+        return (
+            UNKNOWN if (amount := figure(column.read(row))) is None else _watts_text(amount, units)
+        )
 
     return replace(column, write=write)
 
@@ -315,7 +321,10 @@ def _slots(domain: DomainStatus, style: TableStyle) -> str:
         notes.append(" PREDICTED: the cap at the present load, if every node enforced the budget")
     if not any(slot.get("share_watts") for slot in domain["slots"]) and domain.get("is_shadow"):
         columns = [column for column in columns if column.name not in _LEDGER_COLUMNS]
-    return "\n".join((with_left_out(lay_out(domain["slots"], columns, painted), style), *notes))
+    table = lay_out(domain["slots"], columns, painted)
+    # At 80 columns, the floors go without a note: the totals above have their sum.
+    text = table.text if table.left_out == ("FLOOR",) else with_left_out(table, style)
+    return "\n".join((text, *notes))
 
 
 def _reasons(slots: Sequence[Row]) -> list[str]:

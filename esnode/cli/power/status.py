@@ -158,6 +158,9 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
         if error.status != 404:  # 404: an older agent, which only has totals
             raise
         return shown
+    for domain in detail.get("currencies") or ():
+        if "verdict" in rack_row:  # only this one knows what the budgets above the rack have left
+            domain["verdict"] = rack_row["verdict"]
     totals = rack_row.get("power") or {}
     return {**shown, "rack": {**rack_row, "power": {**totals, **detail}}}
 

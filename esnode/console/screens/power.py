@@ -22,12 +22,14 @@ from esnode.console.store import _CLUSTER_GPUS, CLUSTER, POWER, STATUS, Document
 from esnode.console.table import Table
 from esnode.console.theme import Line, marked, span
 from esnode.display import fields
+from esnode.display._verdict import power_text, protection_level, work_lines
 from esnode.display.cluster_text import find, quantity
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.limits import limit_facts
 from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
 from esnode.display.text import number
 from esnode.power.report._observed import is_only_observed
+from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.power import DomainStatus, SlotStatus
 
 _ROW_LEVELS = STATE_WORDS | {"observing": "info"}
@@ -273,7 +275,8 @@ def _set_by(device: Row, *, has_budget: bool) -> str | None:
     if device.get("held_by") == "bmc":
         return "BMC"
     if device["set_by"] != "esnode":
-        return {"other": "other tool", "default": "default"}.get(device["set_by"])
+        names = {"other": "other tool", "default": "default", "firmware": "firmware"}
+        return names.get(device["set_by"])
     return device.get("limited_by", "esnode") or ("node cap" if has_budget else "esnode")
 
 
@@ -291,6 +294,9 @@ def _summary(view: View, rack: str) -> Facts:
     is_observed = is_only_observed(budget)
     word = "warning" if budget.get("is_shadow") else GRADE_WORDS.get(budget["grade"])
     text = f"{budget['budget_watts']:,} W, {budget['grade_reason']}"
+    if (verdict := _verdict(view, rack)) and not is_observed:
+        word = protection_level(verdict)
+        text = ": ".join(filter(None, (power_text(verdict), verdict["reason"])))
     budget = (
         _with_predictions(view, budget) if is_observed else _with_table_figures(view, rack, budget)
     )
@@ -299,6 +305,7 @@ def _summary(view: View, rack: str) -> Facts:
     facts: list[Fact] = [
         ("Budget", text if is_observed else marked(text, theme.level_of(word))),
         ("Draw", _draw_gauge(view, rack, budget)),
+        *([("Jobs", "; ".join(work))] if verdict and (work := work_lines(verdict)) else ()),
         *_peak_facts(budget),
         *(
             (label.capitalize(), f"{watts:,} W, {text}")
@@ -315,6 +322,11 @@ def _summary(view: View, rack: str) -> Facts:
         for _, watts, _ in headroom_parts(budget)[:1]:
             caption += f", {watts:,} W unreserved"
     return Facts(title, facts, caption=caption)
+
+
+def _verdict(view: View, rack: str) -> RackVerdict | None:
+    racks = view.require_cluster()["racks"]
+    return next((row.get("verdict") for row in racks if row["id"] == rack), None)
 
 
 def _with_table_figures(view: View, rack: str, budget: DomainStatus) -> DomainStatus:
@@ -350,6 +362,8 @@ def _with_predictions(view: View, budget: DomainStatus) -> DomainStatus:
 def _draw_gauge(view: View, rack: str, budget: DomainStatus) -> Graphic:
     racks = view.require_cluster()["racks"]
     draw = next((watts_of(row, "draw") for row in racks if row["id"] == rack), None)
+    if verdict := _verdict(view, rack):
+        draw = verdict["draw_watts"]
     allowed = _allowed_watts(budget)
     bound = "limit" if allowed < budget["budget_watts"] else "budget"
     text = "unknown" if draw is None else f"{draw:,.0f} W, {draw / allowed:.0%} of the {bound}"

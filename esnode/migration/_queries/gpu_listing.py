@@ -12,10 +12,11 @@ from esnode.migration._queries.listing import CACHE_SECONDS, JobLister
 from esnode.readings.gpu import GpuReading
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.runtime.user_directory import name_of
 from esnode.telemetry._gpu_problems import faulty_gpus
 from esnode.workloads._inventory.capping import is_power_capped
 from esnode.workloads._inventory.holders import owner_of
-from esnode.workloads._inventory.workloads import UNMANAGED
+from esnode.workloads._inventory.workloads import UNMANAGED, Workload
 from esnode.workloads._placement.machine import is_in_use
 
 GPU_LIST_RPC = "gpu-list/1"
@@ -29,26 +30,33 @@ class GpuLister:
         self._jobs = jobs
         self._peers = peers
         self._querying = trio.Lock()
-        self._cache: tuple[float, ClusterGpus] | None = None
+        self._cache: dict[str, tuple[float, ClusterGpus]] = {}
+        """Expiry time and document, by rack."""
+        self._user_names: dict[str, str] = {}
 
     async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
         """Serve this node's GPUs to a peer."""
-        return json_parts(self._own_rows())
+        return json_parts(await self._own_rows())
 
-    async def list_gpus(self) -> ClusterGpus:
-        """Return the GPUs of all nodes, and name the nodes that did not answer."""
+    async def list_gpus(self, rack: str = "") -> ClusterGpus:
+        """Return the GPUs of all nodes or of one rack, and name the nodes that did not answer."""
         async with self._querying:
             started_at = self._jobs.clock()
-            if self._cache is None or started_at >= self._cache[0]:
-                document = await self._query()
+            self._cache = {
+                key: entry for key, entry in self._cache.items() if entry[0] > started_at
+            }
+            if rack not in self._cache:
+                document = await self._query(rack)
                 now = self._jobs.clock()
-                self._cache = now + max(CACHE_SECONDS, now - started_at), document
-            return self._cache[1]
+                self._cache[rack] = now + max(CACHE_SECONDS, now - started_at), document
+            return self._cache[rack][1]
 
-    async def _query(self) -> ClusterGpus:
+    async def _query(self, rack: str) -> ClusterGpus:
         members = [peer for peer in self._peers.members() if not peer.has_left]
+        members = [peer for peer in members if rack in ("", peer.rack)]
         replies, unreachable = await ask_all(self._peers, members, GPU_LIST_RPC, b"", list[GpuRow])
-        rows = self._own_rows()
+        own = self._peers.own()
+        rows = await self._own_rows() if own is None or rack in ("", own.rack) else []
         for peer, peer_rows in replies:
             for row in peer_rows:
                 row["node_name"] = peer.name  # a node cannot report another node's GPUs
@@ -57,7 +65,7 @@ class GpuLister:
         warning = self._jobs.why_only_local()
         return {"schema": _SCHEMA, "gpus": rows, "unreachable": unreachable, "warning": warning}
 
-    def _own_rows(self) -> list[GpuRow]:
+    async def _own_rows(self) -> list[GpuRow]:
         snapshot = self._jobs.work.snapshot
         if snapshot is None:
             return []
@@ -67,7 +75,34 @@ class GpuLister:
         for row in rows:
             if row["uuid"] in faulty and row["state"] != "down":
                 row["state"] = "faulty"
+        workloads = self._jobs.work.inventory.workloads(snapshot)
+        holders = [self._add_holders(row, workloads) for row in rows]
+        for row, held_by in zip(rows, holders, strict=True):
+            users = [user for workload in held_by for user in _users(workload, row["uuid"])]
+            row["users"] = list(dict.fromkeys([await self._user_name(user) for user in users]))
         return rows
+
+    def _add_holders(self, row: GpuRow, workloads: Iterable[Workload]) -> list[Workload]:
+        """Add the IDs of a GPU's jobs, and its unused time. Return its holders."""
+        work, gpu = self._jobs.work, row["uuid"]
+        holders = [
+            workload
+            for workload in workloads
+            if gpu in workload.gpus and not work.others.is_remnant(workload, gpu)
+        ]
+        row["job_ids"] = [
+            printable(workload.id) for workload in holders if workload.job or workload.is_scheduled
+        ]
+        unused = [work.inventory.unused.of(workload, [gpu]) for workload in holders]
+        seconds = [int(one.seconds) for one in unused if one is not None]
+        row["unused_seconds"] = max(seconds, default=None)
+        return holders
+
+    async def _user_name(self, user: str) -> str:
+        """Telemetry knows only the UID of a process."""
+        if user.isdecimal() and len(user) < 10 and user not in self._user_names:
+            self._user_names[user] = await name_of(int(user))
+        return printable(self._user_names.get(user, user)[:128])
 
     def _holders(self, snapshot: Snapshot, gpu: str) -> list[str]:
         work = self._jobs.work
@@ -84,6 +119,21 @@ class GpuLister:
             else:
                 names.append(owner_of(workload).line)
         return names
+
+
+def _users(workload: Workload, gpu: str) -> list[str]:
+    """Return the names or UIDs of those who run a workload on a GPU."""
+    if workload.manager == "kubernetes":
+        user = workload.id.rpartition("/")[0]
+    else:
+        user = workload.tracked.job.user if workload.tracked else workload.labels.get("user", "")
+    if user:
+        return [user]
+    return [
+        entry.process.user
+        for entry in workload.processes
+        if entry.gpu == gpu and entry.process.user
+    ]
 
 
 def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:

@@ -10,6 +10,7 @@ from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.rack._work import WorkDigest
 from cluster.rack.migration.messages import printable
 from esnode.federation.fanout import AT_ONCE, ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
@@ -22,8 +23,9 @@ from esnode.migration._queries.listing_wire import (
     merge_job_lists,
     select,
 )
+from esnode.migration._queries.work_digest import work_digest
 from esnode.migration._recovery.recovery import HeldBackup
-from esnode.readings._clock_causes import clock_cause, slowest_gpu
+from esnode.readings._clock_causes import HARDWARE_CAUSES, clock_cause, slowest_gpu
 from esnode.readings.totals import sum_if_complete
 from esnode.workloads._inventory.holders import allocation_source
 from esnode.workloads._inventory.workloads import OWN, Workload
@@ -85,9 +87,11 @@ class JobLister:
     uncapped_ratio: Callable[[str], float | None] = lambda uuid: None
     own_limit: Callable[[str], int | None] = lambda uuid: None
     """Returns the limit that a GPU's job asked for."""
+    limit_source: Callable[[str], str] = lambda uuid: ""
+    """Returns what sets a GPU's limit."""
     _querying: trio.Lock = field(default_factory=trio.Lock)
-    _cache: dict[bool, tuple[float, ClusterJobs]] = field(default_factory=dict)
-    """Expiry time and cached result, by `is_all`."""
+    _cache: dict[tuple[bool, str], tuple[float, ClusterJobs]] = field(default_factory=dict)
+    """Expiry time and cached result, by `is_all` and rack."""
     peers = FieldAlias[MigrationPeers]("neighbours")
 
     def attach_scheduler(
@@ -115,6 +119,14 @@ class JobLister:
         """Return the jobs that may use this node's GPUs, including Slurm jobs and pods."""
         own = [listed(self.work.view(job.id)) for job in self.work.job_table.held(*LIVE)]
         return [*own, *self.scheduler_jobs(False), *self._observed_jobs()]
+
+    def digest(self) -> WorkDigest | None:
+        """Return how well this node's jobs run; None while they are unknown."""
+        if self.work.snapshot is None or self.work.error:
+            return None
+        if not self.work.inventory.workloads(self.work.snapshot):
+            return WorkDigest()
+        return work_digest(map(self._with_usage, self.running_jobs()))
 
     def _observed_jobs(self) -> list[ListedJob]:
         """Return the Slurm jobs and pods that only telemetry knows."""
@@ -158,13 +170,18 @@ class JobLister:
         speed = estimate_speed(
             readings, curve, None, lambda uuid: "rack", self.own_limit, is_measured=is_measured
         )
-        if any(clock_cause(reading) in ("brake", "heat", "hardware") for reading in readings):
+        if any(clock_cause(reading) in HARDWARE_CAUSES for reading in readings):
             speed = None  # the estimate covers only power limits
         training = workload.pace.training if workload and workload.pace else None
         if training and training.stalled_seconds is not None:
             speed = None
+        unused = self.work.inventory.unused.of(workload) if workload else None
+        lowest = min(readings, key=lambda reading: reading.power_limit_enforced_watts or 0.0)
         return replace(
             row,
+            limited_by=self.limit_source(lowest.identity.uuid) if speed and speed.is_capped else "",
+            unused_gpu_count=None if unused is None else unused.gpu_count,
+            unused_seconds=None if unused is None else int(unused.seconds),
             power_watts=None if watts is None else round(watts),
             speed_percent=None if speed is None else round(100 * speed.ratio),
             is_demand_assumed=bool(speed and speed.is_capped and not is_known),
@@ -173,8 +190,8 @@ class JobLister:
             slowest_gpu=slowest_gpu(readings),
         )
 
-    async def list_jobs(self, *, is_all: bool) -> ClusterJobs:
-        """List the jobs of all nodes; `is_all` includes ended jobs.
+    async def list_jobs(self, *, is_all: bool, rack: str = "") -> ClusterJobs:
+        """List the jobs of all nodes, or of one rack's; `is_all` includes ended jobs.
 
         Raises:
             PeerRequestFailed: this node is not in a cluster.
@@ -184,20 +201,23 @@ class JobLister:
             if local_node is None:
                 raise PeerRequestFailed(self.peers.why_not_now())
             started_at = self.clock()
-            until, listing = self._cache.get(is_all, (0.0, None))
+            until, listing = self._cache.get((is_all, rack), (0.0, None))
             if listing is None or started_at >= until:
-                listing = await self._query_all_nodes(local_node, is_all=is_all)
+                listing = await self._query_nodes(local_node, rack, is_all=is_all)
                 now = self.clock()
+                self._cache = {key: entry for key, entry in self._cache.items() if entry[0] > now}
                 # Cache slow listings longer, so that querying takes at most half the time.
-                self._cache[is_all] = now + max(CACHE_SECONDS, now - started_at), listing
+                self._cache[is_all, rack] = now + max(CACHE_SECONDS, now - started_at), listing
             return listing
 
-    async def _query_all_nodes(self, local_node: PeerNode, *, is_all: bool) -> ClusterJobs:
-        jobs, more_count = self.own_jobs(is_all=is_all)
-        jobs_by_node = {
-            local_node.node_id: NodeJobs(node=local_node, jobs=tuple(jobs), more_count=more_count)
-        }
-        others = sorted(self.peers.others(), key=lambda peer: (peer.name, peer.node_id))
+    async def _query_nodes(self, local_node: PeerNode, rack: str, *, is_all: bool) -> ClusterJobs:
+        jobs_by_node = {}
+        if rack in ("", local_node.rack):
+            jobs, more_count = self.own_jobs(is_all=is_all)
+            own = NodeJobs(node=local_node, jobs=tuple(jobs), more_count=more_count)
+            jobs_by_node[local_node.node_id] = own
+        others = [peer for peer in self.peers.others() if rack in ("", peer.rack)]
+        others.sort(key=lambda peer: (peer.name, peer.node_id))
         results = await ask_peers(
             self.peers,
             others,
@@ -224,6 +244,8 @@ class JobLister:
         jobs_by_node |= running
         for held in backups:
             if (node_id := NodeId.parse(held.backup.node)) in running:
+                continue
+            if rack and node_id not in jobs_by_node:  # a removed node belongs to no rack
                 continue
             removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_here=False)
             node = jobs_by_node.get(node_id) or NodeJobs(node=removed, trouble=_REMOVED)

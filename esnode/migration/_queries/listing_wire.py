@@ -32,6 +32,8 @@ _UNIX_SECONDS_MAX = 2**37
 _FORMAT = 1
 _COMMON_FIELDS = 12
 _USAGE_FIELD = 15
+_CAUSES_FIELD = 32
+"""Where `limited_by` and the unused GPUs begin, after the fields of `training`."""
 _MILLIONTHS = 10**6
 """The codec has no floats."""
 _FIGURE_MAX = 2**62
@@ -74,6 +76,11 @@ class ListedJob:
     is_speed_measured: bool = False
     """The speed comes from the job's own curve."""
     training: Training | None = None
+    limited_by: str = ""
+    """The source of the lowest power limit of a job that is capped."""
+    unused_gpu_count: int | None = None
+    unused_seconds: int | None = None
+    """As in `Unused`. None if the utilization is unknown, or the agent is older."""
 
 
 def select(
@@ -200,6 +207,9 @@ def describe_listed(one: ListedJob) -> dict[str, Any]:
         "has_own_limit": job.has_own_limit,
         "power_watts": job.power_watts,
         "speed_ratio": None if job.speed_percent is None else job.speed_percent / 100,
+        "limited_by": job.limited_by or None,
+        "unused_gpu_count": job.unused_gpu_count,
+        "unused_seconds": job.unused_seconds,
         **({"is_demand_assumed": True} if job.is_demand_assumed else {}),
         **({"is_speed_measured": True} if job.is_speed_measured else {}),
         **({"training": job.training._asdict()} if job.training else {}),
@@ -214,6 +224,15 @@ def _rank(job: ListedJob) -> tuple[int, bool]:
 
 def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     """Encode positionally; new fields may only be appended."""
+    row = _short_row(job)
+    if not job.limited_by and job.unused_seconds is None:
+        return row
+    padding = (None,) * (_CAUSES_FIELD - len(row))
+    return (*row, *padding, job.limited_by, job.unused_gpu_count, job.unused_seconds)
+
+
+def _short_row(job: ListedJob) -> tuple[str | int | None, ...]:
+    """Encode the fields before `_CAUSES_FIELD`, without trailing defaults."""
     newer = (job.power_watts, job.speed_percent, job.is_cancelled or None)
     last: tuple[str | int | None, ...] = job.slowest_gpu or ()
     measured: tuple[int | None, ...] = ()
@@ -303,6 +322,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
         ):  # fmt: skip
             padded = (*row[_USAGE_FIELD:], None, None, None)  # older agents send fewer fields
             watts, speed, is_cancelled, *newest = padded
+            source, unused_count, unused_seconds, *_ = (*row[_CAUSES_FIELD:], None, None, None)
             return ListedJob(
                 job=read_id(job),
                 epoch=read_epoch(epoch),
@@ -324,6 +344,9 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 is_demand_assumed=bool(_read_flag(*newest[4:])),
                 is_speed_measured=bool(_read_flag(*newest[5:])),
                 training=_read_training(newest[6:]),
+                limited_by=_text(source, _NAME_CHARACTERS_MAX) if isinstance(source, str) else "",
+                unused_gpu_count=_read_number(unused_count),
+                unused_seconds=_read_number(unused_seconds),
             )
         case _:
             raise Malformed("malformed job list entry")

@@ -309,6 +309,7 @@ class RackStateCache:
                 is_quarantined=ConditionKind.POWER_QUARANTINED in state.flags,
                 domain_meters=state.domain_meters,
                 checks=state.power_checks,
+                work=state.work,
                 needed_floor_watts=state.power_lowest_watts,
                 highest_watts=state.power_highest_watts,
                 has_left=node_id in self._departed,

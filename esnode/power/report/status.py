@@ -13,6 +13,7 @@ from cluster.base.structs import dataclass
 from cluster.rack._confirmed import Confirmations
 from cluster.rack._feeds import FeedReading
 from cluster.rack._unmet import NodeChecks
+from cluster.rack._work import WorkDigest
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.limit_enforcer import LimitCompliance
@@ -99,6 +100,7 @@ class PeerPowerReport:
     """None if the agent is too old to report them."""
     needed_floor_watts: float | None = None
     highest_watts: float | None = None
+    work: WorkDigest | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

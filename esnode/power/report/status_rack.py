@@ -32,6 +32,7 @@ from esnode.power._wiring.domains import rack_tag_in
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report._fallback import describe_fallback
 from esnode.power.report._fixed_racks import FixedRack
+from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
 from esnode.power.report._reported_compliance import (
     member_budget_watts,
     reported_compliance,
@@ -56,6 +57,7 @@ from esnode.power.report.status import (
 )
 from esnode.power.report.status_limits import OVER, describe_limit, limit_in_force
 from esnode.readings._feedback import RACK_METER
+from esnode.readings.schemas._verdict import VerdictWork
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus, SlotStatus
 from esnode.runtime.documents import Document
 
@@ -253,10 +255,23 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     if document["fallback"] and (problem := fallback_problem(document["fallback"])):
         document["alarms"].append(problem)
     if limit is None:
-        return document | {"headroom": describe_headroom(document, unclaimed)}
-    if limit["is_met"] is False and limit["id"] != FALLBACK_ID:
-        document["alarms"].append(f"temporary limit {limit['id']} is not met: {limit['cause']}")
-    return document | {"headroom": None}  # its parts add up to the budget, not to the limit
+        document["headroom"] = describe_headroom(document, unclaimed)
+    else:
+        document["headroom"] = None  # its parts add up to the budget, not to the limit
+        if limit["is_met"] is False and limit["id"] != FALLBACK_ID:
+            document["alarms"].append(f"temporary limit {limit['id']} is not met: {limit['cause']}")
+    if currency == rack_domain_id(known.rack):
+        document["verdict"] = verdict_of_domain(document, _rack_work(known, config))
+    return document
+
+
+def _rack_work(status: PowerStatus, config: DomainConfig) -> VerdictWork:
+    """Add the work of the reporting nodes. A silent member's jobs are unknown."""
+    reports = status.peer_reports
+    reporting = {node_id: report for node_id, report in reports.items() if _is_fresh(report)}
+    silent_count = len(set(config.holders) - config.retired_nodes - reporting.keys())
+    nodes = [(report.name, report.work) for report in reporting.values()]
+    return work_of_nodes([*nodes, *[("", None)] * silent_count])
 
 
 def _usable_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:

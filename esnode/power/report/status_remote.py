@@ -164,6 +164,7 @@ def _rack_status(
                 feedback_source=feedback_source(node.state),
                 domain_meters=node.state.domain_meters,
                 checks=node.state.power_checks,
+                work=node.state.work,
                 needed_floor_watts=node.state.power_lowest_watts,
                 highest_watts=node.state.power_highest_watts,
             )

@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from esnode.readings.schemas import TableRow
+from esnode.readings.schemas._verdict import RackVerdict
 
 if TYPE_CHECKING:
     from cluster.rack.conditions import ConditionDocument
@@ -90,6 +91,8 @@ class RackStatus(GroupTotals):
     """Whether the rack has a power budget, even if none of its nodes reports one."""
     domain: NotRequired["DomainSummary"]
     """The rack's own budget, if it has one."""
+    verdict: NotRequired[RackVerdict]
+    """Agents before 0.7.0 omit it."""
 
 
 class FreezeStatus(TypedDict):

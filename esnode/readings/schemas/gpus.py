@@ -1,6 +1,6 @@
 """`GET /v1/cluster/gpus`."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class GpuRow(TypedDict):
@@ -21,6 +21,12 @@ class GpuRow(TypedDict):
     memory_total_bytes: int | None
     jobs: list[str]
     """The names of the jobs, pods and other workloads that use the GPU."""
+    job_ids: NotRequired[list[str]]
+    """The IDs of those that `/v1/cluster/jobs` lists. Agents before 0.7.0 omit the last three."""
+    users: NotRequired[list[str]]
+    """Their users, where known. A pod's user is its namespace."""
+    unused_seconds: NotRequired[int | None]
+    """How long its holder has left the GPU unused; 0 until that lasts a minute."""
 
 
 class ClusterGpus(TypedDict):

@@ -6,6 +6,7 @@ from esnode.readings.schemas import TableRow
 from esnode.readings.schemas._fallback import FallbackStatus, FeedMeter
 from esnode.readings.schemas._floors import FloorParts
 from esnode.readings.schemas._unmet import NodeFinding, UnmetConditionStatus
+from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.cluster import FreezeStatus
 from esnode.readings.schemas.limits import LimitDocument, LimitInForce
 
@@ -180,6 +181,8 @@ class DomainStatus(TypedDict):
     nesting_support: NotRequired[dict[str, bool]]
     unmet_conditions: NotRequired[list[UnmetConditionStatus]]
     """Of a rack: the conditions of the guarantee that it does not meet."""
+    verdict: NotRequired[RackVerdict]
+    """Of a rack."""
 
 
 class NodePowerStatus(TypedDict):

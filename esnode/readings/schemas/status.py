@@ -1,8 +1,9 @@
 """`GET /status` (`esnode.status/1`). An unknown value is null, never 0."""
 
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from esnode.readings.schemas import TableRow
+from esnode.readings.schemas._verdict import NodeCluster
 
 if TYPE_CHECKING:
     from cluster.rack.conditions import ConditionDocument
@@ -71,6 +72,9 @@ class GpuStatus(GpuDetailFields, total=False):
     power_average_watts: float | None
     power_instant_watts: float | None
     power_limit: GpuPowerLimit
+    capabilities: NotRequired[TableRow]
+    """`power_limit` (`settable`, `fixed`, `firmware`, `none` or `unknown`), `has_draw` and
+    `has_memory_owners`."""
     energy_joules_total: float | None
     energy_source: str | None
     util_percent: float | None
@@ -206,6 +210,8 @@ class NodeStatus(SnapshotStatus, total=False):
     """The whole document, with the keys that controllers add."""
 
     conditions: list["ConditionDocument"]
+    cluster: NodeCluster | None
+    """Null outside a cluster."""
     history: TableRow | None
     rca_events: list[TableRow] | None
     risk_assessments: list[TableRow] | None

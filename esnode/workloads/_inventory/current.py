@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from cluster.base.structs import replace
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._inventory.pace import Pace
+from esnode.workloads._inventory.unused import UnusedGpus
 from esnode.workloads._inventory.workloads import Workload, list_workloads, own_workload
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
@@ -22,6 +23,8 @@ class Inventory:
         """Returns the jobs of the configured scheduler."""
         self.paces: Mapping[tuple[str, str], Pace] = {}
         """By `Workload.key`."""
+        self.unused = UnusedGpus()
+        """As of the latest list."""
         self._running = running
         self._pids_of = pids_of
         self._snapshot: Snapshot | None = None
@@ -37,6 +40,7 @@ class Inventory:
             self._update_pids(snapshot, running)
             self._workloads = list_workloads(snapshot, running, scheduled, self._job_of_pid)
             self.set_paces(self.paces)
+            self.unused.observe(snapshot, self._workloads)
             self._snapshot = snapshot
             self._jobs = running, scheduled
         return self._workloads

@@ -252,6 +252,7 @@ JOB_STATS = JobStats(
             {"total": 40, "joules_per_step": 295.0, "done_ratio": 0.4, "remaining_seconds": 30},
         ),
     ),
+    unused_seconds=((("slurm", "812", "train"), 90),),
     moves_under_way=1,
     places_kept=2,
     moves_total=((("released", "thermal"), 3),),

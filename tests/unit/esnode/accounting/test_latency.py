@@ -10,8 +10,9 @@ from esnode.accounting.meter import UsageMeter
 from esnode.accounting.report import build_report
 from esnode.accounting.store import FILE_NAME, UsageStore
 from esnode.accounting.usage import FIELDS, Bucket, Consumer, Usage, UsageQuery
-from esnode.cli.report import _csv, _table
+from esnode.cli.report import _csv
 from esnode.cli.why import _latency_line
+from esnode.display._usage import usage_table
 from esnode.readings.app import LatencyTotal
 from esnode.readings.snapshot import AppState
 from tests.support.builders.server_metrics import SGLANG_RECORDED, VLLM_RECORDED
@@ -64,12 +65,12 @@ def test_report_and_why_show_latency_beside_capped_time_across_a_gap_and_a_resta
     assert _latency_line(report["rows"][0]) == (
         "7 reports a mean of 1,000 ms to the first token. Its GPUs were capped for 50% of the time."
     )
-    header, (row, total), _ = _table(report)
+    header, (row, total), _ = usage_table(report)
     at = header.index("CAPPED H") + 1
     assert [one[at : at + 2] for one in (header, row, total)] == [
         ["TTFT MS", "TPOT MS"], ["1,000", "-"], ["-", "-"],
     ]  # fmt: skip
-    assert _csv(report).splitlines()[1].split(",")[-4:-2] == ["1.0", ""]
+    assert _csv(report).splitlines()[1].split(",")[19:21] == ["1.0", ""]
 
 
 def test_usage_file_stays_usable_for_agents_without_latency_columns(tmp_path):

@@ -84,7 +84,7 @@ def test_options_select_columns_sections_and_headers(
     summary = machine.run("status", "--summary")
 
     assert nodes.stdout.split() == [
-        "n01", "3.21k", "0000cf55", "n05", "2.90k?", "0000d355", "n09", "-", "0000d755",
+        "n01", "3.21kW", "0000cf55", "n05", "2.90kW?", "0000d355", "n09", "-", "0000d755",
     ]  # fmt: skip
     assert racks.stdout.split() == ["RACK", "DRAW", "r01", "12,900", "r02", "~9,800?"]
     assert len(summary.stdout.splitlines()) == 5

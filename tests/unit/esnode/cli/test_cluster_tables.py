@@ -106,7 +106,7 @@ def test_node_without_data_shows_dashes_not_zero() -> None:
 def test_stale_values_of_a_silent_node_are_marked() -> None:
     table = lay_out([node("n05", state="failed")], NODE_COLUMNS[:12], TableStyle(has_header=False))
 
-    assert table.text.split()[5:] == ["3.21k?", "3.40k?", "8/8?", "92?", "71?", "81?", "6?"]
+    assert table.text.split()[5:] == ["3.21kW?", "3.40kW?", "8/8?", "92%?", "71%?", "81°C?", "6?"]
 
 
 def test_summary_shows_health_view_and_counts() -> None:
@@ -147,7 +147,7 @@ def test_partial_caps_are_not_compared_with_total_draw() -> None:
 
     assert "  caps ~2.85 kW (some nodes only)  oldest" in summary(document, TableStyle())
     assert lay_out([row], RACK_COLUMNS[2:6], TableStyle(has_header=False)).text.split() == [
-        "5.72k", "-", "-", "~2.85k",
+        "5.72kW", "-", "-", "~2.85kW",
     ]  # fmt: skip
 
 
@@ -178,11 +178,11 @@ def test_isolation_is_shown_in_capitals() -> None:
 def test_rack_row_shows_alive_of_expected_nodes() -> None:
     row = rack("r02", "alive", "degraded", "failed", "left", "removed")
 
-    table = lay_out([row], RACK_COLUMNS[:12], TableStyle(has_header=False))
+    table = lay_out([row], RACK_COLUMNS[:15], TableStyle(has_header=False))
 
     assert table.text.split() == [
-        "r02", "2/3", "12.9k", "14.0k", "92", "14.0k", "400", "700", "ok", "32/32", "84",
-        "detail,", "2s", "old",
+        "r02", "2/3", "12.9kW", "14.0kW", "92", "14.0kW", "-", "400W", "700W", "-", "-", "ok",
+        "32/32", "84°C", "detail,", "2s", "old",
     ]  # fmt: skip
 
 
@@ -200,10 +200,15 @@ def test_every_line_of_the_tables_fits_the_terminal(width: int) -> None:
     assert {"NODE", "STATE"} <= set(header.split())
 
 
-def test_columns_for_which_there_is_no_room_are_named() -> None:
-    text = render(small_cluster(), StatusOptions(parts=("nodes",), look=TableStyle(width=80)))
+def test_eighty_columns_keep_what_matters_and_only_wide_names_the_rest() -> None:
+    options = StatusOptions(parts=("nodes",), look=TableStyle(width=80))
 
-    assert "(no room for ver, cap, vram, score)" in text
+    text = render(small_cluster(), options)
+    wide = render(small_cluster(), StatusOptions(parts=("nodes",), look=options.look, is_wide=True))
+
+    assert {"DRAW", "CAP", "TMAX", "FLAGS"} <= set(text.splitlines()[0].split())
+    assert "no room" not in text
+    assert "(no room for ver, " in wide
 
 
 def test_empty_columns_are_dropped_first() -> None:

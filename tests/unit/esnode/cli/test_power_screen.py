@@ -43,12 +43,12 @@ def test_power_status_matches_expected_screen() -> None:
         " headroom  10.5 kW        budget less draw and static loads\n"
         " blocked   0 W            reserved by unreachable nodes\n"
         "\n"
-        "SLOT  NODE            DRAW    CAP  SHARE  DEMAND  FLOOR  PRIO(0=TOP)  STATE      AGE\n"
-        "u01   gpu-01         3.00k  6.16k  5.17k   4.00k  1.00k            1  enforcing   0s\n"
-        "u02   gpu-02         3.00k  6.16k  5.17k   4.00k  1.00k            1  enforcing   0s\n"
-        "u03   gpu-03         3.00k  6.16k  5.17k   4.00k  1.00k            1  enforcing   0s\n"
-        "u40   (static load)      -    500      -       -    500            -  static       -\n"
-        "u41   (empty)            -  1.00k      -       -  1.00k            -  empty        -\n"
+        "SLOT  NODE             DRAW     CAP   SHARE  DEMAND   FLOOR  PRIO(0=TOP)  STATE      AGE\n"
+        "u01   gpu-01         3.00kW  6.16kW  5.17kW  4.00kW  1.00kW            1  enforcing   0s\n"
+        "u02   gpu-02         3.00kW  6.16kW  5.17kW  4.00kW  1.00kW            1  enforcing   0s\n"
+        "u03   gpu-03         3.00kW  6.16kW  5.17kW  4.00kW  1.00kW            1  enforcing   0s\n"
+        "u40   (static load)       -    500W       -       -    500W            -  static       -\n"
+        "u41   (empty)             -  1.00kW       -       -  1.00kW            -  empty        -\n"
         " u40: counted at its maximum"
     )
 
@@ -94,7 +94,7 @@ def test_partly_unknown_draw_shows_no_headroom() -> None:
 
     assert " draw      at least 3.00 kW (15%)  1/2 nodes reporting" in shown
     assert " headroom  at most 16.5 kW" in shown
-    assert "u02   gpu-02             -" in shown
+    assert "u02   gpu-02              -" in shown
 
 
 def test_unknown_values_are_never_shown_as_zero() -> None:
@@ -193,8 +193,8 @@ def test_devices_are_shown_on_request() -> None:
 
     shown = render(document() | {"devices": devices}, WIDE, has_gpus=True)
 
-    assert "gpu 0    350    500     200      700  esnode     GPU-0" in shown
-    assert "gpu 1    350      -     200      700  contested  GPU-1" in shown
+    assert "gpu 0   350W   500W    200W     700W  esnode     GPU-0" in shown
+    assert "gpu 1   350W      -    200W     700W  contested  GPU-1" in shown
 
     claimed = [devices[0] | {"limited_by": "policy"}]
     assert "esnode (policy)" in render(document() | {"devices": claimed}, WIDE, has_gpus=True)

@@ -1,0 +1,140 @@
+"""How well the jobs of a node or rack run, and its form in gossip."""
+
+from collections.abc import Iterable
+
+from cluster.base.codec import Value
+from cluster.base.structs import dataclass, replace
+from cluster.rack.migration.messages import printable
+
+_TEXT_BYTES_MAX = 32
+_NUMBER_MAX = 2**32
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NamedJob:
+    """A job as its users know it. Gossip truncates long texts."""
+
+    name: str
+    user: str
+    node: str = ""
+    """Filled in by the receiver, so that no node speaks for another."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkDigest:
+    """The jobs that run below their full speed, and the held GPUs that are unused."""
+
+    capped_job_count: int = 0
+    """Jobs that a power limit slows."""
+    lowest_speed_percent: int | None = None
+    """Of the capped jobs."""
+    is_speed_measured: bool = False
+    """Otherwise that speed is estimated from a curve."""
+    throttled_job_count: int = 0
+    """Jobs that heat or a hardware slowdown throttles. Their speed is unknown."""
+    unused_gpu_count: int = 0
+    longest_unused_seconds: int | None = None
+    slowest_job: NamedJob | None = None
+    limited_by: str = ""
+    """The source of the slowest job's limit, such as ``rack`` or ``thermal``."""
+    longest_unused_job: NamedJob | None = None
+
+    def on_node(self, node: str) -> "WorkDigest":
+        """Return the digest with the name of the node that sent it."""
+        return replace(
+            self,
+            slowest_job=self.slowest_job and replace(self.slowest_job, node=node),
+            longest_unused_job=self.longest_unused_job
+            and replace(self.longest_unused_job, node=node),
+        )
+
+    def without_names(self) -> "WorkDigest":
+        """Return only the figures, which take about ten bytes."""
+        return replace(self, slowest_job=None, limited_by="", longest_unused_job=None)
+
+
+def add_work(digests: Iterable[WorkDigest]) -> WorkDigest:
+    """Add the counts, and keep the worst job of each kind."""
+    parts = list(digests)
+    capped = (part for part in parts if part.lowest_speed_percent is not None)
+    slowest = min(capped, key=lambda part: part.lowest_speed_percent or 0, default=WorkDigest())
+    longest = max(parts, key=lambda part: part.longest_unused_seconds or 0, default=WorkDigest())
+    return WorkDigest(
+        capped_job_count=sum(part.capped_job_count for part in parts),
+        lowest_speed_percent=slowest.lowest_speed_percent,
+        is_speed_measured=slowest.is_speed_measured,
+        throttled_job_count=sum(part.throttled_job_count for part in parts),
+        unused_gpu_count=sum(part.unused_gpu_count for part in parts),
+        longest_unused_seconds=longest.longest_unused_seconds,
+        slowest_job=slowest.slowest_job,
+        limited_by=slowest.limited_by,
+        longest_unused_job=longest.longest_unused_job,
+    )
+
+
+def encode_work(work: WorkDigest | None) -> Value:
+    """Encode positionally; new fields may only be appended."""
+    if work is None:
+        return None
+    figures = (
+        work.capped_job_count,
+        work.lowest_speed_percent,
+        work.throttled_job_count,
+        work.unused_gpu_count,
+        work.longest_unused_seconds,
+        work.is_speed_measured,
+    )
+    if work.slowest_job is None and work.longest_unused_job is None:
+        return figures
+    return (
+        *figures,
+        _encode_job(work.slowest_job),
+        _cut(work.limited_by),
+        _encode_job(work.longest_unused_job),
+    )
+
+
+def decode_work(value: Value) -> WorkDigest | None:
+    """Return None for an agent before 0.7.0, and for an invalid digest."""
+    if not isinstance(value, tuple) or len(value) < 6:
+        return None
+    capped, speed, throttled, unused, seconds = map(_number, value[:5])
+    if capped is None or throttled is None or unused is None or (speed or 0) > 100:
+        return None
+    names: tuple[Value, ...] = (*value[6:], None, None, None)
+    slowest_job, limited_by, unused_job = names[:3]
+    return WorkDigest(
+        capped_job_count=capped,
+        lowest_speed_percent=speed,
+        is_speed_measured=value[5] is True,
+        throttled_job_count=throttled,
+        unused_gpu_count=unused,
+        longest_unused_seconds=seconds,
+        slowest_job=_decode_job(slowest_job),
+        limited_by=_cut(limited_by) if isinstance(limited_by, str) else "",
+        longest_unused_job=_decode_job(unused_job),
+    )
+
+
+def _encode_job(job: NamedJob | None) -> Value:
+    return None if job is None else (_cut(job.name), _cut(job.user))
+
+
+def _decode_job(value: Value) -> NamedJob | None:
+    match value:
+        case (str() as name, str() as user, *_):
+            return NamedJob(name=_cut(name), user=_cut(user))
+        case _:
+            return None
+
+
+def _number(value: Value) -> int | None:
+    return value if type(value) is int and 0 <= value < _NUMBER_MAX else None
+
+
+def _cut(text: str) -> str:
+    """Truncate visibly, so that the rest is not mistaken for another job's name."""
+    data = printable(text).encode(errors="replace")
+    if len(data) <= _TEXT_BYTES_MAX:
+        return data.decode()
+    return data[: _TEXT_BYTES_MAX - 3].decode(errors="ignore") + "..."

@@ -1,0 +1,56 @@
+"""The address of a page. Every link is a bare query string, so any path prefix works."""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+from urllib.parse import urlencode
+
+from esnode.inputs.names import fold_name
+
+MAP_MEASURES = ("draw", "heat", "use")
+CHART_SECONDS = {"15m": 900, "3h": 10_800, "24h": 86_400}
+USAGE_SECONDS = {"24h": 86_400, "7d": 604_800, "30d": 2_592_000}
+_TEXT_CHARACTERS_MAX = 400
+
+
+class Address(NamedTuple):
+    """What a browser asks for. Unknown parameters are dropped, so equal pages share a cache key."""
+
+    page: str
+    subject: str = ""
+    """A rack's or a node's name, or a job's ID."""
+    rack: str = ""
+    """Of a job or job list: the rack to ask, which a large cluster needs."""
+    measure: str = MAP_MEASURES[0]
+    period: str = ""
+
+    @classmethod
+    def parse(cls, query: Mapping[str, str]) -> "Address":
+        """Read a query string."""
+        texts = {name: text[:_TEXT_CHARACTERS_MAX] for name, text in query.items()}
+        rack = fold_name(texts.get("rack", ""))
+        measure = texts["map"] if texts.get("map") in MAP_MEASURES else MAP_MEASURES[0]
+        period = texts["period"] if texts.get("period") in CHART_SECONDS else "15m"
+        if texts.get("view") == "usage":
+            return cls(
+                "usage", period=texts["period"] if texts.get("period") in USAGE_SECONDS else "7d"
+            )
+        if texts.get("view") == "jobs":
+            return cls("jobs", rack=rack)
+        if texts.get("job"):
+            return cls("job", texts["job"], rack=rack, period=period)
+        if texts.get("node"):
+            return cls("node", fold_name(texts["node"]), period=period)
+        if rack:
+            return cls("rack", rack, measure=measure, period=period)
+        return cls("cluster", measure=measure)
+
+    def with_option(self, **option: str) -> str:
+        """Link to this page with another `map` or `period`."""
+        subject = {self.page: self.subject} if self.subject else {"view": self.page}
+        options = {"rack": self.rack, "map": self.measure, "period": self.period}
+        return link(**(options | subject | option))
+
+
+def link(**query: str | None) -> str:
+    """Return a relative link."""
+    return "?" + urlencode({name: text for name, text in query.items() if text}, errors="replace")

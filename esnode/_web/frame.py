@@ -1,0 +1,47 @@
+"""What every page shows around its content: who serves it, and whether it can be trusted."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from esnode import __version__
+from esnode._web.scene import Scene
+from esnode.display.freeze import freeze_line
+from esnode.display.text import duration
+from esnode.runtime.clock import unix_seconds
+from esnode.runtime.times import utc_text
+
+_LATE_SECONDS = 10.0
+
+
+def describe_frame(scene: Scene, refresh_seconds: float) -> dict[str, Any]:
+    """Return the values of `base.html`."""
+    cluster = scene.cluster
+    return {
+        "scene": scene,
+        "address": scene.address,
+        "site": cluster["cluster"]["name"] if cluster else scene.own_name,
+        "version": __version__,
+        "time": utc_text(unix_seconds())[11:19],
+        "refresh_seconds": round(refresh_seconds),
+        "banners": list(_banners(scene, refresh_seconds)),
+    }
+
+
+def _banners(scene: Scene, refresh_seconds: float) -> Iterator[tuple[str, str, str]]:
+    """Yield the severity, the heading and the text of each notice."""
+    name, cluster, answer = scene.own_name, scene.cluster, scene.answers["cluster"]
+    if cluster and cluster["cluster"]["state"] == "isolated":
+        yield (
+            "critical",
+            f"{name} is isolated.",
+            "It reaches fewer than half of the cluster, so what it shows of other nodes may be "
+            "out of date. Open this page on another node, and check the network.",
+        )
+    if not cluster and not scene.is_standalone:
+        yield "warning", "Only this node is shown.", f"The cluster is unavailable: {answer.error}"
+    if (tick_ms := scene.document("status").get("last_scrape_unix_ms")) is not None:
+        age_seconds = unix_seconds() - tick_ms / 1000
+        if age_seconds > refresh_seconds + _LATE_SECONDS:
+            yield "warning", f"The readings of {name} are {duration(age_seconds)} old.", ""
+    for freeze in (cluster["cluster"].get("freezes") or ()) if cluster else ():
+        yield "info", "", freeze_line(freeze)

@@ -1,0 +1,166 @@
+"""The map of all GPUs. In a large cluster, a cell stands for a node or a rack."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from esnode._web.address import link
+from esnode._web.scene import Scene
+from esnode.display.cluster_text import find, long_watts, percent
+from esnode.display.columns import Row
+from esnode.display.text import UNKNOWN, duration, number
+
+_SHADES = 5
+_COOL_CELSIUS = 40.0
+_HOT_CELSIUS = 90.0
+_CELLS_BYTES_MAX = 180_000
+_CELL_BYTES = 75
+"""The markup of a cell, without the two copies of its name."""
+_LIVE_STATES = ("alive", "degraded")
+_MARKS = {"capped": "capped", "faulty": "fault", "down": "fault"}
+
+
+class Cell(NamedTuple):
+    """One GPU, node or rack. Its text repeats what its colour shows."""
+
+    text: str
+    shade: str
+    href: str
+    title: str
+    mark: str = ""
+    """``capped``, ``unused`` or ``fault``."""
+
+
+class Group(NamedTuple):
+    """The cells of one node or rack."""
+
+    name: str
+    href: str
+    cells: list[Cell]
+    note: str = ""
+    """Why there are no cells."""
+
+
+class GpuMap(NamedTuple):
+    """The map and its legend."""
+
+    unit: str
+    """What a cell stands for: ``GPU``, ``node`` or ``rack``."""
+    groups: list[Group]
+    meaning: str
+    omitted_count: int = 0
+
+
+def gpu_map(scene: Scene, rack: str = "") -> GpuMap:
+    """Map the cluster or one rack, as finely as its documents allow."""
+    measure, cluster = scene.address.measure, scene.cluster
+    nodes = [node for node in cluster["nodes"] if rack in ("", node["rack"])] if cluster else []
+    nodes = [node for node in nodes if node["state"] not in ("left", "removed")]
+    if cluster is None or "gpus" in scene.answers:
+        meaning = {"draw": "Power draw", "heat": "Temperature", "use": "Utilization"}
+        return GpuMap("GPU", _gpu_groups(scene, nodes), meaning[measure])
+    if "summarized_racks" not in cluster and len(nodes) <= _cells_max(nodes, "name"):
+        groups: dict[str, list[Cell]] = {}
+        for node in nodes:
+            groups.setdefault(node["rack"], []).append(_node_cell(node, measure))
+        meaning = {
+            "draw": "GPU draw in percent of the highest limits",
+            "heat": "Hottest GPU in °C",
+            "use": "Mean GPU utilization in percent",
+        }
+        by_rack = [Group(name, link(rack=name), cells) for name, cells in groups.items()]
+        return GpuMap("node", by_rack, meaning[measure])
+    racks = cluster["racks"][: _cells_max(cluster["racks"], "id")]
+    meaning = {
+        "draw": "Draw in percent of the budget",
+        "heat": "Hottest GPU in °C",
+        "use": "Busy GPUs in percent",
+    }
+    everything = Group("", "", [_rack_cell(row, measure) for row in racks])
+    return GpuMap("rack", [everything], meaning[measure], len(cluster["racks"]) - len(racks))
+
+
+def _cells_max(rows: Sequence[Row], name_key: str) -> int:
+    longest = max((len(row[name_key]) for row in rows), default=0)
+    return _CELLS_BYTES_MAX // (_CELL_BYTES + 2 * longest)
+
+
+def _gpu_groups(scene: Scene, nodes: Sequence[Row]) -> list[Group]:
+    by_node: dict[str, list[Row]] = {node["name"]: [] for node in nodes}
+    for gpu in scene.gpus:
+        if gpu["node_name"] in by_node or scene.cluster is None:
+            by_node.setdefault(gpu["node_name"], []).append(gpu)
+    # One scale for all, so that equal watts have equal colours.
+    scale = max(
+        (gpu[key] or 0.0 for gpu in scene.gpus for key in ("power_watts", "cap_watts")), default=0.0
+    )
+    unreachable = scene.document("gpus").get("unreachable", {})
+    states = {node["name"]: node["state"] for node in nodes}
+    groups = []
+    for name, gpus in by_node.items():
+        note = "no GPUs"
+        if name in unreachable or not scene.document("gpus"):
+            note = "no answer" if states.get(name) in _LIVE_STATES else states.get(name, "unknown")
+        cells = [_gpu_cell(gpu, scene.address.measure, scale) for gpu in gpus]
+        groups.append(Group(name, link(node=name), cells, "" if cells else note))
+    return groups
+
+
+def _gpu_cell(gpu: Row, measure: str, scale_watts: float) -> Cell:
+    watts, celsius, use = gpu["power_watts"], gpu["temperature_celsius"], gpu["utilization_ratio"]
+    text, shade = _reading(measure, _ratio(watts, scale_watts), celsius, use)
+    if text != UNKNOWN or (measure == "draw" and watts is not None):
+        text = {"draw": number(watts, " W"), "heat": f"{text}°C", "use": f"{text}%"}[measure]
+    facts = [
+        f"{gpu['node_name']} GPU {number(gpu['index'])}: {gpu['state']}",
+        f"{long_watts(watts)} of {long_watts(gpu['cap_watts'])}",
+        number(celsius, "°C"),
+        f"{UNKNOWN if use is None else percent(use)}% used",
+        *gpu["jobs"],
+    ]
+    mark = _MARKS.get(gpu["state"], "")
+    if gpu.get("unused_seconds") and mark != "fault":
+        mark = "unused"
+        facts.append(f"unused for {duration(gpu['unused_seconds'])}")
+    return Cell(text, shade, link(node=gpu["node_name"]), ", ".join(facts), mark)
+
+
+def _node_cell(node: Row, measure: str) -> Cell:
+    def value(name: str) -> float | None:
+        # A silent node's last readings would look current.
+        return find(node, "gpus", name, "value") if node["state"] in _LIVE_STATES else None
+
+    draw = _ratio(value("draw_watts"), value("limit_watts"))
+    text, shade = _reading(
+        measure, draw, value("temperature_max_celsius"), value("utilization_ratio")
+    )
+    is_faulty = node["state"] == "failed" or node["gpus"]["healthy"] != node["gpus"]["total"]
+    return Cell(text, shade, link(node=node["name"]), node["name"], "fault" if is_faulty else "")
+
+
+def _rack_cell(rack: Row, measure: str) -> Cell:
+    draw = _ratio(find(rack, "verdict", "draw_watts"), find(rack, "verdict", "budget_watts"))
+    use = _ratio(rack["gpus"]["busy"], rack["gpus"]["total"])
+    readings = draw, find(rack, "temperature_max_celsius", "value"), use
+    text, shade = _reading(measure, *((None,) * 3 if rack["state"] == "dark" else readings))
+    mark = "" if rack["state"] == "ok" else "fault"
+    return Cell(text, shade, link(rack=rack["id"]), rack["id"], mark)
+
+
+def _reading(
+    measure: str, draw_ratio: float | None, celsius: float | None, use_ratio: float | None
+) -> tuple[str, str]:
+    """Return a cell's text and shade."""
+    ratio = draw_ratio if measure == "draw" else use_ratio
+    text = UNKNOWN if ratio is None else percent(ratio)
+    if measure == "heat":
+        text = number(celsius)
+        ratio = (
+            None if celsius is None else (celsius - _COOL_CELSIUS) / (_HOT_CELSIUS - _COOL_CELSIUS)
+        )
+    if ratio is None:
+        return text, "none"
+    return text, f"s{min(_SHADES - 1, max(0, int(ratio * _SHADES)))}"
+
+
+def _ratio(part: float | None, whole: float | None) -> float | None:
+    return part / whole if part is not None and whole else None

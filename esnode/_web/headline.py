@@ -1,0 +1,105 @@
+"""The answers at the top of a page, from the verdicts of one or more racks."""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from esnode.display._job_causes import limit_source_text
+from esnode.display._verdict import protection_counts, protection_level
+from esnode.readings.schemas._verdict import RackVerdict
+
+_PROBLEMS = {
+    "overloaded": "overloaded",
+    "not_enforced": "not protected",
+    "partly_enforced": "only partly protected",
+    "unknown": "not answering",
+    "shadow": "in shadow mode",
+    "no_budget": "without a power budget",
+}
+"""Worst first."""
+
+
+class Headline(NamedTuple):
+    """The answer at the top of a page."""
+
+    level: str
+    text: str
+    detail: str
+
+
+def rack_headline(verdicts: Mapping[str, RackVerdict]) -> Headline:
+    """Say in one sentence whether the racks are protected. The worst verdict decides."""
+    protections = [verdict["protection"] for verdict in verdicts.values()]
+    worst = next((protection for protection in _PROBLEMS if protection in protections), "enforced")
+    names = [name for name, verdict in verdicts.items() if verdict["protection"] == worst]
+    first = verdicts[names[0]]
+    if len(names) == 1:
+        subject = f"Rack {names[0]} is"
+    elif len(names) == len(verdicts):
+        subject = "Both racks are" if len(names) == 2 else f"All {len(names):,} racks are"
+    else:
+        subject = f"{len(names):,} of {len(verdicts):,} racks are"
+    detail = (
+        _meaning(names[0], first)
+        if len(verdicts) == 1
+        else f"{protection_counts(verdicts.values())}."
+    )
+    return Headline(
+        protection_level(first), f"{subject} {_PROBLEMS.get(worst, 'protected')}", detail
+    )
+
+
+def _meaning(rack: str, verdict: RackVerdict) -> str:
+    reason = verdict["reason"] and f"{verdict['reason'][:1].upper()}{verdict['reason'][1:]}."
+    match verdict["protection"]:
+        case "enforced" if verdict["peak_watts"]:
+            return f"Caps stay within the peak, and each minute's mean within the budget. {reason}"
+        case "enforced":
+            return f"Caps stay within the budget. {reason}"
+        case "shadow":
+            return "The budget is not enforced. `esnode report` predicts what it would gain."
+        case "no_budget":
+            return f"Nothing bounds its draw. Run `esnode power budget set {rack} WATTS`."
+        case _:
+            return reason
+
+
+class Work(NamedTuple):
+    """The slowest job and the unused GPUs. A count of None is unknown."""
+
+    capped_count: int | None
+    throttled_count: int | None
+    slowdown_ratio: float | None
+    is_measured: bool
+    slowest_job: Mapping[str, Any] | None
+    cause: str
+    unused_count: int | None
+    unused_seconds: int | None
+    unused_job: Mapping[str, Any] | None
+    is_complete: bool
+    slowest_rack: str
+    unused_rack: str
+
+
+def work_of(verdicts: Mapping[str, RackVerdict]) -> Work:
+    """Add the counts of the racks, and keep their worst jobs."""
+
+    def total(counts: list[int | None]) -> int | None:
+        known = [count for count in counts if count is not None]
+        return sum(known) if known else None
+
+    slowest = max(verdicts, key=lambda rack: verdicts[rack]["worst_slowdown_ratio"] or 0.0)
+    longest = max(verdicts, key=lambda rack: verdicts[rack]["longest_unused_seconds"] or 0)
+    return Work(
+        capped_count=total([verdict["capped_job_count"] for verdict in verdicts.values()]),
+        throttled_count=total([verdict["throttled_job_count"] for verdict in verdicts.values()]),
+        slowdown_ratio=verdicts[slowest]["worst_slowdown_ratio"],
+        is_measured=verdicts[slowest]["is_slowdown_measured"],
+        slowest_job=verdicts[slowest]["slowest_job"],
+        cause=limit_source_text(source) if (source := verdicts[slowest]["limited_by"]) else "",
+        unused_count=total([verdict["unused_gpu_count"] for verdict in verdicts.values()]),
+        unused_seconds=verdicts[longest]["longest_unused_seconds"],
+        unused_job=verdicts[longest]["longest_unused_job"],
+        is_complete=all(verdict["is_work_complete"] for verdict in verdicts.values()),
+        slowest_rack=slowest,
+        unused_rack=longest,
+    )

@@ -1,0 +1,56 @@
+"""What a page says about a row of `esnode jobs`."""
+
+from collections.abc import Iterator, Sequence
+
+from esnode.display._job_causes import CLOCK_CAUSES, limit_source_text, unused_gpus_text
+from esnode.display._training import is_stalled, rate_text
+from esnode.display.cluster_text import Units, percent
+from esnode.display.columns import Row
+from esnode.display.jobs import _POWER, LIVE_STATES
+from esnode.readings._clock_causes import HARDWARE_CAUSES
+
+
+def speed_text(job: Row) -> str:
+    """Return the SPEED cell of `esnode jobs`."""
+    _, speed = _POWER
+    return speed.write(job, Units.AUTO)
+
+
+def slowdown_ratio(job: Row) -> float:
+    """Return the known slowdown, or 0."""
+    return 0.0 if job.get("speed_ratio") is None else float(1 - job["speed_ratio"])
+
+
+def findings(job: Row) -> Iterator[tuple[str, str]]:
+    """Yield the severity and the text of each reason why a job is slow, waits or has ended."""
+    gpu = job.get("slowest_gpu")
+    if gpu and gpu["cause"] in (*HARDWARE_CAUSES, "lock"):
+        cause = CLOCK_CAUSES.get(gpu["cause"], gpu["cause"])
+        yield "warning", f"GPU {gpu['gpu_index']} runs at {gpu['clock_megahertz']:,} MHz, {cause}"
+    if is_stalled(job):
+        yield "warning", f"Has made {rate_text(job)}"
+    if unused := unused_gpus_text(job):
+        yield "warning", unused[:1].upper() + unused[1:]
+    if slowdown := slowdown_ratio(job):
+        source = limit_source_text(job["limited_by"]) if job.get("limited_by") else "a power limit"
+        yield "info", f"{percent(slowdown)}% slower: capped by {source}"
+    if job["why"]:
+        yield (
+            "warning" if job["state"] == "held" else "info",
+            job["why"][:1].upper() + job["why"][1:],
+        )
+
+
+def remark(job: Row) -> str:
+    """Return the most important finding; empty if there is none."""
+    return next((text for _, text in findings(job)), "")
+
+
+def by_attention(jobs: Sequence[Row]) -> list[Row]:
+    """Sort the jobs with a warning first, then the slowest, then the waiting ones."""
+
+    def rank(job: Row) -> tuple[bool, float, bool]:
+        has_warning = any(level == "warning" for level, _ in findings(job))
+        return not has_warning, -slowdown_ratio(job), job["state"] not in LIVE_STATES
+
+    return sorted(jobs, key=rank)

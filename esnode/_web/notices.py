@@ -1,0 +1,99 @@
+"""Alerts and events, as a page lists them."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from esnode._web.address import link
+from esnode._web.scene import EVENTS_MAX, Scene
+from esnode.display._folding import generic
+from esnode.display.alerts import alert_place, alert_text
+from esnode.display.events import what_and_why
+from esnode.display.gpu_names import named_gpus
+from esnode.inputs._ranges import range_list
+from esnode.readings.schemas.cluster import Alert
+from esnode.runtime.clock import unix_seconds
+from esnode.runtime.times import utc_text
+from esnode.sdk._alerts import list_alerts, standalone_alerts
+
+_GROUPS_MAX = 12
+_NAME_RUNS_MAX = 4
+
+
+class AlertGroup(NamedTuple):
+    """Alerts that differ only in their place."""
+
+    severity: str
+    place: str
+    href: str
+    text: str
+    next_step: str
+    age_seconds: float | None
+
+
+class Alerts(NamedTuple):
+    """A page's alerts, worst first."""
+
+    problems: list[AlertGroup]
+    notices: list[AlertGroup]
+    """Of severity `info`: nobody has to act."""
+    problem_count: int
+    omitted_count: int
+
+
+def alerts_of(scene: Scene, is_wanted: Callable[[Alert], bool] = bool) -> Alerts:
+    """Return the alerts of `esnode cluster alerts`, or those of a standalone node."""
+    if scene.cluster:
+        alerts = list_alerts(scene.cluster)
+    else:
+        conditions = scene.document("status").get("conditions", ())
+        alerts = standalone_alerts(scene.own_name, conditions, unix_seconds())
+    groups: dict[tuple[str, str, str], list[Alert]] = {}
+    for alert in filter(is_wanted, alerts):
+        text = generic(alert_text(alert), alert["node"] or alert["rack"] or "")
+        groups.setdefault((alert["severity"], alert["code"], text), []).append(alert)
+    problems = [group for group in groups.values() if group[0]["severity"] != "info"]
+    notices = [group for group in groups.values() if group[0]["severity"] == "info"]
+    return Alerts(
+        problems=list(map(_describe, problems[:_GROUPS_MAX])),
+        notices=list(map(_describe, notices[:_GROUPS_MAX])),
+        problem_count=sum(map(len, problems)),
+        omitted_count=sum(map(len, (*problems[_GROUPS_MAX:], *notices[_GROUPS_MAX:]))),
+    )
+
+
+def _describe(alerts: list[Alert]) -> AlertGroup:
+    """The text and the next step are those of the first alert, which the link leads to."""
+    first = alerts[0]
+    href = link(node=first["node"]) if first["node"] else link(rack=first["rack"])
+    return AlertGroup(
+        severity=first["severity"],
+        place=range_list(dict.fromkeys(map(alert_place, alerts)), _NAME_RUNS_MAX),
+        href=href,
+        text=alert_text(first),
+        next_step=first["next_step"] or "",
+        age_seconds=first["age_seconds"],
+    )
+
+
+class Event(NamedTuple):
+    """A line of `esnode cluster events`."""
+
+    time: str
+    subject: str
+    what: str
+    why: str
+
+
+def events_of(scene: Scene) -> list[Event]:
+    """Return the latest events, newest first."""
+    today = utc_text(unix_seconds())[:10]
+    events = []
+    for event in reversed(scene.document("events").get("events", [])[-EVENTS_MAX:]):
+        day, _, time = utc_text(event["unix_seconds"]).partition("T")
+        is_about_member = event["kind"] == "member" or event.get("subject") == "cluster"
+        subject = event.get("subject") if is_about_member else event.get("node")
+        what, why = what_and_why(event)
+        indices = {gpu["uuid"]: gpu["index"] for gpu in scene.gpus if gpu["uuid"] in why}
+        shown_time = time[:8] if day == today else day
+        events.append(Event(shown_time, subject or "", what, named_gpus(why, indices)))
+    return events

@@ -1,0 +1,1 @@
+"""One module for each page: `read` fetches its documents, and `describe` fills its template."""

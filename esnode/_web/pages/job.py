@@ -1,0 +1,67 @@
+"""One job: its speed, why it is slow or waits, and its GPUs."""
+
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from esnode._web.charts import Line, time_chart
+from esnode._web.gpu_charts import gpu_charts, percent_text, read_local_history
+from esnode._web.job_text import findings
+from esnode._web.notices import events_of
+from esnode._web.scene import NotFound, Scene, together
+from esnode._web.trends import Trends, source_note
+from esnode.display._training import progress_text, rate_text
+from esnode.display.columns import Row
+from esnode.display.jobs import LIVE_STATES
+
+
+async def read(scene: Scene) -> None:
+    """Fetch the page's documents. Ended jobs are listed too, so the page outlasts its job."""
+    rack = scene.address.rack
+    await scene.read_cluster(*filter(None, [rack]))
+    await scene.read_work(rack, with_ended=True)
+    if rows := _rows(scene):
+        reads = [partial(scene.read_events, job=scene.address.subject[:256])]
+        if any(row["node_name"] == scene.own_name for row in rows):
+            reads.append(partial(read_local_history, scene))
+        await together(*reads)
+
+
+def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
+    """Return the values of `job.html`."""
+    if not (rows := _rows(scene)):
+        missing = "".join(f" The {note}." for note in scene.missing_jobs()[:3])
+        where = "The cluster" if scene.is_small else "This rack"
+        raise NotFound(f"{where} lists no job with the ID {scene.address.subject}.{missing}")
+    # A Slurm job has a row for each of its nodes, and the slowest sets its pace.
+    job = min(rows, key=lambda row: 1.0 if row["speed_ratio"] is None else row["speed_ratio"])
+    places = {row["node_name"] for row in rows if row["state"] in LIVE_STATES}
+    gpus = [
+        gpu
+        for gpu in scene.gpus
+        if gpu["node_name"] in places and job["id"] in gpu.get("job_ids", ())
+    ]
+    charts = []
+    if gpus:
+        speed = Line("Speed", "draw", trends.points(("speed", job["id"]), job["speed_ratio"]))
+        started = (
+            datetime.fromisoformat(job["started_at"]).timestamp() if job["started_at"] else 0.0
+        )
+        charts = [
+            time_chart("Speed", [speed], percent_text, source_note({}), top=1.0),
+            *gpu_charts(scene, trends, gpus, started),
+        ]
+    return {
+        "title": job["name"] or job["id"],
+        "job": job,
+        "rows": rows,
+        "findings": list(dict.fromkeys(finding for row in rows for finding in findings(row))),
+        "progress": f"{progress_text(job)}: {rate_text(job)}" if job.get("training") else "",
+        "gpus": gpus,
+        "charts": charts,
+        "events": events_of(scene),
+    }
+
+
+def _rows(scene: Scene) -> list[Row]:
+    return [job for job in scene.jobs if job["id"] == scene.address.subject]

@@ -1,0 +1,92 @@
+"""One node: its GPUs with their users, its jobs, and its charts."""
+
+from functools import partial
+from typing import Any
+
+from esnode._web.address import link
+from esnode._web.charts import Chart, Line, time_chart
+from esnode._web.gpu_charts import gpu_charts, history_of, read_local_history
+from esnode._web.job_text import by_attention
+from esnode._web.notices import alerts_of, events_of
+from esnode._web.scene import NotFound, Scene, together
+from esnode._web.trends import Trends, source_note, stored_series
+from esnode.display.cluster_text import find, long_watts
+from esnode.display.columns import _is_silent
+from esnode.power.capacity import record
+from esnode.readings.schemas.cluster import MemberStatus
+
+_JOBS_MAX = 50
+_TARGETS_SECONDS = 60.0
+
+
+async def read(scene: Scene) -> None:
+    """Fetch the page's documents."""
+    name = scene.address.subject
+    await scene.read_cluster(name)
+    member = _find(scene)
+    if scene.cluster and member is None:
+        return
+    reads = [
+        partial(scene.read_work, member["rack"] if member else ""),
+        partial(scene.read_events, node=name),
+    ]
+    if member is None or member["is_asked"]:
+        reads.append(partial(read_local_history, scene))
+    elif scene.is_small:
+        reads.append(partial(scene.read, "targets", "/v1/sd/prometheus", _TARGETS_SECONDS))
+    await together(*reads)
+
+
+def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
+    """Return the values of `node.html`."""
+    name, member = scene.address.subject, _find(scene)
+    if member is None and (scene.cluster or name != scene.own_name):
+        raise NotFound(f"There is no node named {name} here.")
+    gpus = [gpu for gpu in scene.gpus if gpu["node_name"] == name]
+    jobs = [job for job in scene.jobs if job["node_name"] == name]
+    is_silent = member is not None and _is_silent(member)
+    return {
+        "title": name,
+        "node": member,
+        "is_silent": is_silent,
+        "gpus": gpus,
+        "why_no_gpus": scene.document("gpus").get("unreachable", {}).get(name),
+        "jobs": by_attention(jobs)[:_JOBS_MAX],
+        "job_count": len(jobs),
+        "alerts": alerts_of(scene, lambda alert: alert["node"] == name),
+        "charts": []
+        if is_silent
+        else [_power_chart(scene, trends, member), *gpu_charts(scene, trends, gpus)],
+        "own_page": _own_page(scene),
+        "events": events_of(scene),
+    }
+
+
+def _find(scene: Scene) -> MemberStatus | None:
+    """A replaced machine's row can linger under the same name, so prefer the one that reports."""
+    nodes = scene.cluster["nodes"] if scene.cluster else ()
+    named = (node for node in nodes if node["name"] == scene.address.subject)
+    return min(named, key=_is_silent, default=None)
+
+
+def _power_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> Chart:
+    name, metrics = scene.address.subject, (record.NODE_DRAW, record.NODE_ESTIMATE)
+    history = history_of(scene, *metrics)
+    draw = scene.document("status").get("node_power_watts")
+    if member is not None:
+        draw = member["power"]["draw_watts"]["value"]
+    cap = find(member, "power", "cap_watts", "value")
+    lines = [
+        Line("Draw", "draw", trends.points((name, "draw"), draw, stored_series(history, *metrics))),
+        Line("Cap", "caps", trends.points((name, "cap"), cap), is_bound=True),
+    ]
+    return time_chart("Node power", lines, long_watts, source_note(history))
+
+
+def _own_page(scene: Scene) -> str:
+    """Link to the same page on the node itself, which alone serves its stored history."""
+    for group in scene.document("targets").get("items", ()):
+        labels = group["labels"]
+        if labels["instance"] == scene.address.subject and group["targets"]:
+            return f"{labels['__scheme__']}://{group['targets'][0]}/{link(node=labels['instance'])}"
+    return ""

@@ -1,0 +1,103 @@
+"""One rack: its verdict, its power over time, its phases, and who holds its watts."""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
+from esnode._web.charts import Chart, Line, time_chart
+from esnode._web.gpu_map import gpu_map
+from esnode._web.headline import rack_headline, work_of
+from esnode._web.job_text import by_attention
+from esnode._web.notices import alerts_of
+from esnode._web.scene import NotFound, Scene, together
+from esnode._web.trends import Trends, source_note, stored_series
+from esnode.display.cluster_text import long_watts
+from esnode.display.limits import limit_facts
+from esnode.display.power import STATE_WORDS, headroom_parts, state_of_slot
+from esnode.power._wiring.domains import rack_tag, rack_tag_in
+from esnode.power.capacity import record
+from esnode.readings.schemas._verdict import RackVerdict
+from esnode.readings.schemas.cluster import RackStatus
+
+_JOBS_MAX = 25
+_METRICS = (record._RACK_DRAW, record._RACK_CAPS, record.BUDGET, record._RACK_PEAK)
+
+
+async def read(scene: Scene) -> None:
+    """Fetch the page's documents."""
+    name = scene.address.subject
+    await scene.read_cluster(name)
+    if scene.cluster is None or _find(scene) is None:
+        return
+    reads = [
+        partial(scene.read_work, name),
+        partial(scene.read, "power", f"/v1/racks/{name}/power"),
+    ]
+    if name == scene.cluster["asked"]["rack"]:
+        reads.append(partial(scene.read_history, "demand", "/v1/demand", _METRICS))
+    await together(*reads)
+
+
+def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
+    """Return the values of `rack.html`."""
+    name, cluster = scene.address.subject, scene.cluster
+    if cluster is None or (rack := _find(scene)) is None:
+        raise NotFound(f"There is no rack named {name} in this cluster.")
+    verdict = rack["verdict"]
+    domain = next(iter(scene.document("power").get("currencies", ())), None)
+    jobs = [job for job in scene.jobs if scene.racks_of_nodes.get(job["node_name"]) == name]
+    domains = cluster.get("domains", ())
+    return {
+        "title": f"Rack {name}",
+        "rack": rack,
+        "verdict": verdict,
+        "headline": rack_headline({name: verdict}),
+        "work": work_of({name: verdict}),
+        "chart": _chart(scene, trends, verdict),
+        "slots": list(map(_slot, domain["slots"])) if domain else [],
+        "headroom": headroom_parts(domain | {"verdict": verdict})
+        if domain and verdict["usable_watts"] is not None
+        else [],
+        "limits": limit_facts(domain) if domain else [],
+        "circuits": [one for one in domains if rack_tag_in(one["id"]) == rack_tag(name)],
+        "domains": [one for one in domains if name in one["racks"] and not rack_tag_in(one["id"])],
+        "alerts": alerts_of(scene, lambda alert: alert["rack"] == name),
+        "map": gpu_map(scene, name),
+        "jobs": by_attention(jobs)[:_JOBS_MAX],
+        "job_count": len(jobs),
+    }
+
+
+def _find(scene: Scene) -> RackStatus | None:
+    racks = scene.cluster["racks"] if scene.cluster else ()
+    return next((rack for rack in racks if rack["id"] == scene.address.subject), None)
+
+
+def _slot(slot: Mapping[str, Any]) -> dict[str, Any]:
+    state = state_of_slot(slot)
+    return {**slot, "state": state, "level": STATE_WORDS.get(state, "info")}
+
+
+def _chart(scene: Scene, trends: Trends, verdict: RackVerdict) -> Chart:
+    history = scene.document("demand")
+
+    def line(label: str, style: str, metric: str, watts: int | None) -> Line:
+        key = "rack", scene.address.subject, metric
+        points = trends.points(key, watts, stored_series(history, metric))
+        return Line(label, style, points, is_bound=style in ("budget", "peak"))
+
+    bounds = [watts for watts in (verdict["budget_watts"], verdict["limit_watts"]) if watts]
+    # A partial sum would look like a drop in the rack's draw.
+    draw = verdict["draw_watts"] if verdict["is_draw_complete"] else None
+    lines = [
+        line("Draw", "draw", record._RACK_DRAW, draw),
+        line("Caps", "caps", record._RACK_CAPS, verdict["caps_watts"]),
+        line(
+            "Limit" if verdict["limit_watts"] else "Budget",
+            "budget",
+            record.BUDGET,
+            min(bounds, default=None),
+        ),
+        line("Peak", "peak", record._RACK_PEAK, verdict["peak_watts"]),
+    ]
+    return time_chart("Power", lines, long_watts, source_note(history))

@@ -1,0 +1,82 @@
+"""The usage report by user and by job, with the hours in which held GPUs were unused."""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from esnode._web.address import USAGE_SECONDS
+from esnode._web.scene import Scene
+from esnode._web.trends import Trends
+from esnode.display._usage import (
+    figure_cells,
+    row_labels,
+    usage_notes,
+    usage_warnings,
+)
+from esnode.runtime.clock import unix_seconds
+
+_ROWS_MAX = 50
+_LIFETIME_SECONDS_MIN = 15.0
+_LIFETIME_SECONDS_PER_NODE = 1.0
+"""A report reads the disk of every node."""
+_NOT_HELD = ("idle", "unobserved")
+
+
+class UsageRow(NamedTuple):
+    """A row of `esnode report`."""
+
+    name: str
+    user: str
+    cells: Mapping[str, str]
+    """By the CLI's column name."""
+    figures: Mapping[str, Any]
+
+
+class UsageTable(NamedTuple):
+    """The rows with the most unused hours, then those with the most hours."""
+
+    rows: list[UsageRow]
+    omitted_count: int
+    highest_hours: float
+
+
+async def read(scene: Scene) -> None:
+    """Fetch the page's documents."""
+    await scene.read_cluster()
+    period = scene.address.period
+    lifetime = max(_LIFETIME_SECONDS_MIN, _LIFETIME_SECONDS_PER_NODE * scene.node_count)
+
+    def start() -> str:
+        return f"&since={max(0, round(unix_seconds()) - USAGE_SECONDS[period])}"
+
+    for by in ("user", "job"):
+        await scene.read(by, f"/v1/report?by={by}#{period}", lifetime, more_query=start)
+
+
+def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
+    """Return the values of `usage.html`."""
+    report = scene.document("user")
+    errors = [scene.answers[by].error for by in ("user", "job")]
+    return {
+        "title": "Usage",
+        "total": report.get("total"),
+        "total_cells": figure_cells(report["total"]) if report else {},
+        "by_user": _table(report),
+        "by_job": _table(scene.document("job")),
+        "warnings": list(
+            dict.fromkeys([*filter(None, errors), *(usage_warnings(report) if report else ())])
+        )[:_ROWS_MAX],
+        "notes": list(usage_notes(report)) if report else [],
+    }
+
+
+def _table(report: Mapping[str, Any]) -> UsageTable:
+    def rank(row: Mapping[str, Any]) -> tuple[bool, float, float]:
+        return row["kind"] in _NOT_HELD, -(row.get("unused_gpu_hours") or 0.0), -row["gpu_hours"]
+
+    rows = sorted(report.get("rows", ()), key=rank)
+    shown = []
+    for row in rows[:_ROWS_MAX]:
+        name, _, _, user = row_labels(row)
+        shown.append(UsageRow(name, user, figure_cells(row), row))
+    highest = max((row.figures["gpu_hours"] for row in shown), default=0.0)
+    return UsageTable(shown, len(rows) - len(shown), highest)

@@ -1,0 +1,91 @@
+"""The template environment. Templates format values with the CLI's functions."""
+
+import re
+import zlib
+from collections.abc import Callable, Mapping
+from functools import partial
+
+import jinja2
+from markupsafe import Markup, escape
+
+from esnode._web import job_text
+from esnode._web.address import link
+from esnode._web.bars import power_bar, share_text
+from esnode.display import _verdict, fields
+from esnode.display._usage import amount_text, unused_hours_text
+from esnode.display.cluster_text import long_watts, percent, quantity, short_duration
+from esnode.display.jobs import job_state
+from esnode.display.text import UNKNOWN, duration, number, one_line, size
+
+_COMMAND = re.compile("`([^`]+)`")
+_STATE_LEVELS = {
+    **dict.fromkeys(("alive", "healthy", "ok", "running", "succeeded", "enforcing", "busy"), "ok"),
+    **dict.fromkeys(("degraded", "suspect", "held", "interrupted", "unknown"), "warning"),
+    **dict.fromkeys(("failed", "dark", "isolated", "down", "faulty", "lost"), "critical"),
+}
+
+
+def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
+    """Return an environment that escapes every value."""
+    environment = jinja2.Environment(
+        loader=jinja2.PackageLoader(__package__),
+        autoescape=True,
+        finalize=_displayable,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        auto_reload=False,
+    )
+    environment.globals.update(
+        link=link,
+        asset=lambda name: link(asset=name, v=f"{zlib.crc32(assets[name]):08x}"),
+        power_bar=power_bar,
+        share=share_text,
+    )
+    environment.filters.update(
+        prose=_prose,
+        sentence=lambda text: text[:1].upper() + text[1:],
+        level=lambda state: _STATE_LEVELS.get(state, "info"),
+        watts=long_watts,
+        percent=_percent,
+        celsius=partial(number, unit="°C"),
+        number=number,
+        size=size,
+        duration=duration,
+        age=short_duration,
+        since=lambda moment: duration(fields.seconds_since(moment)),
+        measured_watts=partial(_quantity, write=long_watts),
+        measured_percent=partial(_quantity, write=_percent),
+        measured_celsius=partial(_quantity, write=partial(number, unit="°C")),
+        amount=amount_text,
+        unused_hours=unused_hours_text,
+        gpu_model=fields.gpu_model,
+        protection=_verdict.protection_text,
+        protection_level=_verdict.protection_level,
+        draw=_verdict.draw_text,
+        slowdown_sentence=_verdict.slowdown_text,
+        unused_sentence=_verdict.unused_text,
+        job_state=job_state,
+        job_speed=job_text.speed_text,
+        job_remark=job_text.remark,
+    )
+    return environment
+
+
+def _quantity(value: object, is_last_known: bool = False, *, write: Callable[[float], str]) -> str:
+    return quantity(value, write, is_last_known=is_last_known)
+
+
+def _percent(ratio: float | None) -> str:
+    return UNKNOWN if ratio is None else f"{percent(ratio)}%"
+
+
+def _displayable(value: object) -> object:
+    """Show None as unknown, and replace control characters, which could reorder the text."""
+    if value is None:
+        return UNKNOWN
+    return one_line(value) if type(value) is str else value
+
+
+def _prose(text: str) -> Markup:
+    """Set `commands` as code. The text is escaped first, so it cannot add markup."""
+    return Markup(_COMMAND.sub(r"<code>\1</code>", str(escape(one_line(text)))))

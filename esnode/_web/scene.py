@@ -1,0 +1,160 @@
+"""The documents behind one page."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, cast
+from urllib.parse import quote
+
+import trio
+
+from esnode._web.address import CHART_SECONDS, Address, link
+from esnode._web.documents import Answer, PublicDocuments
+from esnode.client import _problems_path
+from esnode.display.columns import Row
+from esnode.display.gpus import missing_gpus
+from esnode.display.jobs import missing_jobs
+from esnode.readings.schemas.cluster import ClusterStatus
+from esnode.runtime.clock import unix_seconds
+
+if TYPE_CHECKING:
+    from esnode.readings.schemas.gpus import ClusterGpus
+
+ASKED_NODES_MAX = 64
+"""Listing GPUs and jobs takes a request to every node. A larger cluster is listed by rack."""
+_CHART_POINTS = 150
+EVENTS_MAX = 8
+_SLOW_DOCUMENT_REFRESHES = 3
+_NOTHING = Answer({})
+
+
+@dataclass
+class Scene:
+    """Fetches a page's documents, and answers the questions that several pages have."""
+
+    address: Address
+    documents: PublicDocuments
+    lifetime_seconds: float
+    answers: dict[str, Answer] = field(default_factory=dict)
+
+    async def read(self, name: str, path: str, lifetime_seconds: float = 0.0, **more: Any) -> None:
+        """Fetch one document into `answers`."""
+        seconds = max(self.lifetime_seconds, lifetime_seconds)
+        self.answers[name] = await self.documents.get(path, seconds, **more)
+
+    async def read_cluster(self, *named: str) -> None:
+        """Fetch the node's and the cluster's status, with the nodes of the named racks or nodes."""
+        await self.read("status", "/status")
+        await self.read("cluster", _problems_path())
+        if named and self.cluster and "summarized_racks" in self.cluster:
+            await self.read("cluster", _problems_path(*named))
+
+    async def read_work(self, rack: str = "", *, with_ended: bool = False) -> None:
+        """Fetch the GPUs and the jobs of a small cluster, or else those of one rack."""
+        if not (self.is_small or rack):
+            return
+        scope = "" if self.is_small else f"rack={quote(rack, errors='replace')}"
+        ended = "&all=1" if with_ended else ""
+        await together(
+            partial(self.read, "gpus", f"/v1/cluster/gpus?{scope}"),
+            partial(self.read, "jobs", f"/v1/cluster/jobs?standalone=1{ended}&{scope}"),
+        )
+
+    async def read_events(self, **only: str) -> None:
+        """Fetch the latest events of a small cluster."""
+        if self.is_small:
+            path = "/v1/cluster/timeline" + link(limit=str(EVENTS_MAX), **only)
+            await self.read("events", path, _SLOW_DOCUMENT_REFRESHES * self.lifetime_seconds)
+
+    async def read_history(self, name: str, route: str, metrics: Sequence[str]) -> None:
+        """Fetch this node's stored series for the page's period."""
+        seconds = CHART_SECONDS[self.address.period]
+        path = route + link(metric=",".join(metrics), points=str(_CHART_POINTS))
+
+        def start() -> str:
+            return f"&from={round(1000 * (unix_seconds() - seconds))}"
+
+        # The fragment only gives each period its own place in the cache.
+        await self.read(name, f"{path}#{seconds}", seconds / _CHART_POINTS, more_query=start)
+
+    def document(self, name: str) -> dict[str, Any]:
+        """Return a document; empty if it was not read, or is unavailable."""
+        return self.answers.get(name, _NOTHING).document
+
+    @property
+    def cluster(self) -> ClusterStatus | None:
+        """None outside a cluster."""
+        return cast("ClusterStatus", self.document("cluster")) or None
+
+    @property
+    def is_standalone(self) -> bool:
+        """Whether the node is in no cluster, as opposed to being unable to reach its own."""
+        is_cut_off = bool(self.document("gpus").get("warning"))
+        return self.answers["cluster"].code == "no-cluster" and not is_cut_off
+
+    @property
+    def node_count(self) -> int:
+        """The size of the cluster."""
+        return self.cluster["cluster"]["nodes"]["total"] if self.cluster else 1
+
+    @property
+    def is_small(self) -> bool:
+        """Whether a page may ask every node."""
+        is_summarized = self.cluster is not None and "summarized_racks" in self.cluster
+        return self.node_count <= ASKED_NODES_MAX and not is_summarized
+
+    @property
+    def own_name(self) -> str:
+        """The name of the node that serves the page, as the listings give it."""
+        if self.cluster:
+            return self.cluster["asked"]["name"]
+        listed = [node["name"] for node in self.document("jobs").get("nodes", ())]
+        return str(listed[0] if listed else self.document("status").get("hostname", "this node"))
+
+    @property
+    def gpus(self) -> list[Row]:
+        """The rows of `esnode gpus`."""
+        return list(self.document("gpus").get("gpus", ()))
+
+    @property
+    def jobs(self) -> list[Row]:
+        """The rows of `esnode jobs`."""
+        return list(self.document("jobs").get("jobs", ()))
+
+    @cached_property
+    def racks_of_nodes(self) -> dict[str, str]:
+        """The rack of each listed node, by name."""
+        return (
+            {node["name"]: node["rack"] for node in self.cluster["nodes"]} if self.cluster else {}
+        )
+
+    def job_link(self, job: Row) -> str:
+        """Link to a job's page."""
+        rack = None if self.is_small else self.racks_of_nodes.get(job["node_name"])
+        return link(job=job["id"], rack=rack)
+
+    def missing_gpus(self) -> list[str]:
+        """Say whose GPUs are not listed, and why."""
+        if document := self.document("gpus"):
+            return list(missing_gpus(cast("ClusterGpus", document)))
+        return self._errors("gpus")
+
+    def missing_jobs(self) -> list[str]:
+        """Say whose jobs are not listed, and why."""
+        if document := self.document("jobs"):
+            return list(missing_jobs(document["nodes"]))
+        return self._errors("jobs")
+
+    def _errors(self, name: str) -> list[str]:
+        return list(filter(None, [self.answers.get(name, _NOTHING).error]))
+
+
+async def together(*reads: Callable[[], Awaitable[None]]) -> None:
+    """Run reads concurrently, so that a silent node delays a page only once."""
+    async with trio.open_nursery() as nursery:
+        for read in reads:
+            nursery.start_soon(read)
+
+
+class NotFound(Exception):
+    """The page's rack, node or job does not exist. The message is shown to the reader."""

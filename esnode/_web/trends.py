@@ -1,0 +1,81 @@
+"""The points of charts: a node's stored history, or else what open pages have seen."""
+
+from collections import deque
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from esnode.display.text import duration
+from esnode.runtime.clock import unix_seconds
+
+Point = tuple[float, float | None]
+"""A Unix time and a value. None is a gap."""
+
+_SERIES_MAX = 128
+_POINTS_MAX = 300
+_GAP_SECONDS = 60.0
+"""A longer time between two samples means that no page was open."""
+_GAP_STEPS = 2.5
+
+
+class Stored(NamedTuple):
+    """A series of the local history, averaged over steps."""
+
+    points: Sequence[Point] = ()
+    step_seconds: float = 0.0
+
+
+_NOT_STORED = Stored()
+
+
+class Trends:
+    """Remembers the latest values of the series that pages have shown."""
+
+    def __init__(self) -> None:
+        self._series: dict[Hashable, deque[Point]] = {}
+
+    def points(
+        self, key: Hashable, value: float | None, stored: Stored = _NOT_STORED
+    ) -> list[Point]:
+        """Note the present value. Return it after the stored points, or else after the samples."""
+        now = unix_seconds()
+        samples = self._series.pop(key, None) or deque(maxlen=_POINTS_MAX)
+        self._series[key] = samples
+        if len(self._series) > _SERIES_MAX:
+            del self._series[next(iter(self._series))]
+        if samples and now < samples[-1][0]:  # the clock was set back
+            samples.clear()
+        samples.append((now, value))
+        if not stored.points:
+            return list(_with_gaps(samples, _GAP_SECONDS))
+        gap_seconds = max(_GAP_SECONDS, _GAP_STEPS * stored.step_seconds)
+        return list(_with_gaps([*stored.points, samples[-1]], gap_seconds))
+
+
+def stored_series(history: Mapping[str, Any], *names: str, **labels: str) -> Stored:
+    """Return the points of the series with these labels and any of these names, in time order."""
+    points = sorted(
+        (at_ms / 1000, value)
+        for series in history.get("series", ())
+        if series["name"] in names and labels.items() <= series["labels"].items()
+        for at_ms, value in series["points"]
+    )
+    return Stored(points, (history.get("step_ms") or 0) / 1000)
+
+
+def _with_gaps(points: Iterable[Point], gap_seconds: float) -> Iterator[Point]:
+    """Interrupt the line where nothing was recorded, because joining it would invent readings."""
+    previous = None
+    for at, value in points:
+        if previous is not None and at - previous > gap_seconds:
+            yield at, None
+        yield at, value
+        previous = at
+
+
+def source_note(history: Mapping[str, Any]) -> str:
+    """Say where a chart's points come from."""
+    if not history.get("series"):
+        return "Read while this page was open. Times in UTC."
+    return (
+        f"Stored on this node, as means over {duration(history['step_ms'] / 1000)}. Times in UTC."
+    )

@@ -1,0 +1,168 @@
+"""The usage report as a table with notes, for `esnode report` and the web view."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from esnode.display._gain import points_text
+from esnode.display.text import UNKNOWN, number
+from esnode.inputs._ranges import range_list
+from esnode.inputs.errors import shortened_list
+
+_Row = Mapping[str, Any]
+_NAMES_SHOWN = 5
+_UNKNOWN_USE_RATIO = 0.01
+"""A smaller part of unknown utilization, such as an agent's restart, does not mark a row."""
+_FIGURES = (
+    "GPU-H",
+    "UNUSED H",
+    "KWH",
+    "COST",
+    "CO2 KG",
+    "CAPPED H",
+    "SLOWDOWN",
+    "SAVED KWH",
+    "GAINED H",
+)
+_LATENCIES = {"first_token_seconds": "TTFT MS", "next_token_seconds": "TPOT MS"}
+_LATENCY_NOTE = (
+    "TTFT and TPOT are the inference servers' own mean times to the first token, and for each "
+    "later token."
+)
+
+
+def usage_table(document: _Row) -> tuple[list[str], list[list[str]], range]:
+    """Return the header, the rows and the numeric columns."""
+    by = document["by"]
+    labels = ["JOB", "KIND", "ID", "USER"] if by == "job" else [by.upper()]
+    rows = [[*row_labels(row)[: len(labels)], *_figures(row)] for row in document["rows"]]
+    rows.append(["TOTAL", *[""] * (len(labels) - 1), *_figures(document["total"])])
+    header = [*labels, *_FIGURES]
+    if _has_latency(document):
+        at = header.index("CAPPED H") + 1
+        header[at:at] = _LATENCIES.values()
+        without_total: list[_Row] = [*document["rows"], {}]
+        for cells, row in zip(rows, without_total, strict=True):
+            cells[at:at] = (
+                number(row.get(key) and 1000 * row[key], digits=0) for key in _LATENCIES
+            )
+    return header, rows, range(len(labels), len(header))
+
+
+def _has_latency(document: _Row) -> bool:
+    return any(row.get(key) is not None for row in document["rows"] for key in _LATENCIES)
+
+
+def row_labels(row: _Row) -> list[str]:
+    """Return a row's name, kind, ID and user."""
+    if row["kind"] in ("idle", "unobserved", "unmanaged"):
+        return [f"({row['kind']})", "", "", ""]
+    job_id = (row["id"] or "")[-8:] if row["kind"] == "esnode" else row["id"]
+    is_repeated = job_id == row["name"] or not job_id
+    kind = "pod" if row["kind"] == "kubernetes" else row["kind"]
+    return [row["name"] or "(unknown)", kind, "" if is_repeated else job_id, row["user"] or UNKNOWN]
+
+
+def unused_hours_text(row: _Row) -> str:
+    """Format the unused GPU-hours, marked if they are only a lower bound."""
+    hours = row.get("unused_gpu_hours")
+    return f">={amount_text(hours)}" if _is_use_partly_known(row) else amount_text(hours)
+
+
+def _is_use_partly_known(row: _Row) -> bool:
+    unknown_hours = row.get("use_unknown_gpu_hours") or 0.0
+    is_known = row.get("unused_gpu_hours") is not None
+    return is_known and unknown_hours > _UNKNOWN_USE_RATIO * row["gpu_hours"]
+
+
+def figure_cells(row: _Row) -> dict[str, str]:
+    """Return a row's or the total's figures, by column name."""
+    return dict(zip(_FIGURES, _figures(row), strict=True))
+
+
+def _figures(row: _Row) -> list[str]:
+    def apportioned(key: str, unit: str = "") -> str:
+        return "~" * (row["is_estimated"] and row[key] is not None) + amount_text(row[key]) + unit
+
+    slowdown, gained = row["slowdown_ratio"], row["gained_gpu_hours"]
+    mark = "*" if row.get("is_slowdown_measured") else ""
+    return [
+        apportioned("gpu_hours"),
+        unused_hours_text(row),
+        apportioned("energy_kilowatt_hours"),
+        apportioned("cost", f" {row['currency']}" if row["currency"] else ""),
+        apportioned("carbon_kilograms"),
+        amount_text(row["capped_gpu_hours"]),
+        UNKNOWN if slowdown is None else f"{mark}{slowdown:.0%}",
+        amount_text(row["saved_kilowatt_hours"]),
+        "+" * bool(gained and gained > 0) + amount_text(gained),
+    ]
+
+
+def amount_text(value: float | None) -> str:
+    """Format with two decimals, or more if a small amount would look like zero."""
+    if value and abs(value) < 0.0001:
+        return "-0.0001" if value < 0 else "0.0001"
+    return number(value, digits=4 if value and abs(value) < 0.01 else 2)
+
+
+def usage_notes(document: _Row) -> Iterator[str]:
+    """Yield the period, and what the table's marks and gaps mean."""
+    total, nodes = document["total"], document["nodes"]
+    first = min(filter(None, (node["recorded_since"] for node in nodes)), default="")
+    count = f"{len(nodes)}/{len(nodes) + len(document['unreachable'])}"
+    start = max(first, document["since"])
+    origin = " (the hour of the oldest record)" if start != document["since"] else ""
+    yield f"GPU usage from {start}{origin} to {document['until']}; {count} nodes reporting."
+    if late := [node["name"] for node in nodes if (node["recorded_since"] or "") > start]:
+        yield f"The records of {shortened_list(late, _NAMES_SHOWN)} begin later."
+    if total["idle_kilowatt_hours"] and document["by"] in ("node", "rack"):
+        idle = amount_text(total["idle_gpu_hours"]), amount_text(total["idle_kilowatt_hours"])
+        yield f"Idle GPUs account for {idle[0]} GPU-hours and {idle[1]} kWh of the total."
+    if energies := [node for node in nodes if node.get("node_kilowatt_hours") is not None]:
+        mark = "~" * any(node["is_node_estimated"] for node in energies)
+        amount = amount_text(sum(node["node_kilowatt_hours"] for node in energies))
+        who = "the node" if count == "1/1" else f"{len(energies)}/{count.partition('/')[2]} nodes"
+        yield f"The table covers only GPUs. With CPUs and the rest, {who} drew {mark}{amount} kWh."
+    else:
+        yield "The table covers only GPUs, without CPUs and the rest of each node."
+    if total.get("unused_gpu_hours"):
+        yield "UNUSED H is time in which a job held a GPU at under 1% utilization for 60 s or more."
+    if any(map(_is_use_partly_known, (total, *document["rows"]))):
+        yield ">= marks UNUSED H that leaves out time of unknown utilization, such as under MIG."
+    yield from gain_lines(total)
+    if _has_latency(document):
+        yield _LATENCY_NOTE
+    if any(row["is_estimated"] for row in document["rows"]):
+        yield "~ is estimated: the GPU was shared or partitioned, or had no usable energy counter."
+    if any(row.get("is_slowdown_measured") for row in document["rows"]):
+        yield "* marks a slowdown that was measured on the job itself, not estimated."
+    if total["unmetered_gpu_hours"]:
+        yield f"Energy is missing for {amount_text(total['unmetered_gpu_hours'])} GPU-hours."
+    if total["energy_kilowatt_hours"] is not None:
+        if total["cost"] is None:
+            yield "Cost needs energy_price_per_kilowatt_hour, in one currency, on every node."
+        if total["carbon_kilograms"] is None:
+            yield "CO2 needs carbon_intensity_grams_per_kilowatt_hour on every node."
+
+
+def gain_lines(total: _Row) -> Iterator[str]:
+    """Yield the gain over static caps, if it is known."""
+    if (points := total.get("gained_points")) is not None:
+        yield f"Under rack budgets, work ran {points_text(points)} static equal caps (estimated)."
+    elif (hours := total["gained_gpu_hours"]) is not None:  # partly recorded by older agents
+        yield f"Estimated gain over static equal caps: {amount_text(hours)} GPU-hours."
+
+
+def usage_warnings(document: _Row) -> Iterator[str]:
+    """Yield why the report is incomplete."""
+    by_reason: dict[str, list[str]] = {}
+    for name, reason in document["unreachable"].items():
+        by_reason.setdefault(reason, []).append(name)
+    for reason, names in by_reason.items():
+        if len(names) > _NAMES_SHOWN:
+            yield f"{range_list(names, 32)} did not answer ({reason}); their usage is missing"
+        else:
+            yield from (f"{one} did not answer ({reason}); its usage is missing" for one in names)
+    for node in document["nodes"]:
+        if node["error"]:
+            yield f"{node['name']}: {node['error']}"

@@ -1,0 +1,158 @@
+"""A rack's verdict as text. The CLI, the console and the web view all use these sentences."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+
+from esnode.display._job_causes import limit_source_text
+from esnode.display.cluster_text import Painter, Units, cell_text, long_watts, percent, plain
+from esnode.display.text import UNKNOWN, duration
+from esnode.readings.schemas._verdict import RackVerdict, VerdictJob
+
+LEVELS = ("critical", "warning", "ok", "info")
+"""In the order in which views list racks."""
+_PROTECTIONS = {
+    "enforced": ("enforced", "ok"),
+    "partly_enforced": ("partly enforced", "warning"),
+    "not_enforced": ("NOT enforced", "critical"),
+    "overloaded": ("OVERLOADED", "critical"),
+    "shadow": ("shadow mode", "info"),
+    "no_budget": ("no budget", "info"),
+    "unknown": ("unknown", "warning"),
+}
+"""The words and the severity of each value."""
+
+
+def protection_text(verdict: RackVerdict) -> str:
+    """Return one or two words. A newer agent's value is shown as it is."""
+    return _PROTECTIONS.get(verdict["protection"], (cell_text(verdict["protection"]),))[0]
+
+
+def protection_level(verdict: RackVerdict) -> str:
+    """Return ``ok``, ``info``, ``warning`` or ``critical``."""
+    return _PROTECTIONS.get(verdict["protection"], ("", "warning"))[1]
+
+
+def draw_text(verdict: RackVerdict, units: Units = Units.AUTO) -> str:
+    """Format the draw, marked if it is estimated or partial."""
+    if verdict["draw_watts"] is None:
+        return UNKNOWN
+    partial = "" if verdict["is_draw_complete"] else "at least "
+    mark = "~" if verdict["is_draw_estimated"] else ""
+    return f"{partial}{mark}{long_watts(verdict['draw_watts'], units)}"
+
+
+def power_text(verdict: RackVerdict, units: Units = Units.AUTO, paint: Painter = plain) -> str:
+    """Return the draw against its bounds, and whether they are enforced."""
+    draw, budget = verdict["draw_watts"], verdict["budget_watts"]
+    parts = ["draw unknown" if draw is None else draw_text(verdict, units)]
+    if budget and draw is not None:
+        parts[0] += f" of {long_watts(budget, units)} budget ({percent(draw / budget)}%)"
+    elif budget:
+        parts.append(f"{long_watts(budget, units)} budget")
+    if verdict["peak_watts"]:
+        parts.append(f"peak {long_watts(verdict['peak_watts'], units)}")
+    if verdict["limit_watts"]:
+        parts.append(f"limited to {long_watts(verdict['limit_watts'], units)}")
+    protection = protection_text(verdict)
+    if verdict["protection"] == "unknown":
+        protection = "enforcement unknown"
+    elif verdict["protection"] == "shadow":
+        protection += ", not enforced"
+    parts.append(paint(protection, protection_level(verdict)))
+    return ", ".join(parts)
+
+
+def caps_text(verdict: RackVerdict, units: Units = Units.AUTO) -> str:
+    """Return the caps and the usable watts; empty if neither is known."""
+    parts = []
+    if (caps := verdict["caps_watts"]) is not None:
+        is_borrowed = (verdict["budget_watts"] or 0) < caps <= (verdict["peak_watts"] or 0)
+        parts.append(f"caps {long_watts(caps, units)}{' (within the peak)' if is_borrowed else ''}")
+    if verdict["usable_watts"] is not None:
+        parts.append(f"{long_watts(verdict['usable_watts'], units)} usable")
+    return ", ".join(parts)
+
+
+def slowdown_text(verdict: RackVerdict) -> str:
+    """Count the slowed jobs, and name the slowest with its cause; empty if there are none."""
+    parts = []
+    if count := verdict["capped_job_count"]:
+        text = f"{_counted(verdict, count, 'job')} capped"
+        if (ratio := verdict["worst_slowdown_ratio"]) is not None:
+            text += f", {'worst ' if count > 1 else ''}{percent(ratio)}% slower"
+            text += "" if verdict["is_slowdown_measured"] else " (estimated)"
+        if job := verdict["slowest_job"]:
+            text += f": {_job_text(job)}"
+        if source := verdict["limited_by"]:
+            text += f", by {limit_source_text(source)}"
+        parts.append(text)
+    if count := verdict["throttled_job_count"]:
+        parts.append(f"{_counted(verdict, count, 'job')} throttled by heat or a hardware slowdown")
+    return "; ".join(parts)
+
+
+def unused_text(verdict: RackVerdict) -> str:
+    """Count the GPUs that jobs hold but do not use, and name a job; empty if there are none."""
+    if not (count := verdict["unused_gpu_count"]):
+        return ""
+    text = f"{_counted(verdict, count, 'GPU')} held but unused"
+    text += f", {'longest ' if count > 1 else ''}for {duration(verdict['longest_unused_seconds'])}"
+    job = verdict["longest_unused_job"]
+    return f"{text}: {_job_text(job)}" if job else text
+
+
+def work_lines(verdict: RackVerdict) -> list[str]:
+    """Return the sentences about slowed jobs and unused GPUs."""
+    return list(filter(None, (slowdown_text(verdict), unused_text(verdict))))
+
+
+def verdict_lines(
+    verdict: RackVerdict,
+    units: Units = Units.AUTO,
+    paint: Painter = plain,
+    *,
+    with_work: bool = True,
+) -> Iterator[str]:
+    """Yield the whole verdict, the most important line first."""
+    yield power_text(verdict, units, paint)
+    if verdict["reason"]:
+        yield cell_text(verdict["reason"])
+    if caps := caps_text(verdict, units):
+        yield caps
+    if with_work:
+        yield from work_lines(verdict)
+    if unmet := verdict["unmet_conditions"]:
+        kinds = dict.fromkeys(cell_text(condition["kind"]) for condition in unmet)
+        yield f"unmet conditions: {', '.join(kinds)} (see `esnode power status`)"
+
+
+def protection_counts(verdicts: Iterable[RackVerdict], paint: Painter = plain) -> str:
+    """Count racks by their protection, the most severe first."""
+    counts = Counter((protection_level(one), protection_text(one)) for one in verdicts)
+    ordered = sorted(counts, key=lambda key: (LEVELS.index(key[0]), key[1]))
+    return ", ".join(paint(f"{counts[level, text]:,} {text}", level) for level, text in ordered)
+
+
+def worst_work(verdicts: Mapping[str, RackVerdict]) -> Iterator[tuple[str, str]]:
+    """Yield the rack with the slowest job and the one with the longest unused GPU, with texts."""
+
+    def slowness(rack: str) -> tuple[float, int]:
+        verdict = verdicts[rack]
+        return verdict["worst_slowdown_ratio"] or 0.0, verdict["throttled_job_count"] or 0
+
+    slowest = max(verdicts, key=slowness)
+    if text := slowdown_text(verdicts[slowest]):
+        yield slowest, text
+    longest = max(verdicts, key=lambda rack: verdicts[rack]["longest_unused_seconds"] or 0)
+    if text := unused_text(verdicts[longest]):
+        yield longest, text
+
+
+def _counted(verdict: RackVerdict, count: int, noun: str) -> str:
+    partial = "" if verdict["is_work_complete"] else "at least "
+    return f"{partial}{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def _job_text(job: VerdictJob) -> str:
+    user = f" ({cell_text(job['user'])})" if job["user"] else ""
+    return f"{cell_text(job['name'])}{user} on {cell_text(job['node'])}"

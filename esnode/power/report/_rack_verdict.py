@@ -1,0 +1,187 @@
+"""Computes a rack's verdict. Views only format it."""
+
+from collections.abc import Sequence
+
+from cluster.rack._work import NamedJob, WorkDigest, add_work
+from cluster.rack.domain_ids import domain_argument
+from cluster.rack.model import RackState, count_of
+from esnode.power._unmet.kinds import TRAITS
+from esnode.power._unmet.rack import severity_of, summary_text
+from esnode.power.report._verdict import bound_problem
+from esnode.readings.schemas._verdict import (
+    Protection,
+    RackVerdict,
+    VerdictJob,
+    VerdictPower,
+    VerdictWork,
+)
+from esnode.readings.schemas.cluster import DomainSummary
+from esnode.readings.schemas.power import DomainStatus
+
+_NOT_ENFORCED = "budget NOT enforced: "
+_SLOTS_WITHOUT_DRAW = ("static", "empty", "off")
+
+
+def whole_draw_watts(domain: DomainStatus) -> int | None:
+    """Return the metered draw, or else that of the reporting nodes plus the static loads."""
+    if domain["metered_watts"] is not None or domain["draw_watts"] is None:
+        return domain["metered_watts"]
+    unread = (slot for slot in domain["slots"] if slot["is_static"] and slot["draw_watts"] is None)
+    return domain["draw_watts"] + sum(slot["floor_watts"] for slot in unread)
+
+
+def is_draw_complete(domain: DomainStatus) -> bool:
+    """Whether a meter, or a report of every node, backs the domain's draw."""
+    nodes = (slot for slot in domain["slots"] if slot["state"] not in _SLOTS_WITHOUT_DRAW)
+    return domain["metered_watts"] is not None or all(
+        slot["draw_watts"] is not None for slot in nodes
+    )
+
+
+def verdict_of_domain(domain: DomainStatus, work: VerdictWork) -> RackVerdict:
+    """Judge a rack from the reports of its nodes."""
+    draw = whole_draw_watts(domain)
+    protection, reason = _protection(domain, draw)
+    limit = domain.get("limit")
+    has_unread_load = any(
+        slot["is_static"] and slot["draw_watts"] is None for slot in domain["slots"]
+    )
+    # Without caps, nothing keeps watts free for new load.
+    headroom = None if domain.get("is_shadow") else domain.get("headroom")
+    return {
+        "protection": protection,
+        "reason": reason,
+        "budget_watts": domain["budget_watts"],
+        "peak_watts": domain.get("peak_watts"),
+        "limit_watts": limit["watts"] if limit else None,
+        "draw_watts": draw,
+        "is_draw_complete": is_draw_complete(domain),
+        "is_draw_estimated": domain["metered_watts"] is None
+        and (has_unread_load or bool(domain.get("draw_modelled_count"))),
+        "caps_watts": domain["caps_watts"],
+        "usable_watts": headroom["usable_watts"] if headroom else None,
+        "unmet_conditions": [
+            {
+                "kind": unmet["kind"],
+                "severity": unmet["severity"],
+                "problem": unmet["problem"],
+                "text": unmet["text"],
+            }
+            for unmet in domain.get("unmet_conditions") or ()
+        ],
+        **work,
+    }
+
+
+def _protection(domain: DomainStatus, draw_watts: int | None) -> tuple[Protection, str]:
+    if domain.get("is_shadow"):
+        return "shadow", ""
+    if domain["grade"] == "C":
+        return "not_enforced", domain["grade_reason"].removeprefix(_NOT_ENFORCED)
+    # Confirmed caps do not bound a node that ignores them, or a load that nobody declared.
+    if overload := _overload(draw_watts, domain["budget_watts"], domain.get("peak_watts")):
+        return "overloaded", overload
+    if problem := bound_problem(domain):
+        return "partly_enforced", problem
+    for unmet in domain.get("unmet_conditions") or ():
+        if unmet["severity"] != "info":
+            return "partly_enforced", unmet["problem"]
+    has_assumption = not domain["grade_reason"].startswith("enforced")
+    return "enforced", domain["grade_reason"] if has_assumption else ""
+
+
+def _overload(draw_watts: float | None, budget_watts: float, peak_watts: float | None) -> str:
+    if draw_watts is None or draw_watts <= (peak_watts or budget_watts):
+        return ""
+    return f"the rack draws more than its {'peak' if peak_watts else 'budget'}"
+
+
+def verdict_of_summary(
+    rack: RackState, domain: DomainSummary | None, work: VerdictWork, *, has_budget: bool
+) -> RackVerdict:
+    """Judge a rack that has no budget, or whose nodes were not read.
+
+    `domain` is the rack's all-clear. A grade alone does not show that limits and peaks hold.
+    """
+    power = rack.power
+    live_count = sum(count_of(rack.counts, state) for state in ("alive", "degraded", "suspect"))
+    draw = rack.power_draw_watts
+    verdict: VerdictPower = {
+        "protection": "no_budget",
+        "reason": "",
+        "budget_watts": _whole(power.budget_watts),
+        "peak_watts": _whole(power.peak_watts),
+        "limit_watts": None,
+        "draw_watts": _whole(draw.value),
+        "is_draw_complete": draw.known_count >= live_count + count_of(rack.counts, "failed"),
+        "is_draw_estimated": draw.is_estimated,
+        "caps_watts": None,
+        "usable_watts": None,
+        "unmet_conditions": [
+            {
+                "kind": unmet.kind,
+                "severity": severity_of(is_fault=unmet.is_fault),
+                "problem": TRAITS[unmet.kind].problem if unmet.kind in TRAITS else unmet.kind,
+                "text": summary_text(unmet, rack.rack),
+            }
+            for unmet in power.unmet
+        ],
+    }
+    if domain is not None:
+        verdict["protection"] = "enforced"
+        verdict["budget_watts"] = domain["budget_watts"]
+        verdict["peak_watts"] = domain["peak_watts"]
+        verdict["limit_watts"] = domain["limit_watts"]
+        verdict["draw_watts"] = domain["draw_watts"]
+        verdict["is_draw_complete"] = domain["is_draw_complete"]
+        verdict["caps_watts"] = domain["caps_watts"]
+        if any(unmet.is_fault for unmet in power.unmet):
+            verdict["protection"] = "partly_enforced"
+            verdict["reason"] = "a condition of the guarantee is not met"
+    elif has_budget and live_count and power.is_shadow:
+        verdict["protection"] = "shadow"
+    elif has_budget and live_count and power.grade == "C":
+        verdict["protection"] = "not_enforced"
+        verdict["reason"] = f"see `esnode power status {domain_argument(rack.rack)}`"
+    elif has_budget:
+        verdict["protection"] = "unknown"
+        verdict["reason"] = "none of the rack's nodes answered"
+    if not live_count or verdict["protection"] == "unknown":
+        verdict["draw_watts"] = None  # the last summary would look current
+        verdict["is_draw_complete"] = False
+    return {**verdict, **work}
+
+
+def work_of_nodes(nodes: Sequence[tuple[str, WorkDigest | None]]) -> VerdictWork:
+    """Add the digests of a rack's nodes, by name. None stands for a silent or older node."""
+    known = [digest.on_node(name) for name, digest in sorted(nodes, key=_name) if digest]
+    return describe_work(add_work(known) if known else None, is_complete=len(known) == len(nodes))
+
+
+def describe_work(work: WorkDigest | None, *, is_complete: bool) -> VerdictWork:
+    """Return a rack's digest as JSON."""
+    speed = work.lowest_speed_percent if work else None
+    return {
+        "capped_job_count": work.capped_job_count if work else None,
+        "worst_slowdown_ratio": None if speed is None else (100 - speed) / 100,
+        "is_slowdown_measured": work is not None and work.is_speed_measured,
+        "slowest_job": _describe_job(work.slowest_job if work else None),
+        "limited_by": (work.limited_by or None) if work else None,
+        "throttled_job_count": work.throttled_job_count if work else None,
+        "unused_gpu_count": work.unused_gpu_count if work else None,
+        "longest_unused_seconds": work.longest_unused_seconds if work else None,
+        "longest_unused_job": _describe_job(work.longest_unused_job if work else None),
+        "is_work_complete": is_complete and work is not None,
+    }
+
+
+def _describe_job(job: NamedJob | None) -> VerdictJob | None:
+    return None if job is None else {"name": job.name, "user": job.user, "node": job.node}
+
+
+def _name(node: tuple[str, WorkDigest | None]) -> str:
+    return node[0]
+
+
+def _whole(watts: float | None) -> int | None:
+    return None if watts is None else round(watts)

@@ -1,0 +1,78 @@
+"""A rack's verdict, in `/status`, `/v1/power`, `/v1/cluster` and `/v1/racks/ID`."""
+
+from typing import Literal, TypedDict
+
+Protection = Literal[
+    "enforced", "partly_enforced", "not_enforced", "overloaded", "shadow", "no_budget", "unknown"
+]
+
+
+class VerdictJob(TypedDict):
+    """A job that a verdict names. A text that ends in `...` was truncated."""
+
+    name: str
+    user: str
+    node: str
+
+
+class VerdictCondition(TypedDict):
+    """A condition of the power guarantee that the rack does not meet."""
+
+    kind: str
+    severity: str
+    """`warning` if the budget is not enforced because of it, and `info` for a risk."""
+    problem: str
+    text: str
+    """With the nodes and the remedy."""
+
+
+class VerdictPower(TypedDict):
+    """Whether the rack is protected, and its watts. Null is unknown or not set."""
+
+    protection: Protection
+    reason: str
+    """Why the budget is not enforced, or what its enforcement assumes; otherwise empty."""
+    budget_watts: int | None
+    peak_watts: int | None
+    limit_watts: int | None
+    """A temporary limit or fallback that is in force."""
+    draw_watts: int | None
+    """The rack's meter, or else the reporting nodes and the static loads."""
+    is_draw_complete: bool
+    is_draw_estimated: bool
+    caps_watts: int | None
+    usable_watts: int | None
+    """What new load can use without slowing the running jobs."""
+    unmet_conditions: list[VerdictCondition]
+
+
+class VerdictWork(TypedDict):
+    """How well the rack's jobs run. The counts are null if no node reports them."""
+
+    capped_job_count: int | None
+    worst_slowdown_ratio: float | None
+    is_slowdown_measured: bool
+    """Otherwise that slowdown is estimated from a speed curve."""
+    slowest_job: VerdictJob | None
+    limited_by: str | None
+    """The source of that job's limit: `rack`, `thermal`, `policy`, `calibration` or `other`."""
+    throttled_job_count: int | None
+    """Jobs that heat or a hardware slowdown throttles. Their slowdown is unknown."""
+    unused_gpu_count: int | None
+    longest_unused_seconds: int | None
+    longest_unused_job: VerdictJob | None
+    is_work_complete: bool
+    """Whether these figures cover every node of the rack."""
+
+
+class RackVerdict(VerdictPower, VerdictWork):
+    """Whether a rack is safe and well used. Every view renders this."""
+
+
+class NodeCluster(TypedDict):
+    """A member's place in its cluster, in `/status`."""
+
+    name: str
+    node: str
+    rack: str
+    verdict: RackVerdict
