@@ -72,5 +72,5 @@ case $1 in
         rm -f $logind_settings
         # Disable the gate first: stopping it would also stop the services that require it.
         systemctl --quiet disable esnode-gate.service esnode.service
-        if_running stop esnode-gate.service esnode.service esnode-power.socket esnode-power.service ;;
+        if_running stop esnode-gate.service esnode.service esnode-power.socket esnode-power.service esnode-shutdown.service ;;
 esac

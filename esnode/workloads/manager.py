@@ -392,6 +392,10 @@ class WorkloadManager:
             reason = f"job starts are blocked on the node: {self.deps.gate.reason}"
             self.waits = {job.id: (reason,) for job in queued}
             return
+        for runner in self.runners.values():
+            # Telemetry would show its process as foreign, and a preemptor would lose its claim.
+            if runner.job.phase in (Phase.QUEUED, Phase.ENDED):
+                self.deps.scheduler.freed(runner.gpus, now)
         decided = self.deps.scheduler.decide(self.job_table, self.snapshot, now)
         self.waits = dict(decided.waits)
         for request in decided.preemptions:

@@ -20,7 +20,7 @@ from simulations.life.operations import _JOBS, NODES, load, operation, rack_watt
 from simulations.life.server import Server
 
 _SITE_WATTS = 450
-_KEPT_RATIO = 0.75
+_KEPT_RATIO = 0.8
 _WAKE_SECONDS = 12
 _BLANK_SECONDS = 6
 """An agent without an identity has set its lowest limits after this long."""
@@ -133,7 +133,9 @@ def _check_fed(life: Cluster, server: Server, seconds: float, adjective: str) ->
     def is_fed() -> bool:
         if not all(one.agent for one in servers) or not _is_plain(life, server.rack):
             return True
-        mean_watts = fmean(limit_watts(gpu) for one in servers for gpu in one.hardware.gpus)
+        mean_watts = fmean(
+            limit_watts(gpu) + learned_watts(one) for one in servers for gpu in one.hardware.gpus
+        )
         return all(
             limit_watts(gpu) + learned_watts(server)
             >= _KEPT_RATIO * min(mean_watts, server.hardware.original_watts(gpu))

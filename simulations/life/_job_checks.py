@@ -83,6 +83,8 @@ class JobChecks:
         if job.result is Result.SUCCEEDED:
             if not expected.has_finished:
                 cluster.fail("true-result", f"{job.name} has not finished, but is succeeded")
+        elif job.result is Result.FAILED:
+            cluster.fail("true-result", f"{job.name} did not fail by itself: {job.reason}")
         elif attempts and attempts[-1].has_finished:
             cluster.fail("true-result", f"{job.name} has finished, but is {job.result}")
         elif job.reason.startswith("time limit"):

@@ -49,7 +49,10 @@ def shut_down(life: Cluster, server: Server, order: str = "systemd") -> None:
 def reboot(life: Cluster, job: str, order: str) -> None:
     """Reboot the server of a running job cleanly, with the signals in this order."""
     server, _ = life.process(job)
-    life.running(server.name)
+    _reboot(life, life.running(server.name), order)
+
+
+def _reboot(life: Cluster, server: Server, order: str) -> None:
     goes_offline = order == "offline" and not life.network.isolated
     if goes_offline:
         operations.isolate(life, server.name)
@@ -103,15 +106,48 @@ def finish_during(life: Cluster, job: str, during: str) -> None:
     wait(life, 2)
 
 
+@operation(
+    "job-faults", 3, job=_JOBS, during=("stop", "requeue", "preemption", "migration"),
+    fault=(*_ORDERS, "power-cut", "agent-kill", "clock-step"), seconds=(0.1, 0.7, 1.7),
+)  # fmt: skip
+def interrupt(life: Cluster, job: str, during: str, fault: str, seconds: float) -> None:
+    """Let a reboot or another fault strike this long after an operation on a job has begun."""
+    server, _ = life.process(job)
+    life.running(server.name)
+    others = [other for other in life.servers.values() if other is not server and other.agent]
+    if during == "preemption" and "urgent" not in life.expected.jobs:
+        _submit_rival(life, server, "urgent")
+        life.loop.sleep(1)
+    elif during == "migration" and others:
+        operations.migrate(life, job, others[0].name)
+    elif during == "requeue" and life.expected.jobs[job].may_restart:
+        life.run(server, f"job stop {job} --requeue --no-wait")
+    else:
+        operations.stop_job(life, job, server.name, options="--no-wait")
+    life.loop.sleep(seconds)
+    if fault == "clock-step":
+        server.job_clock_offset_seconds += 3 * _HOUR_SECONDS
+    elif fault == "agent-kill":
+        operations.restart(life, server.name, "kill")
+    elif fault == "power-cut":
+        operations.power_off(life, server.name)
+        operations.up(life, server.name)
+    else:
+        _reboot(life, server, fault)
+
+
 @operation("job-faults", 2, job=_JOBS, rival=("waiting", "urgent"))
 def contend(life: Cluster, job: str, rival: str) -> None:
     """Submit a job that needs all GPUs of a job's server. An urgent one preempts."""
     server, _ = life.process(job)
-    life.running(server.name)
+    _submit_rival(life, life.running(server.name), rival)
+    wait(life, 4 if rival == "urgent" else 0)
+
+
+def _submit_rival(life: Cluster, server: Server, rival: str) -> None:
     if rival in life.expected.jobs:
         raise Skip
     life.expected.jobs[rival] = expected = Job(limit_watts=None, is_pinned=True)
     options = f"--name {rival} --gpus {len(server.hardware.gpus)} --node {server.name}"
     options += " --preemptible" + " --priority 9" * (rival == "urgent")
     expected.is_excused = life.run(server, f"job submit {options} -- true").exit_code != 0
-    wait(life, 4 if rival == "urgent" else 0)

@@ -172,6 +172,16 @@ def _hosts(life: Cluster) -> dict[str, str]:
     }
 
 
+def _idle(life: Cluster, arguments: _Arguments) -> _Steps:
+    """The node runs no job, and has no limit of the site's if a peer has none."""
+    servers = life.rack(_rack(life, arguments))
+    server = life.servers[arguments["node"]]
+    if server.hardware.site_watts:
+        server = next((other for other in servers if not other.hardware.site_watts), server)
+    arguments["node"] = server.name
+    yield from [f"finish {job}" for job, host in _hosts(life).items() if host == server.name]
+
+
 def _budget_of(ratio: float) -> Callable[[Cluster, _Arguments], _Steps]:
     return lambda life, arguments: iter((f"budget {arguments['node']} {ratio} 0 admin 8",))
 
@@ -222,7 +232,9 @@ _UNDER_A_BUDGET = (
     "remove-budget", "reset", "limit", "confirmed-limit", "mean-limit", "churn-limits",
     "static-load", "long-log", "set-floor", "saturate", "lose-ledger",
 )  # fmt: skip
-_ON_A_JOB = ("stop-job", "reboot", "outage", "step-clock", "finish-during", "contend")
+_ON_A_JOB = (
+    "stop-job", "reboot", "outage", "step-clock", "finish-during", "interrupt", "contend",
+)  # fmt: skip
 _UNDER_A_ROW = ("limit-row", "cut-row", "freeze-row", "lose-ledgers", "reset-row", "compare-views")
 _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     **dict.fromkeys(_UNDER_A_BUDGET, (_budget,)),
@@ -233,7 +245,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     **dict.fromkeys(("finish", "migrate"), (_running, _job)),
     **dict.fromkeys(_ON_A_JOB, (_running, _named_job)),
     "miss-cut": (_peers, _enforcing, _budget_of(0.7)),
-    "wake": (_peers, _enforcing, _budget_of(0.7)),
+    "wake": (_peers, _idle, _enforcing, _budget_of(0.7)),
     "drain-busy": (_peers, _enforcing, _budget_of(0.4)),
     "crash-migration": (_connected, _job),
     "fork": (_budget, _two_nodes, _connected),

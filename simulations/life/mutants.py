@@ -192,6 +192,15 @@ def _stop_without_saving() -> None:
     patch("esnode.workloads._process.runner:JobRunner._saved", saved)
 
 
+def _start_jobs_during_shutdown() -> None:
+    def start(original: Callable[..., None], manager: Any, *given: object) -> None:
+        manager._shutdown_monotonic_seconds = None
+        original(manager, *given)
+
+    patch("esnode.workloads.manager:WorkloadManager.stop_starting", lambda *_: None)
+    _wrap("esnode.workloads.manager:WorkloadManager._start_runner", start)
+
+
 def _count_wall_time() -> None:
     patch(
         "esnode.workloads._model.state:_used_seconds",
@@ -330,8 +339,7 @@ MUTANTS: Mapping[str, Mutant] = {
         inject=lambda: patch("esnode.workloads.manager:WorkloadManager.shut_down", _do_nothing),
     ),
     "shutdown-starts-jobs": Mutant(
-        summary="a queued job starts during a shutdown",
-        inject=_returning("esnode.workloads.manager:WorkloadManager.stop_starting", None),
+        summary="a queued job starts during a shutdown", inject=_start_jobs_during_shutdown
     ),
     "outage-counts-as-run-time": Mutant(
         summary="an outage uses up a job's time limit", inject=_count_wall_time

@@ -431,13 +431,13 @@ def finish(life: Cluster, job: str) -> None:
 
 
 @operation("jobs", 2, job=_JOBS, via=NODES)
-def stop_job(life: Cluster, job: str, via: str) -> None:
+def stop_job(life: Cluster, job: str, via: str, *, options: str = "") -> None:
     """Stop a running job."""
     server, _ = life.process(job)
     expected = life.expected.jobs[job]
     terminal = life.running(via)
     expected.is_stop_requested = True
-    if life.run(terminal, f"job stop {job}").exit_code == 0:
+    if life.run(terminal, f"job stop {job} {options}").exit_code == 0:
         expected.ended_on, expected.ended_seconds = server.name, life.now
     else:
         expected.is_excused = True  # the request may still take effect

@@ -47,9 +47,9 @@ _OPENING_TURNS = (
 _DRILL_TURNS = (
     "budget n1 0.4 0 admin 0; contend c waiting; reboot c offline; reboot c *",
     "outage c *; stop-job c *; wake *",
-    "finish-during b *; reboot once *; contend d urgent",
+    "finish-during b *; reboot once *; interrupt d * * *",
     "drain-busy *; step-clock timed *; reboot timed *",
-    "miss-cut *; finish-during a stop; outage once *",
+    "miss-cut *; finish-during a stop; outage once *; interrupt c * * *",
 )
 """Seeds take turns to go on with these, in a repaired cluster. The seed chooses each `*`."""
 

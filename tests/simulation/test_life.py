@@ -246,6 +246,28 @@ def test_failing_seed_prints_a_shorter_sequence_that_fails_too():
     assert repeat[-1].count(";") < 2
 
 
+def test_victim_that_stops_first_does_not_take_the_preemptors_gpu():
+    steps = "wait 3; submit n3 c 0; submit n3 d 0; wait 3; contend d urgent; wait 3"
+
+    assert "job urgent starts" in transcript(970_400, steps).partition("the faults end")[0]
+
+
+def test_job_that_a_reboot_interrupts_stays_ahead_of_the_queue():
+    text = transcript(TWO_NODES, f"{SAVING_JOB}; contend c waiting; reboot c systemd; wait 3")
+
+    assert re.findall(r"job (\w+) starts on n1", text) == ["c", "c", "waiting"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("during", OPERATIONS["interrupt"].choices["during"])
+@pytest.mark.parametrize("fault", OPERATIONS["interrupt"].choices["fault"])
+@pytest.mark.parametrize("job", ["c", "d"])
+def test_fault_during_an_operation_on_a_job_loses_nothing(job, fault, during):
+    steps = f"wait 3; submit n1 {job} 0; wait 3; interrupt {job} {during} {fault} 0.7"
+
+    assert report(TWO_NODES, steps)["violation"] is None
+
+
 def test_step_that_does_not_apply_is_named():
     done = life("--seed", TWO_NODES, "--steps", "wait 1; down n4 kill")
 

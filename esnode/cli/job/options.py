@@ -8,7 +8,9 @@ agent takes nothing from this machine's files or environment.
 import os
 import re
 import shutil
+import stat
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import click
@@ -152,9 +154,35 @@ def _refuse_certain_failures(document: dict[str, Any], *, is_local: bool) -> Non
     if os.path.basename(command[0]) == "sudo" and os.geteuid() != 0:
         advice = "Remove sudo from the command, or submit the job as root"
         fail(f"A job cannot gain privileges. {advice}.", code=EXIT_USAGE)
+    if os.geteuid() != 0 and _needs_setuid(command):
+        advice = f"Add --userns after `{command[0]} {command[1]}`"
+        fail(
+            f"This Apptainer is setuid, and a job cannot gain privileges. {advice}.",
+            code=EXIT_USAGE,
+        )
     if os.path.isdir(folder) and (script := absent_script(command, folder)):
         advice = "If it will exist when the job starts, submit with --force"
         fail(f"{script!r} does not exist in {os.path.abspath(folder)}. {advice}.", code=EXIT_USAGE)
+
+
+def _needs_setuid(command: Sequence[str]) -> bool:
+    """Whether Apptainer or Singularity would use its setuid starter, and then blame itself."""
+    name, *words = command
+    is_apptainer = os.path.basename(name) in ("apptainer", "singularity")
+    if not is_apptainer or words[:1] not in (["exec"], ["run"]) or {"--userns", "-u"} & set(words):
+        return False
+    if not (program := shutil.which(name)):
+        return False
+    prefix = Path(program).resolve().parents[1]
+    product = Path(program).resolve().name  # Apptainer also installs the name `singularity`
+    settings = (prefix.parent if prefix == Path("/usr") else prefix) / "etc" / product
+    try:
+        if re.search(rb"(?m)^allow setuid *= *no", (settings / f"{product}.conf").read_bytes()):
+            return False
+        starter = prefix / "libexec" / product / "bin" / "starter-suid"
+        return bool(starter.stat().st_mode & stat.S_ISUID)
+    except OSError:
+        return False
 
 
 def _why_not_a_program(word: str, folder: str) -> str:

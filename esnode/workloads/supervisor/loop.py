@@ -39,6 +39,8 @@ _HEARTBEAT_SECONDS = 30.0
 """Maximum age of the persisted run time, which is all that remains after a power loss."""
 _SETTLE_SECONDS = 2.0
 """A shutdown signals processes in any order, so the job's exit can precede our SIGTERM."""
+_SETTLE_RATIO = 0.25
+"""The part of its run time that a job waits at most, unless a shutdown would requeue it."""
 _SHUTDOWN_CODES = (-signal.SIGTERM, -signal.SIGHUP, 128 + signal.SIGTERM, 128 + signal.SIGHUP)
 READ_BYTES = 65536
 LAST_READS_MAX = 64
@@ -392,8 +394,8 @@ class JobSupervisor:
         if code in _SHUTDOWN_CODES:
             return _SETTLE_SECONDS
         # A program that handles SIGTERM can exit with any code. Short jobs are delayed less.
-        may_be_requeued = self.launch.get("may_be_requeued")
-        return min(_SETTLE_SECONDS, monotonic_seconds() - self.began) if may_be_requeued else 0.0
+        ratio = 1.0 if self.launch.get("may_be_requeued") else _SETTLE_RATIO
+        return min(_SETTLE_SECONDS, ratio * (monotonic_seconds() - self.began))
 
     def wants_restart(self, code: int) -> bool:
         """Return whether the restart policy calls for a restart."""

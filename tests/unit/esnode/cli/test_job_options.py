@@ -1,7 +1,9 @@
 """The directory, PATH and options that a submitted command gets."""
 
+import contextlib
 import os
 
+import click
 import pytest
 
 from esnode.cli.job.options import apply_options, command_document
@@ -246,3 +248,30 @@ def test_a_container_that_asks_for_gpus_needs_a_job_with_gpus(capsys):
     with pytest.raises(SystemExit, match="2"):
         spec("docker", "run", "--gpus", "all", "image")
     assert "Add --gpus N" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("options", "mode", "setting", "is_refused"),
+    [
+        ((), 0o4755, "yes", True),
+        (("--userns",), 0o4755, "yes", False),
+        ((), 0o755, "yes", False),
+        ((), 0o4755, "no", False),
+    ],
+)
+def test_setuid_apptainer_needs_userns(
+    tmp_path, monkeypatch, capsys, options, mode, setting, is_refused
+):
+    starter = tmp_path / "libexec/apptainer/bin/starter-suid"
+    settings = tmp_path / "etc/apptainer/apptainer.conf"
+    for path in (starter, settings, tmp_path / "bin/apptainer"):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch(0o755)
+    starter.chmod(mode)
+    settings.write_text(f"allow setuid = {setting}\n")
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+
+    with contextlib.suppress(SystemExit, click.exceptions.Exit):
+        spec("apptainer", "exec", *options, "image.sif", "true")
+
+    assert ("Add --userns after `apptainer exec`" in capsys.readouterr().err) is is_refused

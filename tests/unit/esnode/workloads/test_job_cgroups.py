@@ -86,6 +86,17 @@ def test_cgroups_nest_under_the_unit_without_changing_its_controllers(tmp_path):
     assert (unit / "cgroup.subtree_control").read_text() == ""
 
 
+def test_memory_is_limited_beside_the_unit_and_older_jobs_are_still_found(tmp_path):
+    make_v2(tmp_path)
+    older = tmp_path / "system.slice/esnode.service/esnode-jobs/older"
+    older.mkdir(parents=True)
+
+    found = cgroups.probe(tmp_path, UNIT)
+
+    assert (found.parents, found.why_no_memory_limit) == ((tmp_path / cgroups.PARENT,), "")
+    assert (found.names(), found.paths_of("older")) == (("older",), (older,))
+
+
 def test_cgroup_v1_without_freezer_is_unusable(tmp_path):
     make_v1(tmp_path)
     (tmp_path / "freezer" / "cgroup.procs").unlink()

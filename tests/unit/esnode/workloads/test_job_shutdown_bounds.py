@@ -1,0 +1,106 @@
+"""A shutdown persists its stops first, and waits no longer than the shipped units allow."""
+
+import random
+import re
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from cluster.base.durable import StorageError
+from cluster.base.structs import replace
+from esnode.power.gate import PowerGate
+from esnode.workloads._inventory.metering import JobMeter
+from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.records import StopPurpose
+from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._model.state import encode_stored_spec
+from esnode.workloads._placement.decisions import SchedulingResult
+from esnode.workloads.dependencies import WorkloadDependencies
+from esnode.workloads.manager import WorkloadManager
+from tests.support.builders.job_records import JOB, NOW, starting, submitted
+from tests.support.fakes.memory_jobs import MemoryJobs, Run
+from tests.support.harness.agents import REPOSITORY
+
+SPEC = spec_of(
+    {"name": "train", "command": ["true"], "checkpoint": {"class": "app"}, "stop": {"grace": "1h"}}
+)
+
+
+@pytest.fixture(autouse=True)
+def no_threads(monkeypatch):
+    async def run_sync(function, *arguments, **_):
+        await trio.lowlevel.checkpoint()
+        return function(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
+
+
+@asynccontextmanager
+async def running_job(folder, adapter):
+    journal = JobJournal(folder, lambda: NOW)
+    journal.load()
+    start = starting()
+    await journal.add(replace(submitted(), spec=encode_stored_spec(SPEC)), start)
+    adapter.runs[JOB] = Run(gpus=start.gpus, attempt=1)
+    scheduler = SimpleNamespace(decide=lambda *_: SchedulingResult(), freed=lambda *_: None)
+    work = WorkloadManager(
+        WorkloadDependencies(
+            journal=journal,
+            adapter=adapter,
+            placer=scheduler,
+            gate=PowerGate(reason=""),
+            room_rules=None,
+            meter=JobMeter(),
+            drain=None,
+            unix_clock=lambda: NOW,
+            rng=random.Random(1),
+            read_boot_id=lambda: start.boot_id,
+        )
+    )
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(work.run)
+        await work.started.wait()
+        await trio.sleep(1)
+        yield work
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("is_stopping", [False, True])
+async def test_job_that_never_saves_or_stops_leaves_the_units_time(
+    tmp_path, autojump_clock, is_stopping
+):
+    adapter, signalled = MemoryJobs(saves=False), []
+    adapter.stop = lambda job: signalled.append(trio.current_time())
+    async with running_job(tmp_path, adapter) as work:
+        if is_stopping:
+            await work.stop(JOB, StopPurpose.END, by="alice", reason="enough")
+        await trio.sleep(5)
+        began = trio.current_time()
+        await work.shut_down()
+        ended = trio.current_time()
+
+    assert began + 60 < signalled[0] < ended - 10
+    for name in ("esnode.service", "esnode-shutdown.service"):
+        unit = (REPOSITORY / "deploy/systemd" / name).read_text()
+        assert ended - began + 10 < int(re.findall(r"TimeoutStopSec=(\d+)s", unit)[0])
+    journal = JobJournal(tmp_path, lambda: NOW)
+    journal.load()
+    stop = journal.table.get(JOB).stop
+    assert stop.purpose is (StopPurpose.END if is_stopping else StopPurpose.REQUEUE)
+    assert stop.shutdown_monotonic_seconds is not None
+
+
+async def test_job_saves_at_a_shutdown_although_the_disk_is_full(
+    tmp_path, autojump_clock, monkeypatch
+):
+    def fail(records):
+        raise StorageError("No space left on device")
+
+    adapter = MemoryJobs()
+    async with running_job(tmp_path, adapter) as work:
+        monkeypatch.setattr(work.deps.journal._file, "append", fail)
+        await work.shut_down()
+
+    assert (adapter.runs[JOB].saves_count, adapter.runs[JOB].end) == (1, "stopped")
