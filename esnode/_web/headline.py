@@ -43,9 +43,12 @@ def rack_headline(verdicts: Mapping[str, RackVerdict]) -> Headline:
         if len(verdicts) == 1
         else f"{protection_counts(verdicts.values())}."
     )
-    return Headline(
-        protection_level(first), f"{subject} {_PROBLEMS.get(worst, 'protected')}", detail
-    )
+    text = f"{subject} {_PROBLEMS.get(worst, 'protected')}"
+    if worst == "no_budget":
+        text = (
+            f"{subject.rpartition(' ')[0]} {'has' if len(names) == 1 else 'have'} no power budget"
+        )
+    return Headline(protection_level(first), text, detail)
 
 
 def _meaning(rack: str, verdict: RackVerdict) -> str:

@@ -88,7 +88,11 @@ def events_of(scene: Scene) -> list[Event]:
     """Return the latest events, newest first."""
     today = utc_text(unix_seconds())[:10]
     events = []
-    for event in reversed(scene.document("events").get("events", [])[-EVENTS_MAX:]):
+    # A migration reports each of its stages, which would push everything else off the list.
+    latest = [
+        one for one in scene.document("events").get("events", ()) if one.get("step") != "moving"
+    ]
+    for event in reversed(latest[-EVENTS_MAX:]):
         day, _, time = utc_text(event["unix_seconds"]).partition("T")
         is_about_member = event["kind"] == "member" or event.get("subject") == "cluster"
         subject = event.get("subject") if is_about_member else event.get("node")

@@ -63,7 +63,7 @@ class Scene:
     async def read_events(self, **only: str) -> None:
         """Fetch the latest events of a small cluster."""
         if self.is_small:
-            path = "/v1/cluster/timeline" + link(limit=str(EVENTS_MAX), **only)
+            path = "/v1/cluster/timeline" + link(limit=str(2 * EVENTS_MAX), **only)
             await self.read("events", path, _SLOW_DOCUMENT_REFRESHES * self.lifetime_seconds)
 
     async def read_history(self, name: str, route: str, metrics: Sequence[str]) -> None:

@@ -4,6 +4,7 @@ import json
 import os
 from collections.abc import Iterable
 from contextlib import suppress
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +34,7 @@ VALUE_COLUMNS = 26
 """Enough for nearly all values; with the longest key and a source it makes 80 columns."""
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, aliases={"get": "show"})
 def config() -> None:
     """Show or change the configuration.
 
@@ -47,14 +48,16 @@ def config() -> None:
 
 
 @config.command()
+@click.argument("setting", metavar="[KEY]", required=False)
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.config/1).")
 @click.option("--all", "show_all", is_flag=True, help="Also keys that have no effect yet.")
 @click.pass_context
-def show(ctx: click.Context, as_json: bool, show_all: bool) -> None:
-    """Show every value and where it comes from. Secrets are masked.
+def show(ctx: click.Context, as_json: bool, show_all: bool, setting: str | None = None) -> None:
+    """Show every value and where it comes from, or only the value of KEY. Secrets are masked.
 
     \b
     esnode config show
+    esnode config show scrape_interval
     ESNODE_SCRAPE_INTERVAL=1s esnode config show --json
     """
     if socket_option(ctx):
@@ -62,7 +65,12 @@ def show(ctx: click.Context, as_json: bool, show_all: bool) -> None:
     loaded = config_or_exit(ctx)
     for warning in loaded.warnings:
         echo(f"esnode: warning: {warning}", err=True)
-    entries = _entries(loaded, show_all=show_all)
+    entries = _entries(loaded, show_all=show_all or setting is not None)
+    if setting is not None:
+        entries = [_entry_of(entries, setting)]
+        if not as_json:
+            echo(_shown(entries[0]["value"]))
+            return
     if as_json:
         document = {
             "schema": "esnode.config/1",
@@ -82,6 +90,15 @@ def show(ctx: click.Context, as_json: bool, show_all: bool) -> None:
         for entry in entries
     ]
     echo(fitted(table(["KEY", "VALUE", "FROM"], rows, widest={1: VALUE_COLUMNS})))
+
+
+def _entry_of(entries: list[dict[str, Any]], name: str) -> dict[str, Any]:
+    by_key = {entry["key"]: entry for entry in entries}
+    if entry := by_key.get(name.replace("-", "_")):
+        return entry
+    similar = get_close_matches(name, by_key, n=1)
+    advice = f"did you mean {similar[0]}?" if similar else "`esnode config show` lists them"
+    raise click.UsageError(f"unknown setting {name!r}; {advice}")
 
 
 def _entries(loaded: LoadedConfig, *, show_all: bool) -> list[dict[str, Any]]:

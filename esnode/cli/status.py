@@ -270,6 +270,11 @@ def _problem_lines(document: NodeStatus, paint: Any) -> list[str]:
         paint(f"! {family}: {count} series are left out of /metrics (metrics_series_max)", "yellow")
         for family, count in document.get("dropped_series", {}).items()
     ]
+    lines += [
+        paint(f"! {receiver['error']}", "red")
+        for receiver in document.get("alert_receivers") or ()
+        if receiver["error"]
+    ]
     missing = {
         name: f"  {name}: {absence['reason']}"
         for name, absences in document["absent"].items()

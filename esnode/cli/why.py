@@ -10,6 +10,7 @@ import click
 
 from cluster.base.structs import dataclass, replace
 from cluster.rack._feeds import FALLBACK_ID
+from esnode.cli._why_place import advice_for_node, explain_place
 from esnode.cli.aiops import fetch_results, format_incident
 from esnode.cli.audit import audit_folder, exit_if_unreadable, format_entry
 from esnode.cli.control import PATH, SCHEMA, evidence_text, verdict_line
@@ -41,12 +42,6 @@ _LIMIT_FIRST = "Wait for the temporary limit to end; see `esnode power limit lis
 _NODE_SHORTFALL = (
     "That demand is the whole node's recent peak. At their last reading, this job's GPUs had "
     "nearly all the power that they could use."
-)
-_KEPT_WATTS = (
-    "Any model server under this budget keeps its watts while idle, and a paused job for five "
-    'minutes. To use those watts, set `power_serving_reserve = "off"` where they run, which slows '
-    "their bursts. Nodes with a power meter can instead use a peak "
-    "(`esnode power budget set --peak`)."
 )
 _FEED_FIRST = "Restore the feed or its meter; see `esnode cluster alerts`."
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
@@ -80,7 +75,8 @@ class _CurrentDecisions:
     """The job's throttled GPU with the lowest SM clock, on any node."""
     move_refusals: tuple[str, ...] = ()
     """What prevents a move that heat, a fault, a power shortage or a drain calls for."""
-    is_node: bool = False
+    node: str = ""
+    """The node on which the job is slowest."""
     unusable_gpus: Mapping[str, str] = field(default_factory=dict)
     """Why the GPU in question gets no new jobs, by UUID."""
     freeze: dict[str, Any] | None = None
@@ -103,20 +99,22 @@ def why(
 ) -> None:
     """Show how much slower WHAT is, its incidents (newest first) and the decisions about it.
 
-    WHAT is an esnode job, Slurm job id or NAMESPACE/POD on any node, or a local GPU, pid or unit.
+    WHAT is an esnode job, Slurm job id or NAMESPACE/POD on any node, a node, a rack, or a local
+    GPU, pid or unit.
     Only a rule's first action is shown with its reasons; give an action's ID to see its own.
 
     \b
       esnode why GPU-1a2b
       esnode why "GPU 0"
       esnode why train
+      esnode why r01
       esnode why act-12
 
     Exit codes: 0 explained, 1 nothing found, 2 usage error, 3 node unreachable, 4 permission
     denied.
     """
     if not what.strip():
-        raise click.UsageError("WHAT is empty; name a job, GPU, pid, pod or unit")
+        raise click.UsageError("WHAT is empty; name a job, node, rack, GPU, pid, pod or unit")
     now = _fetch_current(ctx, what, socket_path)
     if now.error:
         note(f"{now.error}; showing the audit log only")
@@ -127,12 +125,22 @@ def why(
         ordered = _without_superseded([*now.slowdowns, *local])
         usage = _usage(control_endpoint(ctx, socket_path), now.job_ids or (what,))
         now = replace(now, slowdowns=tuple(ordered[-count:]), usage=tuple(usage[:count]))
+    advice = ""
+    if (cap := now.power_cap) and now.node and not (cap.get("throttle_watts") or cap.get("limit")):
+        advice = advice_for_node(control_endpoint(ctx, socket_path), now.node)
+    is_known = now.is_job or now.scheduler_runs or now.node or len(now.meanings) > 1
+    place = None
+    if not (now.error or is_known):
+        place = explain_place(ctx, control_endpoint(ctx, socket_path), what)
     before, folder = _audit_entries(ctx, socket_path, now, count)
     if now.remote_entries:
         before = sorted([*before, *now.remote_entries], key=lambda entry: entry.text("at"))[-count:]
     if as_json:
-        echo(json.dumps(_document(what, now, before), indent=2))
+        more = {"advice": advice or None, "place": place and place._asdict()}
+        echo(json.dumps(_document(what, now, before) | more, indent=2))
     else:
+        for sentence in place.sentences if place else ():
+            echo(fitted(sentence))
         is_self_limited = any(map(has_own_limit, now.listed_jobs)) or any(
             entry.fields.get("own_limit_watts") for entry in before
         )
@@ -164,8 +172,8 @@ def why(
             present = (row["present_slowdown_ratio"] for row in now.usage)
             if any(ratio is not None and ratio < 0.01 for ratio in present):
                 echo(fitted(_NODE_SHORTFALL))
-            elif not (now.power_cap.get("throttle_watts") or now.power_cap.get("limit")):
-                echo(fitted(_KEPT_WATTS))
+            elif advice:
+                echo(fitted(advice))
         for refusal in now.move_refusals:
             echo(fitted(named_gpus(one_line(f"{what} is not moved: {refusal}"), now.gpu_indices)))
         if now.freeze:
@@ -181,10 +189,9 @@ def why(
         or now.slowdowns
         or any(row["slowdown_ratio"] for row in now.usage)
     )
-    if now.is_node:
-        note(f"{what} is a node: `esnode power explain {what}` explains its power cap")
     if not (
         now.decisions
+        or place
         or before
         or is_slowed
         or now.scheduler_runs
@@ -259,6 +266,9 @@ def _with_listing(
         return now
     jobs = [job for job in listing["jobs"] if job["id"] in (now.job_ids or (what,))]
     slow = (job["slowest_gpu"] | {"node": job["node_name"]} for job in jobs if "slowest_gpu" in job)
+    slowest: Mapping[str, Any] = min(
+        jobs, key=lambda job: job.get("speed_ratio") or 1.0, default={}
+    )
     return replace(
         now,
         slowest_gpu=min(slow, key=lambda gpu: gpu["clock_megahertz"], default=None),
@@ -267,7 +277,7 @@ def _with_listing(
         ),
         unused_jobs=tuple(job for job in jobs if job.get("unused_seconds")),
         training_jobs=tuple(job for job in jobs if job.get("training")),
-        is_node=not now.is_job and any(node["name"] == what for node in listing["nodes"]),
+        node=slowest.get("node_name", ""),
     )
 
 

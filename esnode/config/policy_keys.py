@@ -35,8 +35,18 @@ class PolicyKeys(SchedulerKeys):
         False, BOOLEAN, "Let the policy action kill_process terminate processes and stop jobs."
     )
     alertmanager_url: tuple[str, ...] = key(
-        (), URLS, "Base URLs of the Alertmanagers that receive policy alerts.", is_secret=True
+        (),
+        URLS,
+        "Base URLs of the Alertmanagers that receive policy alerts; see also `cluster_alerts`.",
+        is_secret=True,
     )
     alert_webhook_url: tuple[str, ...] = key(
-        (), URLS, "URLs that receive policy alerts as JSON.", is_secret=True
+        (), URLS, "URLs that receive policy and cluster alerts as JSON.", is_secret=True
+    )
+    cluster_alerts: str = key(
+        "auto",
+        ("auto|on|off", values.one_of("auto", "on", "off")),
+        "Send the warnings of `esnode cluster alerts` to the webhooks and Alertmanagers. Auto "
+        "sends them to the webhooks, unless `alertmanager_url` is set: the Prometheus rules may "
+        "then send them already.",
     )

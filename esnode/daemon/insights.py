@@ -1,10 +1,12 @@
 """Builds and connects history, the timeline and AIOps. Disabled parts are never imported."""
 
+import json
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from cluster.rack.conditions import ConditionDocument
 from esnode.api import aiops as aiops_api
 from esnode.api.cluster import EVENTS_SCHEMA
 from esnode.api.query_string import BadQuery, parse_query
@@ -32,6 +34,7 @@ from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:
     from esnode.aiops.service import AiopsService
+    from esnode.daemon._alerts.service import ClusterAlerts
     from esnode.history.recorder import Recorder
     from esnode.kubernetes.pods import PodWatch
 
@@ -57,6 +60,7 @@ class Insights:
         self.recorder = _make_recorder(config, environment, cache)
         self.demand = _make_demand_recorder(config, state_folder, cache, power)
         self.pods = _make_pod_watch(config, environment)
+        self._alerts = _make_cluster_alerts(config, cache, cluster, peers)
         self.aiops: AiopsService | None = None
         if config.enable_aiops:
             from esnode.aiops import service
@@ -83,6 +87,8 @@ class Insights:
         """Return the loops of the enabled components."""
         advisory = partial(Controller, is_advisory=True)
         by_name = {"timeline": advisory(run=self.timeline.run)}
+        if self._alerts:
+            by_name["alerts"] = advisory(run=self._alerts.run)
         if self.pods:
             by_name["pods"] = advisory(run=self.pods.run)
         if self.aiops:
@@ -130,6 +136,7 @@ class Insights:
         stats = self.history_stats()
         return {
             "cluster": describe_node_cluster(self._cluster),
+            "alert_receivers": self._alerts.status() if self._alerts else None,
             "history": stats and {"size_bytes": stats.size_bytes, "error": stats.error or None},
             **(
                 self.aiops.status()
@@ -151,6 +158,24 @@ async def _history_is_off(request: Request) -> Response:
 async def _demand_is_off(request: Request) -> Response:
     advice = "The demand record is off. Set power_demand_retention_days and restart the agent."
     return error_response(advice, 404, "history-off")
+
+
+def _make_cluster_alerts(
+    config: Config, cache: SnapshotCache, cluster: ClusterService, peers: ClusterPeers
+) -> "ClusterAlerts | None":
+    # A site with an Alertmanager may get the same alerts from the Prometheus rules.
+    is_auto = config.cluster_alerts == "auto" and not config.alertmanager_url
+    urls = dict.fromkeys(config.alert_webhook_url, False) | dict.fromkeys(
+        config.alertmanager_url, True
+    )
+    if not (urls and (is_auto or config.cluster_alerts == "on")):
+        return None
+    from esnode.daemon._alerts.service import ClusterAlerts
+
+    def conditions() -> list[ConditionDocument]:
+        return list(json.loads(cache.latest.status)["conditions"]) if cache.latest else []
+
+    return ClusterAlerts(urls, cluster, peers, conditions)
 
 
 def _make_demand_recorder(

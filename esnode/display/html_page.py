@@ -27,6 +27,10 @@ body { font: 16px/1.5 system-ui, sans-serif; color: #1f2328; background: #fff;
 h1 { font-size: 1.3rem } h2 { font-size: 1.1rem; margin: 1.8rem 0 .4rem }
 p { margin: .4rem 0 } footer { margin-top: 2rem; color: #57606a; font-size: .85rem }
 .conclusion { border-left: 4px solid #0b62c4; background: #f3f8fd; padding: .5rem 1rem }
+.headline { font-size: 1.35rem; font-weight: 600; line-height: 1.35 }
+.bars { display: grid; grid-template-columns: auto 1fr auto; gap: .5rem 1rem; align-items: center }
+.bars div { background: #eef1f4 } .bars div div { height: 1.4rem; background: #57606a }
+.bars div .own { background: #0b62c4 }
 table { border-collapse: collapse; font-size: .9rem; overflow-wrap: normal; margin-bottom: .6rem }
 th, td { border-bottom: 1px solid #d8dee4; padding: .25rem .6rem; text-align: left }
 .number { text-align: right } td.number { white-space: nowrap } svg { width: 100% }
@@ -61,9 +65,11 @@ _CODE, _CODE_HTML = re.compile("`([^`]+)`"), r"<code>\1</code>"
 class Page:
     """A title and a conclusion, followed by sections."""
 
-    def __init__(self, title: str, conclusion: Iterable[str]) -> None:
+    def __init__(self, title: str, conclusion: Iterable[str], *, is_headline: bool = False) -> None:
         self._title = _text(title)
         self._parts = [f'<div class="conclusion">{paragraphs(conclusion)}</div>']
+        if is_headline:
+            self._parts = [f'<div class="headline">{self._parts[0]}</div>']
 
     def add(self, heading: str, *blocks: str) -> None:
         """Add a section of blocks from this module, unless all are empty."""
@@ -97,6 +103,17 @@ def table(header: Sequence[str], rows: Iterable[Sequence[str]], right: Sequence[
         return f"<tr>{''.join(f'<{start}>{_text(cell)}</{tag}>' for start, cell in pairs)}</tr>"
 
     return f"<table>{line('th', header)}{''.join(line('td', row) for row in rows)}</table>"
+
+
+def _speed_bars(speeds: Sequence[tuple[str, int]]) -> str:
+    """Chart percentages, each with its figure. The bars of esnode stand out."""
+    rows = (
+        f"<span>{_text(name)}</span>"
+        f'<div><div class="{"own" * name.startswith("esnode")}" style="width: {percent:d}%"></div>'
+        f"</div><b>{percent:d}%</b>"
+        for name, percent in speeds
+    )
+    return f'<div class="bars">{"".join(rows)}</div>' if speeds else ""
 
 
 def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:

@@ -100,7 +100,7 @@ class ClusterService:
         self._is_stopping = False
         self._summary_pace = SummaryPace()
         self._summary_due_seconds = 0.0
-        self.events = ClusterEvents(unix_seconds, self._incarnation_of)
+        self.events = ClusterEvents(unix_seconds, self.incarnation_of)
         self.host: ClusterHost | None = None
         self.removed_host: ClusterHost | None = None
         """The stopped host of a removed node, whose operator log may reclaim its jobs."""
@@ -255,7 +255,8 @@ class ClusterService:
         }
         log.info("cluster_event", **{f"event_{name}": value for name, value in shown.items()})
 
-    def _incarnation_of(self, node_id: NodeId) -> int | None:
+    def incarnation_of(self, node_id: NodeId) -> int | None:
+        """Return a number that grows when a member's agent restarts; None if it is unknown."""
         member = self.host.peer.gossip.queries.members.get(node_id) if self.host else None
         return None if member is None else member.version.epoch
 

@@ -88,8 +88,17 @@ class Receiver:
                 failure, may_retry = await self._post(self._body(batch))
                 if not may_retry:
                     break
-            self.error = failure and f"cannot deliver alerts to {self._host}: {failure}"
+            self._note(failure)
             self.results["dropped" if failure else "delivered"] += len(batch)
+
+    async def deliver(self, batch: list[Notification]) -> bool:
+        """Try once, without the queue, and return whether the receiver accepted the batch."""
+        failure, _ = await self._post(self._body(batch))
+        self._note(failure)
+        return not failure
+
+    def _note(self, failure: str) -> None:
+        self.error = failure and f"cannot deliver alerts to {self._host}: {failure}"
 
     def _body(self, batch: list[Notification]) -> object:
         now = unix_seconds()

@@ -119,3 +119,18 @@ def parse_release(version: str) -> tuple[int, int] | None:
     """Return the major and minor number of a version; None if it has none."""
     match = re.match(r"(\d{1,6})\.(\d{1,6})", version)
     return None if match is None else (int(match[1]), int(match[2]))
+
+
+_ALL_ALLOCATED = re.compile(
+    r"needs \d+ GPUs?, and 0 of (\d+) are free: \d+ (?:is|are) allocated to [^;,]+"
+    r"(?:, \d+ (?:is|are) allocated to [^;,]+)*"
+)
+
+
+def _allocated_gpu_count(refusal: str) -> int | None:
+    """Return a node's number of GPUs, if it refuses a job only because all are allocated.
+
+    Agents of every version send a refusal to their peers as text.
+    """
+    found = _ALL_ALLOCATED.fullmatch(refusal)
+    return int(found[1]) if found else None

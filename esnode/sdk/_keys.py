@@ -63,8 +63,9 @@ def _find_keys(cluster_name: str | None) -> Path:
         raise CredentialsError(f"{above}: {error.strerror}") from error
     if not folders:
         raise InvalidRequest(
-            f"no operator keys in {above}; create a cluster with `esnode cluster init NAME`, or "
-            "pass --operator-dir"
+            f"no operator keys in {above}. They are in the home directory of whoever ran `esnode "
+            "cluster init`: run this command as that user on that machine (with sudo, if it was "
+            "root), or pass --operator-dir. With the keys on a laptop, add `--socket ssh://NODE`"
         )
     if len(folders) > 1:
         names = ", ".join(path.name for path in folders)

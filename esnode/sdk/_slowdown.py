@@ -10,7 +10,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint
 from esnode.power._wiring.domains import rack_tag_in
-from esnode.power.admin._floors import explain_floor
+from esnode.power.admin._floors import _is_floor_off, explain_floor
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity._domain_part import Setting, rack_part
 from esnode.power.capacity.model import Prediction, _work_watts
@@ -100,14 +100,22 @@ def other_slowdowns(
 
 
 def floor_lines(
-    readings: Mapping[NodeId, NodeReading], config: DomainConfig | None = None
+    readings: Mapping[NodeId, NodeReading],
+    config: DomainConfig | None = None,
+    *,
+    only_faults: bool = False,
 ) -> list[str]:
-    """Explain the floors of the most common kinds of node, in the slots of `config` if given."""
+    """Explain the floors of the most common kinds of node, in the slots of `config` if given.
+
+    With `only_faults`, omit the kinds whose slots have a fitting floor.
+    """
     slots = {slot.node_id: slot for slot in config.slots} if config else {}
     kinds: defaultdict[tuple[object, ...], list[NodeId]] = defaultdict(list)
     for node_id, reading in sorted(readings.items(), key=lambda item: item[1].name):
         if parts := reading.floor_parts:
             slot_watts = slots[node_id].floor_watts if node_id in slots else None
+            if only_faults and not (slot_watts and _is_floor_off(parts["floor_watts"], slot_watts)):
+                continue
             kinds[
                 round(parts["floor_watts"], -2),
                 parts["reserve_watts"],

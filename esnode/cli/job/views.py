@@ -96,7 +96,8 @@ def _list_table(document: dict[str, Any], *, is_all: bool) -> str:
     jobs = [job for job in document["jobs"] if is_all or _needs_attention(job)]
     if not jobs:
         others = len(document["jobs"])
-        return f"no jobs; {others} finished or migrated (--all)" if others else "no jobs"
+        ended = f"; {others} finished or migrated (--all)" if others else ""
+        return f"no jobs on this node{ended}. `esnode jobs` lists the jobs of all nodes"
     text = table(HEADER, [job_row(job, job_reason(job)) for job in jobs], right=RIGHT)
     if not sys.stdout.isatty():
         return text

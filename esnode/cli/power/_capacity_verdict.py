@@ -147,7 +147,8 @@ def recommendation(document: Document) -> Iterator[str]:
         benefit = "It pays off once you add nodes."
         if round(chosen["gain"]["points"]) >= GAIN_POINTS_MIN:
             benefit = (
-                f"The gain over tuned static caps is {gain_range(chosen['gain'])} points of speed."
+                f"The gain over tuned static caps is {round(chosen['gain']['points'])} points of "
+                f"speed (range: {gain_range(chosen['gain'])})."
             )
         yield f"Recommended: esnode with {setup}. {benefit}"
         for number, step in enumerate(chosen["steps"], 1):

@@ -106,7 +106,7 @@ def set_(
     spread: bool = False,
     **keys: str | None,
 ) -> None:
-    """Set the power budget of RACK to WATTS, e.g. 52000 or 52kW.
+    """Set the power budget of RACK to WATTS, such as 52000 or 52kW.
 
     Previews node caps, GPU watts and the expected slowdown, and asks for confirmation. If the rack
     has no budget yet, creates one with a slot for each node. A budget below the floors is refused.

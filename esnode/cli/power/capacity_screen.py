@@ -8,6 +8,7 @@ from esnode.cli.power._capacity_verdict import NAMES, percent
 from esnode.cli.power.text import sentence_list, whole_watts
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import UNKNOWN, fitted, labelled, table
+from esnode.display._bars import ratio_bars
 
 if TYPE_CHECKING:
     from esnode.display.html_page import Page
@@ -38,9 +39,13 @@ def render_capacity(document: Mapping[str, Any]) -> str:
     """Render the capacity document."""
     document = _with_outlook(document)
     head, cells = _table(document)
+    answer, *advice = _answer_first(document)
+    bars = [(name, speed, percent(speed)) for name, speed in _present_speeds(document)]
+    chart = f"{_speed_heading(document)}:\n{ratio_bars(bars)}" if bars else ""
     sections = [
-        _lines(f"CAPACITY of {_subject(document)}", *verdict.what_was_read(document)),
-        _lines(*verdict.recommendation(document)),
+        _lines(f"CAPACITY of {_subject(document)}"),
+        "\n".join(filter(None, (_lines(answer), chart, _lines(*advice)))),
+        _lines(*verdict.what_was_read(document)),
         table(head, cells, right=range(len(head) - 1)),
         _lines(
             *verdict.recorded_draw(document),
@@ -63,14 +68,15 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
 
     document = _with_outlook(document)
     notes = _demand_lines(document)
-    opening = (
-        *verdict.what_was_read(document),
-        *verdict.recommendation(document),
-        *verdict.recorded_draw(document),
-        *_fallback_lines(document),
-        *(f"Caution: {line[2:]}" for line in notes if line.startswith("! ")),
-    )
-    page = html.Page(f"Predicted capacity of {_subject(document)}", opening)
+    answer, *advice = _answer_first(document)
+    page = html.Page(f"Predicted capacity of {_subject(document)}", [answer], is_headline=True)
+    speeds = [(name, round(100 * speed)) for name, speed in _present_speeds(document)]
+    page.add(_speed_heading(document), html._speed_bars(speeds))
+    page.add("What to do", html.paragraphs(advice))
+    cautions = (f"Caution: {line[2:]}" for line in notes if line.startswith("! "))
+    basis = (*verdict.what_was_read(document), *verdict.recorded_draw(document), *cautions)
+    page.add("What this rests on", html.paragraphs(basis))
+    page.add("With a feed lost", html.paragraphs(_fallback_lines(document)))
     methods, legend, rows = _methods(document), _legend(document), document["outlook"]["rows"]
     setups = [
         [_HEADINGS[column], percent(rows[0][f"{name}_speed_ratio"]), text]
@@ -118,6 +124,29 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
         html.paragraphs([*_BASIS, *(line for line in notes if not line.startswith("! "))]),
     )
     return page
+
+
+def _answer_first(document: Mapping[str, Any]) -> list[str]:
+    """Order the recommendation. It leads with the nodes that fit or, if none does, the gain."""
+    lines = list(verdict.recommendation(document))
+    outlook = document["outlook"]
+    added, chosen = outlook.get("added_nodes"), outlook.get("recommendation") or {}
+    if added and not any(added.values()) and chosen.get("command") and lines[1:]:
+        no_room, gain, *steps = lines
+        return [gain, no_room, *steps]
+    return lines or [""]
+
+
+def _present_speeds(document: Mapping[str, Any]) -> list[tuple[str, float]]:
+    """Return the speed of the present nodes under each set-up that fits."""
+    row = document["outlook"]["rows"][0]
+    speeds = ((NAMES[method], row.get(f"{method}_speed_ratio")) for method in _methods(document))
+    return [(name, speed) for name, speed in speeds if speed is not None]
+
+
+def _speed_heading(document: Mapping[str, Any]) -> str:
+    count = document["outlook"]["rows"][0]["nodes"]
+    return f"Speed of {count:,} node{'s' * (count != 1)}, relative to no caps"
 
 
 def _with_outlook(document: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -175,12 +204,6 @@ def _range_lines(document: Mapping[str, Any]) -> Iterator[str]:
         curves = gain["points_by_curve"]
         yield f"A range covers {len(curves)} measured curves of GPU speed against power."
         yield "Bursts between readings, as in LLM serving, are missed; such work would slow more."
-        if chosen["method"] and round(gain["points"]):
-            points = curves["H100 training"]
-            yield (
-                f"On the H100 training curve, the recommended set-up gains {points:.1f} points "
-                "over tuned static caps."
-            )
 
 
 def _subject(document: Mapping[str, Any]) -> str:

@@ -33,15 +33,7 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     esnode power explain gpu-07
     esnode power explain gpu-07 --agent http://gpu-07:9100
     """
-    from esnode.power.admin.explanation import explain as sentences_of
-
-    endpoint = query_endpoint(ctx)
-    document = read_power(endpoint)
-    with parsing_response(endpoint.shown):
-        if node is not None and node != document["node"]:
-            document = _document_of(ctx, endpoint, document, node)
-        name = node or str(document["node"])
-        sentences = [cell_text(entry) for entry in sentences_of(document, name)]
+    name, sentences = _explanation(ctx, query_endpoint(ctx), node)
     if as_json:
         shown = {"schema": "esnode.power_explanation/1", "node": name, "sentences": sentences}
         echo(json.dumps(shown, indent=2))
@@ -49,6 +41,20 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     width = min(LINE_CHARACTERS, terminal_width() or LINE_CHARACTERS)
     for entry in sentences:
         echo(textwrap.fill(entry, width, break_on_hyphens=False, break_long_words=False))
+
+
+def _explanation(
+    ctx: click.Context, endpoint: AgentEndpoint, node: str | None
+) -> tuple[str, list[str]]:
+    """Return the node's name, and the sentences about its cap."""
+    from esnode.power.admin.explanation import explain as sentences_of
+
+    document = read_power(endpoint)
+    with parsing_response(endpoint.shown):
+        if node is not None and node != document["node"]:
+            document = _document_of(ctx, endpoint, document, node)
+        name = node or str(document["node"])
+        return name, [cell_text(entry) for entry in sentences_of(document, name)]
 
 
 def _other_circuits(

@@ -1,5 +1,7 @@
 """`esnode power join` and `retire`: change the members of a power domain."""
 
+from typing import TYPE_CHECKING
+
 import click
 
 from esnode.cli.cluster.admission import operator_session, with_signing_options
@@ -12,11 +14,16 @@ from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator
 from esnode.cli.shared.text import echo
 
+if TYPE_CHECKING:
+    from esnode.sdk._operator import Operator
+
 
 @click.command()
 @click.argument("node")
 @click.option(
-    "--slot", required=True, metavar="SLOT", help="The node's position in the rack, e.g. u07."
+    "--slot",
+    metavar="SLOT",
+    help="The node's position in the rack, e.g. u07. Default: an empty slot, or else a new one.",
 )
 @click.option("--floor", metavar="WATTS", help="Floor of the slot [new slot: the lowest cap].")
 @with_change_options
@@ -36,7 +43,7 @@ def join(
     ctx: click.Context,
     /,
     node: str,
-    slot: str,
+    slot: str | None,
     currency: str | None,
     is_sure: bool,
     as_json: bool,
@@ -54,6 +61,7 @@ def join(
     that contains its rack, and stays parked until it is in all of them.
 
     \b
+    esnode power join gpu-17
     esnode power join gpu-17 --slot u07
     """
     from esnode.cli.power._other_bounds import with_other_bounds
@@ -62,6 +70,7 @@ def join(
 
     floor_watts, seconds = watts_or_none("--floor", floor), seconds_of("--timeout", timeout)
     operator = open_operator(ctx, keys)
+    slot = _default_slot(operator, node) if slot is None else slot
     plan = operator.plan_join(node, slot, floor_watts=floor_watts, domain=currency)
     context, layout = plan.context, plan.layout
     for above in plan.above:
@@ -91,7 +100,31 @@ def join(
             as_json=as_json,
             wait_seconds=seconds_of("--wait", wait),
             step_seconds=seconds,
+            prints_steps=False,  # the preview has shown them, and `esnode cluster log` lists them
         )
+
+
+def _default_slot(operator: "Operator", node: str) -> str:
+    """Return the slot that `cluster join` proposed, or the one that the node already has."""
+    from esnode.cli.shared.slot_advice import _free_slot
+    from esnode.power._wiring.domains import rack_tag, rack_tag_in
+    from esnode.power.admin.inventory import read_machines
+    from esnode.power.admin.node_lookup import find_machine
+
+    cluster = operator.agent.cluster()
+    machine = find_machine(read_machines(cluster), node)
+    domain = operator.agent.rack_power(machine.rack)
+    for slot in domain["slots"]:
+        if slot["node_id"] == machine.node_id.hex():
+            return slot["slot"]
+    proposed = _free_slot(domain, machine.name)
+    if any(rack_tag_in(one["id"]) == rack_tag(machine.rack) for one in cluster.get("domains", ())):
+        fail(
+            f"rack {machine.rack} has phases or banks, so the slot must match the node's wiring; "
+            f"pass --slot, such as --slot {proposed}",
+            code=EXIT_USAGE,
+        )
+    return proposed
 
 
 @click.command()

@@ -57,11 +57,13 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
             ),
         ]
     )
+    answer, details = _split_answer(slowdown)
     return _page(
         f"NEW BUDGET of {genesis.domain_id}",
+        answer,
         table(head, rows, right=(2, 3, 4, 5)),
         sums,
-        slowdown,
+        details,
         _notes(plan.notes),
     )
 
@@ -85,12 +87,14 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: 
             ("shared", watts_text(plan.new_shared_watts), f"was {plan.old_shared_watts:,} W"),
         ]
     )
+    answer, details = _split_answer(slowdown)
     return _page(
         f"BUDGET of {plan.command.domain_id}",
+        answer,
         _caps_table(plan.changes, plan.parked, names),
         sums,
         _caps_legend(has_peak=any(peaks)),
-        slowdown,
+        details,
         _notes((*parked_warnings(plan.parked), *plan.notes)),
     )
 
@@ -112,11 +116,13 @@ def preview_restored_budget(
             ("shared", watts_text(plan.new_shared_watts), "traded between nodes"),
         ]
     )
+    answer, details = _split_answer(slowdown)
     return _page(
         f"RESTORED BUDGET of {plan.command.domain_id}",
+        answer,
         table(["SLOT", "NODE", "FLOOR"], rows, right=(2,)),
         sums,
-        slowdown,
+        details,
         _notes(plan.notes),
     )
 
@@ -136,12 +142,14 @@ def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: 
     sums = [
         (key, new, "" if new == before[key] else f"was {before[key]}") for key, new in after.items()
     ]
+    answer, details = _split_answer(slowdown)
     return _page(
         f"CHANGE to {plan.change.domain_id}: {change_text(plan.change)}",
+        answer,
         _caps_table(plan.caps, plan.parked, names),
         figures(sums),
         _caps_legend(has_peak=plan.peak_watts is not None),
-        slowdown,
+        details,
         _notes((*parked_warnings(plan.parked), *plan.notes)),
     )
 
@@ -199,6 +207,12 @@ def preview_join(decree: JoinCommand, name: str) -> str:
         f"JOIN {decree.domain_id}: {name} ({decree.node_id.short}) into slot {decree.slot}, "
         "starting at its floor; it gets more watts from its peers as load requires"
     )
+
+
+def _split_answer(slowdown: str) -> tuple[str, str]:
+    """Separate the first paragraph of a prediction, if it has several, from its details."""
+    answer, separator, details = slowdown.partition("\n\n")
+    return (answer, details) if separator else ("", slowdown)
 
 
 def _notes(notes: tuple[str, ...]) -> str:

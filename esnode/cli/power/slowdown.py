@@ -10,6 +10,7 @@ from esnode.cli.power._preview_advice import breaker_note, compute_bound_note, s
 from esnode.cli.power.text import sentence_list
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.client import AgentEndpoint
+from esnode.display._bars import ratio_bars
 from esnode.power.admin.budgets import BudgetPlan
 from esnode.power.admin.genesis import GenesisPlan
 from esnode.power.admin.inventory import InventoryNode
@@ -170,6 +171,7 @@ def _describe(
     if not any(node.gpus for node in present.values()):
         unknown = "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
         return "\n".join((unknown, *warnings))
+    is_first_budget = before is None
     if before is None and any(reading.limited for reading in readings.values()):
         before = Setting(after.layout, WATTS_MAX)
     full = "all GPUs busy" + (", empty slots filled" if empty_slot_count(after.layout) else "")
@@ -199,8 +201,12 @@ def _describe(
         lines.append(
             f"Average demand is assumed for {unread} unreadable of {len(slot_node_ids)} nodes."
         )
-    lines += floor_lines(readings, config)
-    if names := [one.name for one in readings.values() if one.is_calibrated is False]:
+    # Floors and calibration are explained once. `esnode power explain` repeats that on request.
+    lines += floor_lines(readings, config, only_faults=not is_first_budget)
+    names = [one.name for one in readings.values() if one.is_calibrated is False]
+    if names and not is_first_budget:
+        lines.append(f"! Not calibrated: {sentence_list(names)}. See `esnode power calibrate`.")
+    elif names:
         lines.append(
             f"! Not calibrated: {sentence_list(names)}. Without power_rest_watts, the reserve for "
             "fans and CPUs is a default: full load can exceed it, or it can slow the GPUs "
@@ -209,7 +215,22 @@ def _describe(
             "restart the agents."
         )
     lines += site_limit_warnings(after, readings, rating_watts)
-    return "\n".join((*lines, *warnings))
+    return _answer(after, present, full) + "\n".join((*lines, *warnings))
+
+
+def _answer(setting: Setting, demands: Demands, full_label: str) -> str:
+    """Return one figure and its chart, as a paragraph that previews move to their top."""
+    speeds = {
+        label: speed
+        for label, is_full in (("present load", False), (full_label, True))
+        if (speed := predict_setting(setting, demands, is_full).speed_ratio) is not None
+    }
+    if not speeds:
+        return ""
+    label, speed = next(iter(speeds.items()))
+    load = "at the present load" if label == "present load" else "when all GPUs are busy"
+    chart = ratio_bars([(name, ratio, f"{ratio:.0%} speed") for name, ratio in speeds.items()])
+    return f"Expected slowdown {load}: {100 * (1 - speed):.0f}%\n{chart}\n\n"
 
 
 def _cells(prediction: Prediction) -> tuple[str, str]:

@@ -39,10 +39,10 @@ def completion(shell: str) -> None:
 
 
 class NameCompleter(click.types.StringParamType):
-    """A string parameter that completes to job or node names."""
+    """A string parameter that completes to the names of jobs, nodes or racks."""
 
-    def __init__(self, what: str) -> None:
-        self._what = what
+    def __init__(self, what: str, *more: str) -> None:
+        self._kinds = (what, *more)
 
     def shell_complete(
         self, ctx: click.Context, param: click.Parameter, incomplete: str
@@ -50,11 +50,15 @@ class NameCompleter(click.types.StringParamType):
         """Return the matching names; silently return none if the agent does not respond."""
         from esnode.client import AgentRefused, AgentUnreachable
 
-        try:
-            with contextlib.redirect_stderr(io.StringIO()):
-                known = {str(entry["name"]) for entry in _ask(ctx, self._what)}
-        except (SystemExit, AgentRefused, AgentUnreachable, KeyError, TypeError):
-            return []
+        known: set[str] = set()
+        for kind in self._kinds:
+            with (
+                contextlib.suppress(
+                    SystemExit, AgentRefused, AgentUnreachable, KeyError, TypeError
+                ),
+                contextlib.redirect_stderr(io.StringIO()),
+            ):
+                known |= {str(row["id" if kind == "racks" else "name"]) for row in _ask(ctx, kind)}
         return [
             CompletionItem(name)
             for name in sorted(known)
@@ -62,7 +66,22 @@ class NameCompleter(click.types.StringParamType):
         ]
 
 
-TYPES = {
+class _SettingCompleter(click.types.StringParamType):
+    """A string parameter that completes to the keys of settings."""
+
+    def shell_complete(
+        self, ctx: click.Context, param: click.Parameter, incomplete: str
+    ) -> list[CompletionItem]:
+        """Return the matching keys that have an effect."""
+        from esnode.config import KEYS
+
+        names = (key.name for key in KEYS.values() if not key.is_dormant)
+        return [CompletionItem(name) for name in sorted(names) if name.startswith(incomplete)]
+
+
+TYPES: dict[str, click.ParamType[Any]] = {
+    **dict.fromkeys(("rack", "racks", "rack_id"), NameCompleter("racks")),
+    **dict.fromkeys(("assignment", "setting"), _SettingCompleter()),
     "job": NameCompleter("jobs"),
     "jobs": NameCompleter("jobs"),
     "node": NameCompleter("nodes"),
@@ -77,10 +96,14 @@ METAVAR_TYPES = {
 
 
 def attach_completers(command: click.Command) -> None:
-    """Attach completers to a command's parameters."""
+    """Attach completers to a command's parameters, and to those of a group's commands."""
+    for subcommand in getattr(command, "commands", {}).values():
+        attach_completers(subcommand)
     for param in command.params:
         if isinstance(param, click.Argument) and param.name in TYPES:
             param.type = TYPES[param.name]
+        elif (command.name, param.name) == ("why", "what"):
+            param.type = NameCompleter("jobs", "nodes", "racks")
         elif param.type is click.STRING:
             param.type = METAVAR_TYPES.get((param.metavar or "").strip("[.]"), param.type)
 

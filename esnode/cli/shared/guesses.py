@@ -26,7 +26,9 @@ _ADVICE = {
         "pause": "`esnode control pause` for a node's controllers, or `esnode cluster freeze` "
         "to hold all GPUs at fixed limits",
         "grafana": "`esnode metrics --dashboard`",
-        "sinfo": "`esnode nodes`",
+        **dict.fromkeys(("sinfo", "members"), "`esnode nodes`"),
+        **dict.fromkeys(("up", "start", "serve"), "`esnode agent`"),
+        **dict.fromkeys(("web", "ui"), "a browser: every agent serves http://NODE:9100/"),
         **dict.fromkeys(("submit", "sbatch", "srun", "run"), "`esnode job submit`"),
         **dict.fromkeys(("cancel", "scancel", "kill", "delete"), "`esnode job cancel JOB`"),
         **dict.fromkeys(("drain", "cordon"), _DRAIN),
@@ -63,6 +65,7 @@ _ADVICE = {
     },
     "job": {
         **dict.fromkeys(("describe", "get"), "`esnode job show JOB`"),
+        "run": "`esnode job submit`",
         "requeue": "`esnode job stop JOB --requeue`",
         **dict.fromkeys(
             ("kill", "delete", "rm"),

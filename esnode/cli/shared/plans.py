@@ -27,7 +27,10 @@ STILL_APPLIES = "the signed change still applies; follow it with `esnode power s
 class ProgressPrinter:
     """Prints the summary of the last record to stdout, and everything else to stderr."""
 
-    def __init__(self, *, as_json: bool = False, prints_records: bool = True) -> None:
+    def __init__(
+        self, *, as_json: bool = False, prints_records: bool = True, prints_steps: bool = True
+    ) -> None:
+        self._prints_steps = prints_steps
         self._as_json, self._prints_records = as_json, prints_records
         self._is_line_open = False
         self.kinds: set[str] = set()
@@ -44,6 +47,8 @@ class ProgressPrinter:
             echo_progress("")
             self._is_line_open = False
         if progress.kind in ("signed", "accepted") and not self._prints_records:
+            return
+        if progress.kind == "signed" and not self._prints_steps:
             return
         if progress.kind == "accepted":
             more = progress.document or {}
@@ -87,11 +92,12 @@ def apply_plan(
     poll_seconds: float = POLL_SECONDS,
     on_interrupt: str = STILL_APPLIES,
     is_timeout_an_error: bool = True,
+    prints_steps: bool = True,
 ) -> "Outcome | None":
     """Apply a plan. Without `is_timeout_an_error`, a timeout after its last record returns None."""
     from esnode.sdk._plan import apply
 
-    printer = ProgressPrinter(as_json=as_json)
+    printer = ProgressPrinter(as_json=as_json, prints_steps=prints_steps)
     run = partial(apply, operator) if isinstance(operator, Session) else operator.apply
     try:
         return run(

@@ -45,6 +45,16 @@ def fetch_slot_hint(door: "AgentEndpoint", node: Mapping[str, Any]) -> str:
         return ""
 
 
+def _free_slot(domain: Mapping[str, Any], name: str) -> str:
+    """Choose the node's former slot, another empty one, or the first unused name."""
+    former = [slot["slot"] for slot in domain["slots"] if slot.get("node") == name]
+    free = [str(slot["slot"]) for slot in domain["slots"] if slot["state"] in FREE]
+    free.sort(key=lambda slot: slot not in former)
+    taken = {slot["slot"] for slot in domain["slots"]}
+    unused = (f"u{number:02}" for number in count(1) if f"u{number:02}" not in taken)
+    return free[0] if free else next(unused)
+
+
 def slot_hint(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
     """Suggest the `power join` command for a node without a slot; otherwise empty."""
     name = node["name"]
@@ -60,13 +70,8 @@ def slot_hint(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
                     f"added. Slot {slot['slot']} holds the old {name} ({slot['node_id'][:8]}); "
                     f"if that machine is off: `esnode cluster recover {name} --powered-off`"
                 )
-        former = [slot["slot"] for slot in domain["slots"] if slot.get("node") == name]
-        free = [str(slot["slot"]) for slot in domain["slots"] if slot["state"] in FREE]
-        free.sort(key=lambda slot: slot not in former)
-        taken = {slot["slot"] for slot in domain["slots"]}
-        unused = (f"u{number:02}" for number in count(1) if f"u{number:02}" not in taken)
         return (
             f"rack {node['rack']} has a power budget, and {name} runs no jobs until it is added: "
-            f"`esnode power join {name} --slot {free[0] if free else next(unused)}`"
+            f"`esnode power join {name} --slot {_free_slot(domain, name)}`"
         )
     return ""

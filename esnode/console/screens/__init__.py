@@ -47,7 +47,7 @@ SCREENS = {
     "orchestrator": Screen("5", "Orchestrator", "Orchestr.", orchestrator.page),
     "profiles": Screen("6", "Metrics Profiles", "Profiles", profiles.page),
     "agent": Screen("7", "Agent Status", "Agent", agent.page),
-    "aiops": Screen("8", "AIOps Intelligence", "AIOps", aiops.page),
+    "aiops": Screen("8", "Slowdowns & Risk", "Slowdowns", aiops.page),
     "cluster": Screen("c", "Racks & Nodes", "Nodes", cluster.page, "Nodes"),
     "power": Screen("p", "Rack Power", "Power", power.page, "Caps"),
     "gpus": Screen("v", "All GPUs", "All GPUs", cluster_gpus.page),

@@ -25,7 +25,11 @@ _BAR = "■ DRAW □ CAP"
 def _node_column(column: Column) -> Column:
     """Keep CAP and UTIL on a narrow terminal, and let flags wrap between words."""
     if column.name == "FLAGS":
-        return replace(column, write=lambda row, units: column.write(row, units).replace(",", " "))
+        return replace(
+            column,
+            write=lambda row, units: column.write(row, units).replace(",", " "),
+            characters_min=14,
+        )
     return replace(column, keeps=16) if column.name in ("CAP", "UTIL") else column
 
 

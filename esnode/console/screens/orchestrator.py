@@ -21,6 +21,7 @@ _FEATURES = (
     fields.prose("NOTE", lambda row: "paused" if row["pause"] else row["tripped"]),
     fields.text("PURPOSE", "summary", is_wide=True),
 )
+_NO_ACTIONS = "None is in force or proposed. Press t for the past ones."
 _DECISIONS = (
     fields.seconds("AGE", "age_seconds"),
     fields.text("FEATURE", "feature"),
@@ -56,7 +57,7 @@ def page(view: View) -> Page:
                 "Automatic control", _FEATURES, control["features"], notes=few([control["trouble"]])
             ),
         ],
-        [Table("Recent actions", _DECISIONS, actions)],
+        [Table("Current actions", _DECISIONS, actions, empty=_NO_ACTIONS)],
     ]
 
 

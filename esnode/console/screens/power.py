@@ -296,7 +296,11 @@ def _summary(view: View, rack: str) -> Facts:
     text = f"{budget['budget_watts']:,} W, {budget['grade_reason']}"
     if (verdict := _verdict(view, rack)) and not is_observed:
         word = protection_level(verdict)
-        text = ": ".join(filter(None, (power_text(verdict), verdict["reason"])))
+        text = power_text(verdict)
+        if verdict["reason"]:
+            text += f": {verdict['reason']}"
+        elif verdict["protection"] == "enforced" and budget["grade"] == "A":
+            text += " and metered"
     budget = (
         _with_predictions(view, budget) if is_observed else _with_table_figures(view, rack, budget)
     )

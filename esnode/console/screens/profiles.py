@@ -13,7 +13,7 @@ PROFILES = (
     ("Host", "CPU, memory, disks and network", _HOST),
     ("GPU core", "GPU load, memory, draw and errors", ("enable_gpu",)),
     ("Power & energy", "Node and CPU power meters", ("enable_power",)),
-    ("MCP efficiency", "CPU, memory and energy per workload", ("enable_work",)),
+    ("Workloads", "CPU, memory and energy per workload", ("enable_work",)),
     ("App", "Tokens of inference servers", ("enable_app",)),
     ("Rack thermals", "BMC sensors; needs Power & energy", ("enable_ipmi",)),
 )

@@ -34,6 +34,7 @@ from esnode.migration._transfer.job_wire import encode_owner
 from esnode.migration._transfer.machine_wire import decode_machine
 from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.migration._transfer.replicas import original_of
+from esnode.readings.older_agents import _allocated_gpu_count
 from esnode.runtime.timer import next_aligned_time
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner, Phase
@@ -121,6 +122,14 @@ def _why_skipped(peer: PeerNode) -> str:
     return ""
 
 
+def _describe_full_nodes(reasons: Mapping[str, str]) -> str:
+    """Sum up several nodes whose GPUs are all allocated; empty if any has another reason."""
+    counts = [_allocated_gpu_count(reason) for reason in reasons.values()]
+    if len(counts) < 2 or None in counts:
+        return ""
+    return f"all {sum(filter(None, counts))} GPUs of {len(counts)} nodes are allocated"
+
+
 def _brief_reason(node: str, reason: str) -> str:
     """Shorten a reason that follows its node's name, so that equal reasons are grouped."""
     subject = rf"{re.escape(node)} (is|cannot start the job:)|job starts are blocked on the node:"
@@ -200,6 +209,7 @@ class ClusterScheduler:
         if job.spec is not None and not is_selected(job.spec, own.id, own.name, own.rack):
             del reasons[own.name]
         reasons |= dict.fromkeys(search.silent, "no answer") | search_state.feasibility.unable
+        full = _describe_full_nodes(reasons)
         reasons = {name: _brief_reason(name, reason) for name, reason in reasons.items()}
         skipped = {
             peer.name: reason
@@ -213,7 +223,8 @@ class ClusterScheduler:
         is_restricted = job.spec is not None and (job.spec.nodes or job.spec.racks)
         rest = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
         more = f"{rest} more full or not queried" if rest else ""
-        details = "; ".join(filter(None, (by_reason(reasons), more))) or "the nodes are full"
+        known = full if full and not skipped else by_reason(reasons)
+        details = "; ".join(filter(None, (known, more))) or "the nodes are full"
         return f"no node can start the job now: {details}"
 
     def wake(self) -> None:

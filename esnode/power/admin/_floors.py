@@ -1,5 +1,6 @@
 """Explains a node's floor, and names the settings that change it."""
 
+import math
 from collections.abc import Sequence
 from math import ceil
 
@@ -31,6 +32,11 @@ def needed_floors(config: DomainConfig, machines: Sequence[InventoryNode]) -> tu
     )
 
 
+def _is_floor_off(needed_watts: int, slot_watts: int) -> bool:
+    """Whether a slot's floor is too low for its node, or wastes watts."""
+    return not needed_watts <= slot_watts <= _SPARE_RATIO * needed_watts + ROUND_WATTS
+
+
 def explain_floor(
     names: Sequence[str], parts: Document, slot: tuple[str, str, int] | None = None
 ) -> str:
@@ -53,7 +59,9 @@ def explain_floor(
         f"{subject} a floor of {watts_text(floor)}: {' + '.join(filter(None, terms))}. "
         "To change the reserve, set `power_rest_watts` on the node and restart its agent."
     )
-    if slot and not floor <= slot[2] <= _SPARE_RATIO * floor + ROUND_WATTS:
+    if slot is None and (rounded := ROUND_WATTS * math.ceil(floor / ROUND_WATTS)) != floor:
+        text += f" A new slot rounds that floor up to {watts_text(rounded)}."
+    if slot and _is_floor_off(floor, slot[2]):
         rack, name, slot_watts = slot
         verb = "raise" if slot_watts < floor else "lower"
         text += (

@@ -212,6 +212,8 @@ class NodeStatus(SnapshotStatus, total=False):
     conditions: list["ConditionDocument"]
     cluster: NodeCluster | None
     """Null outside a cluster."""
+    alert_receivers: list[TableRow] | None
+    """Of cluster alerts: each URL's `kind`, `is_sender` and `error`. Null if none is sent."""
     history: TableRow | None
     rca_events: list[TableRow] | None
     risk_assessments: list[TableRow] | None

@@ -179,11 +179,14 @@ def _unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
     return ""
 
 
+_ALLOCATED = "is allocated"
+
+
 def _taken(gpu: GpuCapacity) -> str:
     """Return why the GPU counts as reserved or in use."""
     if gpu.holders:
-        word = "reserved for" if gpu.is_set_aside else "allocated to"
-        return f"is {word} {gpu.holder_name or ', '.join(gpu.holders)}"
+        state = "is reserved for" if gpu.is_set_aside else f"{_ALLOCATED} to"
+        return f"{state} {gpu.holder_name or ', '.join(gpu.holders)}"
     if gpu.foreign:
         return f"is used by {gpu.foreign}"
     used, busy = gpu.memory_used_bytes, gpu.utilization_ratio
@@ -207,7 +210,11 @@ def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[str]) 
     for reason in reasons:
         counts[reason] = counts.get(reason, 0) + 1
     parts = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
-    if len(parts) > LINES_MAX:
+    if len(parts) > LINES_MAX and all(
+        reason.partition(" to ")[0] == _ALLOCATED for reason in counts
+    ):
+        parts = [f"{len(reasons)} are allocated to {len(counts)} jobs"]
+    elif len(parts) > LINES_MAX:
         parts[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
     requested = "1 GPU" if request.gpu_count == 1 else f"{request.gpu_count} GPUs"
     if request.gpu_count > len(reasons) + free_count:

@@ -73,6 +73,11 @@ def main():
                 f"AGENT_PID={site.agent.pid}",
             )
             signal.pause()
+        if re.search(options.only, "web view"):
+            print("web view, with its imports", vars(site.open_page()))
+            for _ in range(3):
+                print("web view", vars(site.open_page()))
+                show("cluster status")
         top = "site" if site.count > 256 else "row-n0"
         for command in (
             "cluster status",

@@ -401,6 +401,20 @@ class Site(contextlib.AbstractContextManager):
             text=text,
         )
 
+    def open_page(self, query=""):
+        """Fetch a page of the web view as a browser does, after its cached copy has expired."""
+        time.sleep(20)
+        began, before = unix_seconds(), self.usage()[0]
+        request = urllib.request.Request(f"{self.url}/?{query}", headers={"Accept": "text/html"})
+        with urllib.request.urlopen(request, timeout=300) as response:
+            size = len(response.read())
+        return SimpleNamespace(
+            kilobytes=round(size / 1000),
+            agent_cpu=round(self.usage()[0] - before, 2),
+            stall=self.stall(began)[0],
+            wall=round(unix_seconds() - began, 1),
+        )
+
     def __exit__(self, *_):
         for agent in self._agents:
             agent.kill()

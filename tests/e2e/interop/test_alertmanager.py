@@ -1,16 +1,23 @@
 """Policy alerts fire and resolve in a real Alertmanager."""
 
+import json
 import shutil
 import signal
 import subprocess
+import threading
+import time
+from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import httpx
 import psutil
 import pytest
 
+from esnode.daemon._alerts.sender import ROUND_SECONDS
 from tests.support.builders.profiles import BUSY, policy
-from tests.support.harness.agents import wait_until
+from tests.support.harness.agents import run_esnode, slowness, wait_until
 from tests.support.harness.policy_agents import apply, esnode, policy_agent
+from tests.support.harness.power_racks import PowerRack
 
 pytestmark = [pytest.mark.process, pytest.mark.peers]
 
@@ -52,3 +59,76 @@ def test_an_alert_fires_in_monitor_mode_and_resolves_after_a_crash(tmp_path, ale
     esnode(agent, "simulated", "load", 1, 0)
     with policy_agent(tmp_path, *flags):
         wait_until(lambda: not active(), seconds=60, why="the alert resolves")
+
+
+@pytest.fixture
+def webhook():
+    """Yield a URL, and the list of alerts that were posted to it."""
+    received = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["Content-Length"]))
+            received.extend(json.loads(body)["alerts"])
+            self.send_response(204)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}/hook", received
+        server.shutdown()
+
+
+@pytest.mark.slow
+def test_death_of_the_sender_is_announced_once_and_so_is_its_return(
+    tmp_path, alertmanager, webhook
+):
+    url, received = webhook
+    flags = (
+        f"--alertmanager-url={alertmanager}",
+        f"--alert-webhook-url={url}",
+        "--cluster-alerts=on",
+    )
+
+    def senders():
+        live = {name: agent for name, agent in rack.agents.items() if agent.process.poll() is None}
+        receivers = {name: agent.status()["alert_receivers"] for name, agent in live.items()}
+        return [name for name, rows in receivers.items() if any(row["is_sender"] for row in rows)]
+
+    def statuses(code):
+        return [one["status"] for one in received if one["labels"]["alertname"] == code]
+
+    def active():
+        alerts = httpx.get(f"{alertmanager}/api/v2/alerts", trust_env=False).json()
+        return [(one["labels"]["alertname"], one["labels"].get("node")) for one in alerts]
+
+    with ExitStack() as stack:
+        rack = PowerRack(tmp_path, stack, flags=flags)
+        rack.form()
+        wait_until(lambda: len(senders()) == 1, seconds=90, why="one node sends")
+        (sender,) = senders()
+        other = next(name for name in rack.names if name != sender)
+        run_esnode(
+            tmp_path, "simulated", "fault", "0", "lost", f"--path={rack.machine_path(other)}"
+        )
+        wait_until(lambda: received, seconds=120, why="the fault is announced")
+        code = received[0]["labels"]["alertname"]
+        time.sleep(2 * ROUND_SECONDS * slowness())  # an earlier death may repeat the alert
+
+        rack.agents[sender].end(signal.SIGKILL)
+        wait_until(lambda: statuses("node-failed"), seconds=180, why="the death is announced")
+        wait_until(
+            lambda: ("node-failed", sender) in active(), seconds=60, why="Alertmanager knows"
+        )
+        rack.start(sender)
+        wait_until(
+            lambda: len(statuses("node-failed")) > 1, seconds=180, why="the return is announced"
+        )
+        wait_until(
+            lambda: ("node-failed", sender) not in active(), seconds=60, why="it is resolved"
+        )
+
+        assert statuses("node-failed") == ["firing", "resolved"]
+        assert statuses(code) == ["firing"]
+        assert (code, other) in active()
+        assert "hunter2" not in str([agent.status() for agent in rack.agents.values()])

@@ -60,7 +60,7 @@ def test_browser_and_commands_follow_a_rack_through_a_cut_a_migration_and_a_fail
     ):
         browser.emulate(width=1280, height=600)
         browser.open(address)
-        assert browser.text("h1") == "Rack r01 is without a power budget"
+        assert browser.text("h1") == "Rack r01 has no power budget"
         keep_picture(browser, "no-budget")
 
         start_work(rack)
@@ -218,6 +218,10 @@ def compare_views(rack: PowerRack) -> None:
 
     # The duration grows, so these views need only have passed the first minute.
     assert "has left its GPU unused for" in rack.run("why", "notebook")
+    assert f"of {CUT} budget" in rack.run("why", "r01")
+    assert "gpu-02" in rack.run("why", "gpu-02")
+    advice = json.loads(rack.run("why", "train", "--json"))["advice"]
+    assert "budget" in advice, advice
     assert re.search(rf"unused \d+[sm] .* {user} .* notebook", rack.run("gpus", "--wide"))
     (labels, seconds), *_ = agent.samples("esnode_job_gpu_unused_seconds").items()
     assert 'job_name="notebook"' in labels

@@ -14,8 +14,16 @@ from esnode.control.audit.entries import entry_dry_run
 from esnode.control.guardrails.types import DryRun, Evidence, Mode, Proposal
 from esnode.control.status import describe_control
 from esnode.display.gpu_names import named_gpus
+from esnode.federation.status import describe_cluster
 from esnode.workloads._inventory.pace import Training
 from tests.support.builders.acting_cases import rules
+from tests.support.builders.cluster_known import known, member
+from tests.support.builders.power_documents import (
+    currency_document,
+    founded,
+    power_document,
+    slot_document,
+)
 from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
 
 JOB = "01jd0000000000000000000000"
@@ -233,10 +241,25 @@ def test_why_names_the_emergency_throttle_instead_of_the_budget(agent: Pretended
     assert "raise the budget" not in output
 
 
-def test_why_of_a_node_points_to_power_explain(agent: PretendedAgent) -> None:
-    list_job(agent, why="")
+def serve_rack(agent: PretendedAgent) -> None:
+    """Rack r01 of n1 and n2, in which an empty slot holds 1,310 W."""
+    empty = slot_document("u04", None, state="empty", floor_watts=1310, draw_watts=None)
+    headroom = dict.fromkeys(("usable_watts", "stranded_watts", "unreported_watts"), 0)
+    slots = [slot_document("u01", 1, node="n1"), empty]
+    domain = currency_document(founded(), slots=slots, headroom=headroom)
+    agent.answers["/v1/power"] = 200, power_document(founded(), node="n1", currencies=[domain])
+    agent.answers["/v1/cluster"] = 200, describe_cluster(known(member(2)))
 
-    assert "`esnode power explain n1`" in run("why", "n1").stderr
+
+def test_why_explains_a_node_and_a_rack(agent: PretendedAgent) -> None:
+    serve_rack(agent)
+
+    of_node, of_rack = run("why", "n1"), run("why", "r01")
+
+    assert (of_node.exit_code, of_rack.exit_code) == (0, 0)
+    assert "slot u01" in of_node.stdout
+    assert "n2 has no slot in rack r01" in run("why", "n2").stdout
+    assert of_rack.stdout.startswith("Rack r01: at least 800 W, no budget.")
 
 
 def test_small_slowdown_is_not_shown_as_zero(agent: PretendedAgent) -> None:
@@ -274,11 +297,17 @@ def test_why_gives_the_age_of_an_overdue_step(agent: PretendedAgent) -> None:
 
 
 @pytest.mark.parametrize("cause", [{}, {"throttle_watts": 90}, {"limit": "temporary limit 3f"}])
-def test_why_mentions_kept_watts_only_if_the_budget_caps_the_job(
+def test_why_names_the_largest_reserve_only_if_the_budget_caps_the_job(
     agent: PretendedAgent, cause: dict[str, object]
 ) -> None:
     cap = {"demand_watts": 2000, "cap_watts": 1500, "missing_watts": 500, **cause}
     audit = {"schema": "esnode.job_audit/1", "entries": [], "power_cap": cap}
     agent.answers[f"/v1/jobs/{JOB}/audit"] = (200, audit)
 
-    assert ('power_serving_reserve = "off"' in run("why", "counter").stdout) == (not cause)
+    serve_rack(agent)
+    list_job(agent, why="", node_name="n1")
+
+    printed = run("why", "counter").stdout
+
+    assert ("1,310 W of the budget are reserved for slots without a node" in printed) == (not cause)
+    assert "model server" not in printed

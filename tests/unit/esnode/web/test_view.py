@@ -169,7 +169,7 @@ async def test_overview_of_10000_nodes_is_small_and_asks_no_node(name_length):
     markup = await pages.html()
 
     assert len(markup.encode()) < 300_000
-    assert "All 1,250 racks are without a power budget" in markup
+    assert "All 1,250 racks have no power budget" in markup
     assert pages.requested == ["/status", "/v1/cluster?nodes=problems"]
 
 

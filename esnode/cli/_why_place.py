@@ -1,0 +1,108 @@
+"""What `esnode why` says about a node, a rack, and the budget that holds a node back."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple, cast
+
+import click
+
+from esnode.cli.power.explain import _explanation
+from esnode.client import (
+    AgentEndpoint,
+    AgentRefused,
+    AgentUnreachable,
+    _problems_path,
+    request_document,
+)
+from esnode.display._budget_advice import budget_advice
+from esnode.display._verdict import verdict_lines
+from esnode.display.alerts import alert_place, alert_text
+from esnode.inputs.names import fold_name
+from esnode.power.admin.errors import PowerCommandError
+from esnode.readings.schemas.cluster import ClusterStatus
+from esnode.sdk._alerts import list_alerts
+
+_ALERTS_MAX = 10
+_LIVE_STATES = ("alive", "degraded")
+
+
+class Place(NamedTuple):
+    """The explanation of a node or a rack."""
+
+    kind: str
+    name: str
+    sentences: list[str]
+
+
+def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Place | None:
+    """Explain the node or rack with this name; None if there is none."""
+    name = fold_name(text)
+    if (cluster := _read_cluster(endpoint, name)) is None:
+        return None
+    nodes: list[Mapping[str, Any]] = [node for node in cluster["nodes"] if node["name"] == name]
+    rack = next((row for row in cluster["racks"] if row["id"] == name), None)
+    if nodes:
+        kind, sentences = "node", _explain_node(ctx, endpoint, nodes)
+    elif rack is not None:
+        nodes = [node for node in cluster["nodes"] if node["rack"] == name]
+        kind, sentences = "rack", [f"See `esnode power status {name}`."]  # for an older agent
+        if "verdict" in rack:
+            first, *details = verdict_lines(rack["verdict"])
+            sentences = [
+                f"Rack {name}: {first}.",
+                *(f"{one[:1].upper()}{one[1:]}." for one in details),
+            ]
+    else:
+        return None
+    capped = (
+        node for node in nodes if node["state"] in _LIVE_STATES and "power_shortage" in _kinds(node)
+    )
+    if node := next(capped, None):
+        sentences += filter(None, [_advice(endpoint, node)])
+    problems = [
+        f"{alert['severity']}: {alert_place(alert)}: {alert_text(alert)} {alert['next_step'] or ''}"
+        for alert in list_alerts(cluster)
+        if alert["severity"] != "info" and alert["node" if kind == "node" else "rack"] == name
+    ]
+    return Place(kind, name, [*map(str.rstrip, problems[:_ALERTS_MAX]), *sentences])
+
+
+def _explain_node(
+    ctx: click.Context, endpoint: AgentEndpoint, namesakes: Sequence[Mapping[str, Any]]
+) -> list[str]:
+    """Return what `esnode power explain` says, or the state of a node that cannot be asked."""
+    name = namesakes[0]["name"]
+    if not any(node["state"] in _LIVE_STATES for node in namesakes):
+        return [f"The state of {name} is {namesakes[0]['state']}; see `esnode nodes {name}`."]
+    try:
+        return _explanation(ctx, endpoint, name)[1]
+    except PowerCommandError as error:  # the node is under no budget
+        return [f"{error}."]
+
+
+def advice_for_node(endpoint: AgentEndpoint, name: str) -> str:
+    """Return `budget_advice` for a node by name; empty if its power cannot be read."""
+    cluster = _read_cluster(endpoint, name)
+    nodes = cluster["nodes"] if cluster else ()
+    live = (node for node in nodes if node["name"] == name and node["state"] in _LIVE_STATES)
+    node = next(live, None)
+    return "" if node is None else _advice(endpoint, node)
+
+
+def _kinds(node: Mapping[str, Any]) -> set[str]:
+    return {condition["kind"] for condition in node.get("conditions") or ()}
+
+
+def _advice(endpoint: AgentEndpoint, node: Mapping[str, Any]) -> str:
+    path = "/v1/power" if node["is_asked"] else f"/v1/control/nodes/{node['id']}?path=/v1/power"
+    try:
+        return budget_advice(request_document(endpoint, path, schema="esnode.power/"))
+    except (AgentRefused, AgentUnreachable):
+        return ""
+
+
+def _read_cluster(endpoint: AgentEndpoint, name: str) -> ClusterStatus | None:
+    try:
+        document = request_document(endpoint, _problems_path(name), schema="esnode.cluster_status/")
+    except (AgentRefused, AgentUnreachable):  # the node is in no cluster
+        return None
+    return cast("ClusterStatus", document)

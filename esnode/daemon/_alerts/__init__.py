@@ -1,0 +1,1 @@
+"""Delivers cluster alerts to webhooks and Alertmanagers. Imported only if one receives them."""

@@ -1,0 +1,86 @@
+"""Connects the senders of all URLs to the agent."""
+
+from collections.abc import Callable, Iterable, Mapping
+
+import msgspec
+import trio
+
+from cluster.base.errors import PeerFault
+from cluster.identity.chains import NodeIdentity
+from cluster.rack.conditions import ConditionDocument
+from esnode.daemon._alerts.sender import RPC, AlertSender, SenderState
+from esnode.daemon._alerts.tracker import Observation, observe_cluster, observe_node
+from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.fanout import json_parts
+from esnode.federation.service import ClusterService, NotInCluster
+from esnode.federation.view import ClusterView
+from esnode.policy.alerts import Receiver
+from esnode.readings.schemas import TableRow
+from esnode.runtime.clock import unix_seconds
+from esnode.sdk._alerts import standalone_alerts
+
+
+class ClusterAlerts:
+    """The controller that delivers cluster alerts."""
+
+    def __init__(
+        self,
+        urls: Mapping[str, bool],
+        cluster: ClusterService,
+        peers: ClusterPeers,
+        conditions: Callable[[], list[ConditionDocument]],
+    ) -> None:
+        """`urls` says of each URL whether it is an Alertmanager."""
+        self._cluster = cluster
+        self._peers = peers
+        self._conditions = conditions
+        self._view = ClusterView(cluster)
+        self._senders = [
+            AlertSender(
+                url,
+                Receiver(url, is_alertmanager=is_alertmanager),
+                peers,
+                self._observe,
+                self._cluster_name,
+                cluster.incarnation_of,
+            )
+            for url, is_alertmanager in urls.items()
+        ]
+        cluster.rpc_handlers[RPC] = self._answer
+
+    async def run(self) -> None:
+        """Deliver until cancelled. A slow receiver delays no other."""
+        async with trio.open_nursery() as nursery:
+            for sender in self._senders:
+                nursery.start_soon(sender.run)
+
+    def status(self) -> list[TableRow]:
+        """Describe each URL, without the URL itself."""
+        return [
+            {
+                "kind": "alertmanager" if sender.receiver.is_alertmanager else "webhook",
+                "is_sender": sender.is_sender,
+                "error": (sender.receiver.error or None) if sender.is_sender else None,
+            }
+            for sender in self._senders
+        ]
+
+    async def _observe(self) -> Observation | None:
+        try:
+            return observe_cluster(await self._view.document(detailed=()))
+        except NotInCluster as error:
+            if error.code == "starting":
+                return None
+        name = self._peers.own_name()
+        return observe_node(name, standalone_alerts(name, self._conditions(), unix_seconds()))
+
+    def _cluster_name(self) -> str:
+        return self._cluster.host.keys.authority.name if self._cluster.host else ""
+
+    async def _answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        try:
+            request = msgspec.json.decode(body, type=SenderState)
+        except (msgspec.DecodeError, ValueError) as error:
+            raise PeerFault(f"invalid alert state: {error}") from None
+        replies = (sender.answer(peer.node_id, request) for sender in self._senders)
+        return json_parts(next(filter(None, replies), SenderState()))

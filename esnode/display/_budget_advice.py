@@ -1,0 +1,125 @@
+"""Says where a budget's undrawn watts are, and what would release them. For `esnode why`."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from cluster.rack.domain_ids import domain_argument
+from esnode.display.text import one_line
+from esnode.inputs.errors import shortened_list
+
+_NOTABLE_RATIO = 0.03
+"""Of the budget. Releasing less would not change a job's speed noticeably."""
+_SHORT_WATTS = 25
+"""A node that demands this much more than its cap is held back by it."""
+_Slot = Mapping[str, Any]
+
+
+class _Reserve(NamedTuple):
+    watts: int
+    text: str
+
+
+def budget_advice(power: Mapping[str, Any]) -> str:
+    """Name the largest reserve in the budget that holds a node back; empty if that is unknown.
+
+    `power` is the node's own power document, because only it says whether it is calibrated.
+    """
+    domains = power.get("currencies") or ()
+    if not domains:
+        return ""
+    domain = next((one for one in domains if one.get("is_binding")), domains[0])
+    if not domain.get("headroom"):  # under a temporary limit, or while the draw is unknown
+        return ""
+    is_calibrated = (power.get("cap") or {}).get("is_calibrated")
+    largest = max(_reserves(domain, power["node"], is_calibrated=is_calibrated))
+    if largest.watts > _NOTABLE_RATIO * domain["budget_watts"]:
+        return one_line(largest.text)
+    name = domain_argument(domain["currency"])
+    if domain["headroom"]["usable_watts"] > _NOTABLE_RATIO * domain["budget_watts"]:
+        return one_line(
+            f"The budget of {name} has watts to spare, which move to busy nodes in seconds."
+        )
+    return one_line(
+        f"The budget of {name} is in full use. `esnode power capacity {name} --budget WATTS` shows "
+        "what a larger one would gain."
+    )
+
+
+def _reserves(
+    domain: Mapping[str, Any], node: str, *, is_calibrated: bool | None
+) -> Iterator[_Reserve]:
+    name, slots = domain_argument(domain["currency"]), domain["slots"]
+    vacant = [slot for slot in slots if slot["state"] in ("empty", "off")]
+    watts = sum(slot["floor_watts"] for slot in vacant)
+    yield _Reserve(
+        watts,
+        f"{watts:,} W of the budget are reserved for slots without a node: "
+        f"{shortened_list([slot['slot'] for slot in vacant])}. Fill one with "
+        f"`esnode power join`, or release it with `esnode power slot remove {name} SLOT`.",
+    )
+    watts = domain["headroom"]["stranded_watts"] + domain["headroom"]["unreported_watts"]
+    absent = shortened_list(domain.get("absent_nodes") or ["some nodes"])
+    yield _Reserve(
+        watts,
+        f"{watts:,} W of the budget are reserved for unreachable nodes: {absent}. Start their "
+        "agents, or run `esnode cluster recover NODE --powered-off` for a node that is gone.",
+    )
+    reporting = [
+        slot
+        for slot in slots
+        if not slot["is_static"]
+        and None not in (slot["draw_watts"], slot["cap_watts"], slot["demand_watts"])
+    ]
+    short = [slot for slot in reporting if slot["demand_watts"] > slot["cap_watts"] + _SHORT_WATTS]
+    others = [slot for slot in reporting if slot not in short]
+    yield _reserve_of_busy_nodes(domain, short, node, is_calibrated=is_calibrated)
+    below_floor = [slot for slot in others if slot["draw_watts"] < slot["floor_watts"]]
+    watts = sum(slot["floor_watts"] - slot["draw_watts"] for slot in below_floor)
+    remedy = _CALIBRATE if is_calibrated is False else "A floor is never lent to other nodes."
+    yield _Reserve(
+        watts,
+        f"{watts:,} W of the budget are in the floors of nodes that draw less: "
+        f"{_names(below_floor)}. {remedy}",
+    )
+    keeping = [slot for slot in others if _kept_watts(slot) > _SHORT_WATTS]
+    watts = sum(map(_kept_watts, keeping))
+    yield _Reserve(
+        watts,
+        f"{_names(keeping)} asked for {watts:,} W more than is drawn there. A node keeps watts for "
+        "fans and CPUs, for a model server's bursts, and for a job that paused in the last five "
+        "minutes; `esnode power explain NODE` says which.",
+    )
+
+
+_CALIBRATE = (
+    "`esnode power calibrate` measures the reserve for fans and CPUs, and usually lowers it."
+)
+
+
+def _reserve_of_busy_nodes(
+    domain: Mapping[str, Any], short: Sequence[_Slot], node: str, *, is_calibrated: bool | None
+) -> _Reserve:
+    """A node that is held back, yet draws less than its cap, reserves the rest for other parts."""
+    watts = sum(max(0, slot["cap_watts"] - slot["draw_watts"]) for slot in short)
+    if domain.get("peak_watts"):  # the caps then exceed the budget by design
+        watts = min(watts, domain["headroom"]["busy_reserve_watts"])
+    remedy = f"The reserve of {node} is an uncalibrated default: {_CALIBRATE}"
+    if is_calibrated is not False:
+        option = "A higher peak" if domain.get("peak_watts") else "A peak"
+        remedy = (
+            f"{option} lets nodes with a power meter use them, if the breaker can carry it "
+            "(`esnode power budget set --peak`)."
+        )
+    return _Reserve(
+        watts,
+        f"{watts:,} W of the budget are reserved for the fans and CPUs of busy nodes. {remedy}",
+    )
+
+
+def _kept_watts(slot: _Slot) -> int:
+    asked = min(slot["demand_watts"], slot["cap_watts"])
+    return int(asked - max(slot["draw_watts"], slot["floor_watts"]))
+
+
+def _names(slots: Sequence[_Slot]) -> str:
+    return shortened_list([slot["node"] or slot["slot"] for slot in slots])

@@ -1,0 +1,111 @@
+"""Advice follows from the facts, and a wrong guess at a command leads to the right one."""
+
+import pytest
+from click.shell_completion import ShellComplete
+from click.testing import CliRunner
+
+from esnode.cli import cli
+from esnode.display._budget_advice import budget_advice
+from esnode.migration._placement.cluster_scheduler import _describe_full_nodes
+from esnode.workloads.scheduler.filters import _too_few
+from esnode.workloads.scheduler.request import ResourceRequest
+from tests.support.builders.power_documents import slot_document
+
+HEADROOM = dict.fromkeys(
+    ("usable_watts", "stranded_watts", "unreported_watts", "busy_reserve_watts"), 0
+)
+
+
+def busy(number, draw_watts):
+    return slot_document(
+        f"u0{number}",
+        number,
+        floor_watts=1310,
+        cap_watts=1800,
+        demand_watts=2400,
+        draw_watts=draw_watts,
+    )
+
+
+def advice(*slots, is_calibrated=True, **headroom):
+    domain = {"currency": "rack:r01", "budget_watts": 5000, "slots": slots, "absent_nodes": ["n4"]}
+    domain["headroom"] = HEADROOM | headroom
+    return budget_advice(
+        {"node": "n1", "cap": {"is_calibrated": is_calibrated}, "currencies": [domain]}
+    )
+
+
+def test_busy_rack_with_undrawn_watts_blames_the_reserve_and_no_model_server():
+    text = advice(busy(1, 1200), busy(2, 1200), is_calibrated=False)
+
+    assert text.startswith("1,200 W of the budget are reserved for the fans and CPUs")
+    assert "`esnode power calibrate`" in text
+    assert "server" not in text
+    assert "--peak" in advice(busy(1, 1200), busy(2, 1200))
+
+
+def test_largest_reserve_wins():
+    empty = slot_document("u04", None, state="empty", floor_watts=1310, draw_watts=None)
+    idle = slot_document(
+        "u03", 3, floor_watts=1310, cap_watts=1310, demand_watts=1310, draw_watts=700
+    )
+    serving = slot_document(
+        "u03", 3, floor_watts=700, cap_watts=1900, demand_watts=1900, draw_watts=900
+    )
+
+    assert advice(busy(1, 1200), empty).startswith("1,310 W of the budget are reserved for slots")
+    assert "unreachable nodes: n4" in advice(busy(1, 1200), stranded_watts=900)
+    assert advice(busy(1, 1700), idle).startswith("610 W of the budget are in the floors")
+    assert "gpu-03 asked for 1,000 W more" in advice(busy(1, 1700), serving)
+    assert "is in full use" in advice(busy(1, 1790), busy(2, 1790))
+
+
+def test_full_nodes_are_summed_up_unless_one_has_another_reason():
+    def refusal(*reasons):
+        return _too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons).line
+
+    full = {
+        "n1": refusal("is allocated to a", "is allocated to b"),
+        "n2": refusal(*(f"is allocated to job{at}" for at in range(8))),
+    }
+
+    assert full["n2"].endswith("8 are allocated to 8 jobs")
+    assert _describe_full_nodes(full) == "all 10 GPUs of 2 nodes are allocated"
+    assert not _describe_full_nodes(full | {"n3": refusal("is allocated to a", "is used by x")})
+
+
+@pytest.mark.parametrize(
+    ("guess", "right"),
+    [("members", "`esnode nodes`"), ("job run", "`esnode job submit`"), ("up", "`esnode agent`")],
+)
+def test_guess_names_the_right_command(guess, right):
+    assert f"use {right}" in CliRunner().invoke(cli, guess.split()).stderr
+
+
+@pytest.mark.parametrize("verb", ["get", "show"])
+def test_one_setting_is_shown_and_a_secret_stays_masked(verb):
+    environment = {"ESNODE_SCRAPE_INTERVAL": "2s", "ESNODE_ALERT_WEBHOOK_URL": "https://h/secret"}
+
+    def shown(key):
+        return CliRunner().invoke(cli, ["config", verb, key], env=environment)
+
+    assert shown("scrape_interval").stdout == "2s\n"
+    assert "secret" not in shown("alert_webhook_url").stdout
+    assert "did you mean scrape_interval?" in shown("scrape_intervall").stderr
+
+
+@pytest.mark.parametrize(
+    ("words", "start", "expected"),
+    [
+        ("why", "", ["n1", "r01", "train"]),
+        ("power budget set", "", ["r01"]),
+        ("config set", "scrape_i", ["scrape_interval"]),
+    ],
+)
+def test_completion_offers_what_the_command_takes(monkeypatch, words, start, expected):
+    rows = {"jobs": [{"name": "train"}], "nodes": [{"name": "n1"}], "racks": [{"id": "r01"}]}
+    monkeypatch.setattr("esnode.cli.shared.completion._ask", lambda ctx, kind: rows[kind])
+
+    items = ShellComplete(cli, {}, "esnode", "_X").get_completions(words.split(), start)
+
+    assert [item.value for item in items] == expected
