@@ -25,7 +25,7 @@ class LimitControl(StrEnum):
     NONE = "none"
     """The GPU has no limit that software can see."""
     UNKNOWN = "unknown"
-    """The range cannot be read at present."""
+    """The limit or its range cannot be read at present."""
 
 
 class GpuCapabilities(NamedTuple):
@@ -41,7 +41,12 @@ class GpuCapabilities(NamedTuple):
 
 
 def limit_control(
-    low_watts: float | None, high_watts: float | None, why: Absence | None, *, is_read_only: bool
+    low_watts: float | None,
+    high_watts: float | None,
+    why: Absence | None,
+    absent: Iterable[Absence],
+    *,
+    is_read_only: bool,
 ) -> LimitControl:
     """Classify a range of limits. `why` is the driver's reason if the range is missing."""
     if low_watts is None or high_watts is None:
@@ -51,6 +56,8 @@ def limit_control(
         return LimitControl.NONE
     if is_read_only:
         return LimitControl.FIRMWARE
+    if any(one.is_passing and one.what == "power_limit_enforced_watts" for one in absent):
+        return LimitControl.UNKNOWN
     return LimitControl.FIXED if low_watts == high_watts else LimitControl.SETTABLE
 
 

@@ -249,7 +249,9 @@ class GpuReading:
     def capabilities(self) -> GpuCapabilities:
         """What the GPU can do."""
         low, high = self.power_limit_min_watts, self.power_limit_max_watts
-        limit = limit_control(low, high, self.why_no_limit, is_read_only=self.is_limit_read_only)
+        limit = limit_control(
+            low, high, self.why_no_limit, self.absent, is_read_only=self.is_limit_read_only
+        )
         return GpuCapabilities(
             limit=limit,
             lowest_limit_watts=high if limit is LimitControl.FIRMWARE else low,

@@ -50,6 +50,7 @@ def describe_gpu(state: GpuState, inventory: GpuInventory | None) -> GpuStatus:
     }
     if reading is None:
         return document
+    capabilities = reading.capabilities
     document |= {
         "name": reading.identity.name,
         "vendor": reading.identity.vendor,
@@ -71,6 +72,11 @@ def describe_gpu(state: GpuState, inventory: GpuInventory | None) -> GpuStatus:
             "max_watts": reading.power_limit_max_watts,
             "requested_watts": reading.power_limit_requested_watts,
             "enforced_watts": reading.power_limit_enforced_watts,
+        },
+        "capabilities": {
+            "power_limit": capabilities.limit.value,
+            "has_draw": capabilities.has_draw,
+            "has_memory_owners": capabilities.has_memory_owners,
         },
         "energy_joules_total": state.energy_joules_total,
         "energy_source": state.energy_source,

@@ -21,6 +21,7 @@ DEADLINE_SECONDS = 60.0
 FILE_BYTES_MAX = 64 << 10
 LOG_BYTES_MAX = 16 << 20
 LOG_LINES_MAX = 2000
+_CARD_FILES = ("*", "ras/*", "power/*", "tile*/*", "hwmon/*/*")
 SYSFS_FILES = {
     "hwmon": (
         r"name|(power|energy|temp|fan|in|curr)\d+_(?!serial).*",
@@ -28,13 +29,22 @@ SYSFS_FILES = {
     ),
     "powercap": (r"name|enabled|.*energy.*|constraint_.*", ("class/powercap/*/*",)),
     "drm": (
-        r"vendor|device|gpu_metrics|.*_busy_percent|mem_info_.*|.*_partition|.*_err_count",
-        ("class/drm/card*/device/*", "class/drm/card*/device/ras/*"),
+        r"vendor|device|uevent|product_name|gpu_metrics|.*_busy_percent|mem_info_.*|.*_partition"
+        r"|.*_err_count|runtime_status|enabled|physical_vram_size_bytes|name"
+        r"|(power|energy|temp)\d.*",
+        (
+            "class/drm/card*/card*/enabled",
+            *(f"class/drm/card*/device/{files}" for files in _CARD_FILES),
+        ),
     ),
     "dmi": (r"sys_vendor|product_name|bios_version", ("class/dmi/id/*",)),
 }
 """For each group, the allowed file names and where to look for them."""
-NVIDIA_SMI = ("nvidia-smi", "-q", "-d", "POWER,TEMPERATURE,CLOCK,PERFORMANCE,MEMORY,ECC")
+NVIDIA_SMI = ("nvidia-smi", "-q")
+_PRIVATE_LINE = re.compile(
+    r"^ +(Name|Process ID|[^:\n]*(Serial|PDI|GUID|Licens)[^:\n]*?) *:.*\n", re.MULTILINE
+)
+"""Of each process, only the type and the GPU memory remain."""
 _HARDWARE_LINE = re.compile(
     r"NVRM|nvidia[-_](nvswitch|nvlink)|amdgpu|\b(i915|xe|pcieport|mlx5_core) [0-9a-f]{4}:"
     r"|habanalabs|\bmce:|Hardware Error|EDAC|AER:|GHES|SError|nvme nvme|md/raid|power_meter"
@@ -50,7 +60,7 @@ def read_raw_sources(config: Config) -> dict[str, object]:
     sources["raw/mdstat.txt"] = partial(_read_file, Path(config.procfs_path, "mdstat"))
     sources["raw/kernel.txt"] = partial(_read_kernel_log, config.kernel_log_path)
     if config.enable_gpu and config.hardware == "auto":
-        sources["raw/nvidia-smi.txt"] = partial(_run, NVIDIA_SMI)
+        sources["raw/nvidia-smi.txt"] = lambda: _PRIVATE_LINE.sub("", _run(NVIDIA_SMI))
     if config.enable_ipmi:
         sources["raw/ipmitool.txt"] = partial(_read_bmc, ProcessRunner())
     return {

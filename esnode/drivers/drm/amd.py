@@ -245,7 +245,9 @@ class Amd:
         quiet = SysfsFieldReader(self._read)
         clocks = labelled(folder, "freq", self._read)
         fan = quiet.count("", f"{folder}/pwm1")
-        is_instant = not isinstance(self._read(f"{folder}/power1_input"), Unreadable)
+        instant = self._read(f"{folder}/power1_input")
+        # A sensor that fails for the moment is still the card's sensor.
+        is_instant = not isinstance(instant, Unreadable) or instant.is_passing
         draw = f"{folder}/power1_{'input' if is_instant else 'average'}"
         watts = fields.watts("power_instant_watts", draw, is_draw=True)
         return replace(

@@ -31,6 +31,15 @@ class _ProcessV2(ctypes.Structure):
     )
 
 
+class _FabricV1(ctypes.Structure):
+    _fields_ = (
+        ("cluster_uuid", ctypes.c_ubyte * 16),
+        ("status", ctypes.c_uint),
+        ("clique", ctypes.c_uint),
+        ("state", ctypes.c_ubyte),
+    )
+
+
 ListProcesses = Callable[[pynvml.c_nvmlDevice_t], list[ProcessEntry]]
 
 
@@ -68,6 +77,16 @@ def older_driver_model(handle: pynvml.c_nvmlDevice_t) -> list[int]:
     function = pynvml._nvmlGetFunctionPointer("nvmlDeviceGetDriverModel")
     pynvml._nvmlCheckReturn(function(handle, ctypes.byref(present), ctypes.byref(pending)))
     return [present.value, pending.value]
+
+
+def older_fabric_info(handle: pynvml.c_nvmlDevice_t) -> pynvml.c_nvmlGpuFabricInfo_v2_t:
+    """Return the fabric's state before driver 550, which knows nothing of its health."""
+    older, info = _FabricV1(), pynvml.c_nvmlGpuFabricInfo_v2_t()
+    function = pynvml._nvmlGetFunctionPointer("nvmlDeviceGetGpuFabricInfo")
+    pynvml._nvmlCheckReturn(function(handle, ctypes.byref(older)))
+    info.clusterUuid, info.cliqueId = older.cluster_uuid, older.clique
+    info.state, info.status = older.state, older.status
+    return info
 
 
 def wait_for_event(

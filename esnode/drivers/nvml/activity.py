@@ -4,6 +4,7 @@ Converts NVML's percent, milliwatts, millijoules and megahertz to base units.
 """
 
 from collections.abc import Callable, Mapping
+from typing import TypeVar
 
 import pynvml
 
@@ -21,6 +22,10 @@ from esnode.readings.gpu import THROTTLE_REASONS, GpuIdentity
 _RECOVERY_ACTION = (230, 0)
 """NVML_FI_DEV_GET_GPU_RECOVERY_ACTION, which older bindings lack."""
 _NANO = 1_000_000_000
+_CELSIUS_MAX = 150
+"""Far above any shutdown temperature. A sensor that is not powered can read 255 or 511."""
+
+_Number = TypeVar("_Number", int, float)
 
 _POWER_FIELDS = ("power_average_watts", "power_instant_watts")
 _DRAW_FIELDS: dict[str, FieldId] = {
@@ -157,7 +162,7 @@ def read_draw(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read power draw and memory temperature, in one call if supported."""
     values = fields.take_field_values(_DRAW_FIELDS)
     what = "memory_temperature_celsius"
-    memory_celsius = fields.without_zero(what, values.get(what))
+    memory_celsius = _plausible_celsius(what, values.get(what), fields)
     draw = {name: from_milli(fields.without_zero(name, values.get(name))) for name in _POWER_FIELDS}
     # nvmlDeviceGetPowerUsage is averaged or instantaneous, depending on the model.
     older = _POWER_FIELDS[0] if is_power_usage_averaged(identity) else _POWER_FIELDS[1]
@@ -282,7 +287,17 @@ def name_throttle_reasons(bits: int) -> tuple[str, ...]:
 
 
 def _take_core_temperature(fields: NvmlFieldReader) -> int | None:
-    return fields.without_zero("temperature_celsius", _take_reported_temperature(fields))
+    what = "temperature_celsius"
+    return _plausible_celsius(what, _take_reported_temperature(fields), fields)
+
+
+def _plausible_celsius(
+    what: str, celsius: _Number | None, fields: NvmlFieldReader
+) -> _Number | None:
+    if celsius is None or celsius <= _CELSIUS_MAX:
+        return fields.without_zero(what, celsius)
+    fields.mark_absent(what, f"NVML reports {celsius:g} degrees Celsius, which is impossible")
+    return None
 
 
 def _take_reported_temperature(fields: NvmlFieldReader) -> int | None:

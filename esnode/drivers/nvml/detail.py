@@ -3,11 +3,13 @@
 from collections.abc import Mapping
 from ctypes import byref
 from dataclasses import field
+from functools import wraps
 from uuid import UUID
 
 import pynvml
 
 from cluster.base.structs import dataclass
+from esnode.drivers.nvml._older_functions import older_fabric_info
 from esnode.drivers.nvml.faults import name_code
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, UnsupportedFields
 from esnode.drivers.nvml.gpm import Sampler, activity_of
@@ -145,10 +147,8 @@ def _read_pcie_traffic(
 
 
 def _read_fabric(fields: NvmlFieldReader) -> GpuFabric | None:
-    info = pynvml.c_nvmlGpuFabricInfo_v2_t()
-    # Pass a pointer: the binding forwards it unchanged, and a struct would crash the process.
-    function = pynvml.nvmlDeviceGetGpuFabricInfoV
-    if fields.take("fabric", function, fields.handle, byref(info)) is None:
+    info = fields.take_newest("fabric", (_fabric_info, older_fabric_info), fields.handle)
+    if info is None:
         return None
     state = _FABRIC_STATES.get(info.state)
     if state is None:
@@ -167,6 +167,14 @@ def _read_fabric(fields: NvmlFieldReader) -> GpuFabric | None:
         if mask
         else None,
     )
+
+
+@wraps(pynvml.nvmlDeviceGetGpuFabricInfoV, assigned=("__name__",))  # errors name the function
+def _fabric_info(handle: pynvml.c_nvmlDevice_t) -> pynvml.c_nvmlGpuFabricInfo_v2_t:
+    info = pynvml.c_nvmlGpuFabricInfo_v2_t()
+    # Pass a pointer: the binding forwards it unchanged, and a struct would crash the process.
+    pynvml.nvmlDeviceGetGpuFabricInfoV(handle, byref(info))
+    return info
 
 
 def _name_cluster(uuid: bytes) -> str:

@@ -24,6 +24,7 @@ from cluster.base.structs import dataclass, replace
 from esnode.drivers._call_stats import NVML_CALLS
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
 from esnode.drivers.calls import DeviceCalls
+from esnode.drivers.nvml._suspended import SUSPENDED, SuspendedGpus, suspended_reading
 from esnode.drivers.nvml.errors import DeviceGone
 from esnode.drivers.pci import device_folder, read_errors, read_link
 from esnode.readings.events import GpuEvent
@@ -90,6 +91,7 @@ class NvmlDriver:
         self._clock = clock
         self._procfs_path = procfs_path
         self._sysfs_path = sysfs_path
+        self._suspended = SuspendedGpus(sysfs_path)
         self._discovery = threading.Lock()
         self._detail_turn = threading.Lock()
         self._openings = DeviceCalls(OPEN_SECONDS)
@@ -129,7 +131,10 @@ class NvmlDriver:
             DriverUnavailable: NVML is not open.
         """
         with self._calling(gpu.uuid) as session:
-            reading = session.read(gpu, self._read_process_name, self._reuse_seconds())
+            read = partial(session.read, gpu, self._read_process_name, self._reuse_seconds())
+            reading = self._suspended.ask(gpu, "reading", read, suspended_reading)
+        if reading.is_suspended:
+            return reading  # the link's files would wake it too
         if self._is_wsl:
             reading = replace(reading, are_memory_owners_hidden=True)
         return self._with_link(reading)
@@ -141,6 +146,8 @@ class NvmlDriver:
             DeviceFault: the device or its handle is invalid.
             DriverUnavailable: NVML is not open.
         """
+        if self._suspended.is_suspended(gpu):
+            return GpuDetail(uuid=gpu.uuid, absent=(SUSPENDED,))
         with self._detail_slot(), self._calling(gpu.uuid) as session:
             detail = session.read_detail(gpu, has_instances=has_instances)
         if gpu.pci_bus_id is None:
@@ -159,7 +166,8 @@ class NvmlDriver:
             DriverUnavailable: NVML is not open.
         """
         with self._calling(gpu.uuid) as session:
-            return session.read_power_limit(gpu)
+            read = partial(session.read_power_limit, gpu)
+            return self._suspended.ask(gpu, "limit", read, _without_load)
 
     def read_limits_only(self, gpu: GpuIdentity) -> EnforcedLimit:
         """Read a device's power limits, without its load where that saves calls."""
@@ -169,7 +177,8 @@ class NvmlDriver:
     def read_range_only(self, gpu: GpuIdentity) -> GpuReading:
         """Read a device's limit range, without other metrics where that saves calls."""
         with self._calling(gpu.uuid) as session:
-            return session.read_range_only(gpu)
+            read = partial(session.read_range_only, gpu)
+            return self._suspended.ask(gpu, "range", read, lambda last: last)
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
         """Request a power limit.
@@ -178,6 +187,7 @@ class NvmlDriver:
             PowerLimitRefused: the device kept its old limit.
             DeviceFault: the limit is now unknown.
         """
+        self._suspended.forget()
         try:
             with self._calling(gpu.uuid) as session:
                 session.set_power_limit(gpu, watts)
@@ -226,9 +236,14 @@ class NvmlDriver:
         return NVML_CALLS.is_congested and self._reuse_seconds() > 0
 
     def _reusable_inventory(self) -> GpuInventory | None:
-        """Return a recent inventory, if the driver is congested and no GPU is lost."""
+        """Return the last inventory, if a discovery would wake every GPU or congest the driver."""
         lease = self._lease
-        if lease is None or self._has_lost or not self._is_congested():
+        if lease is None or self._has_lost:
+            return None
+        gpus = lease.inventory.gpus if lease.inventory else ()
+        if gpus and all(map(self._suspended.is_suspended, gpus)):
+            return lease.inventory
+        if not self._is_congested():
             return None
         is_recent = self._clock() - lease.discovered_seconds < _INVENTORY_SECONDS
         return lease.inventory if is_recent else None
@@ -269,6 +284,7 @@ class NvmlDriver:
             raise DriverUnavailable(
                 f"NVIDIA's Python binding cannot be imported ({error}): install nvidia-ml-py"
             ) from error
+        self._suspended.forget()
         lease = _Lease(session=open_session(self._read_module_version))
         with self._gate:
             self._lease = lease
@@ -390,3 +406,9 @@ class NvmlDriver:
             return None
         version = re.search(r"\b\d+\.\d+(?:\.\d+)?\b", text)
         return None if version is None else version.group()
+
+
+def _without_load(limit: EnforcedLimit) -> EnforcedLimit:
+    return replace(
+        limit, draw_watts=None, mean_draw_watts=None, is_held_back=False, clock_megahertz=None
+    )

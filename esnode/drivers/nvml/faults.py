@@ -30,6 +30,8 @@ LOST_CODES = frozenset(
 )
 """One device has fallen off the bus, or needs a reset: its handle is invalid."""
 
+_OLDEST_DRIVER_BRANCH = 410
+
 _ADVICE = {
     pynvml.NVML_ERROR_LIBRARY_NOT_FOUND: (
         "libnvidia-ml.so.1 not found: no NVIDIA driver on this machine, or its library is not "
@@ -47,6 +49,10 @@ _ADVICE = {
     pynvml.NVML_ERROR_LIB_RM_VERSION_MISMATCH: (
         "driver mismatch: the NVIDIA library and the loaded kernel module have different "
         "versions, usually after an upgrade: reload the module or reboot, and restart containers"
+    ),
+    pynvml.NVML_ERROR_FUNCTION_NOT_FOUND: (
+        f"the NVIDIA driver is older than the oldest supported one, {_OLDEST_DRIVER_BRANCH}: "
+        "upgrade the driver"
     ),
     pynvml.NVML_ERROR_NO_PERMISSION: (
         "no permission to open the NVIDIA devices: the agent's user needs read and write access "

@@ -47,6 +47,16 @@ def gpus_without_limit(snapshot: Snapshot) -> dict[str, bool]:
     }
 
 
+def _gpus_with_unknown_limit(snapshot: Snapshot) -> list[str]:
+    """Return the GPUs that are down, or whose limit cannot be read at present."""
+    return [
+        state.uuid
+        for state in snapshot.gpus
+        if state.is_up is False
+        or (state.reading and state.reading.capabilities.limit is LimitControl.UNKNOWN)
+    ]
+
+
 def gpus_without_persistence(snapshot: Snapshot) -> frozenset[str]:
     """Return GPUs without persistence mode, which lose their limit when last closed."""
     return frozenset(

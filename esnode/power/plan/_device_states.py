@@ -58,6 +58,7 @@ class DeviceStates:
         self._raises = RejectedRaises()
         self._gpus: Mapping[str, bool] = {}
         self._lost: Mapping[str, str] = {}
+        self._unknown_limits: Iterable[str] = ()
         self.unlisted: tuple[str, ...] = ()
         """One message per accelerator that this node has, but no driver lists."""
         self._claims: dict[tuple[ClaimSource, str], LimitClaim] = {}
@@ -117,11 +118,23 @@ class DeviceStates:
         """Record all GPUs, each mapped to whether it reports that limits are unsupported."""
         self._gpus = gpus
 
+    def saw_unknown_limits(self, gpus: Iterable[str]) -> None:
+        """Record the GPUs whose limit telemetry cannot read."""
+        self._unknown_limits = tuple(gpus)
+
     @property
     def unbounded(self) -> tuple[str, ...]:
         """One message per GPU with unbounded draw. Any such GPU leaves the node unbounded."""
         lost = (f"{gpu}: not responding ({reason})" for gpu, reason in self._lost.items())
-        return (*lost, *self.unlisted, *self._uncapped_load.uncounted(self._gpus, self._ranges))
+        uncounted = self._uncapped_load.uncounted(self._gpus, self._ranges)
+        # This tells a preview that the gate would stay closed. Under a cap, such a GPU keeps the
+        # limit that it has accepted, so the others need not fall to their lowest.
+        unreadable = (
+            f"{gpu}: its power limit cannot be read"
+            for gpu in (self._unknown_limits if self.cap_watts is None else ())
+            if gpu in self._ranges and self.upper_bound_watts(gpu) is None
+        )
+        return (*lost, *self.unlisted, *uncounted, *unreadable)
 
     @property
     def is_rest_configured(self) -> bool:

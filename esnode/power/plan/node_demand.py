@@ -10,7 +10,12 @@ from typing import Protocol
 
 from cluster.rack.rows import GAIN_RATIO_MIN, PowerDemand
 from esnode.power.measure.demand._gpu_uses import gpu_uses, model_digest
-from esnode.power.measure.snapshot_loads import NodeDraw, device_loads, gpus_without_limit
+from esnode.power.measure.snapshot_loads import (
+    NodeDraw,
+    _gpus_with_unknown_limit,
+    device_loads,
+    gpus_without_limit,
+)
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.draw_feedback import NodeDrawTracker
 from esnode.power.plan.split import NodePart, maximum_watts
@@ -60,6 +65,7 @@ class NodeDemandEstimator:
         `is_settled` means that the cap has been enforced for the settle time.
         """
         devices.saw_gpus(gpus_without_limit(snapshot))
+        devices.saw_unknown_limits(_gpus_with_unknown_limit(snapshot))
         _, gang = self.power_class()
         if (gangs := self.gpu_gangs()) is None:
             gangs = {gpu.uuid: gang for gpu in snapshot.gpus if gang}

@@ -76,13 +76,14 @@ static double seconds_now(void)
     return (double)time.tv_sec + (double)time.tv_nsec / 1e9;
 }
 
-EXPORT int nvmlEventSetWait_v2(Handle event_set, EventData *event, unsigned milliseconds)
+static int wait_for_event(const char *function, Handle event_set, EventData *event,
+                          unsigned milliseconds)
 {
     struct event_set *set = event_set;
     double deadline = seconds_now() + milliseconds / 1e3;
     unsigned gpu = 0;
     for (;;) {
-        int code = enter_library(__func__);
+        int code = enter_library(function);
         if (code)
             return code;
         while (next_event(set->seen + 1, &gpu, event)) {
@@ -98,6 +99,16 @@ EXPORT int nvmlEventSetWait_v2(Handle event_set, EventData *event, unsigned mill
          * its caller's cost. */
         wait_for_change(set->watch, deadline - seconds_now());
     }
+}
+
+EXPORT int nvmlEventSetWait_v2(Handle event_set, EventData *event, unsigned milliseconds)
+{
+    return wait_for_event(__func__, event_set, event, milliseconds);
+}
+
+EXPORT int nvmlEventSetWait(Handle event_set, EventData *event, unsigned milliseconds)
+{
+    return wait_for_event(__func__, event_set, event, milliseconds);
 }
 
 EXPORT int nvmlEventSetFree(Handle event_set)

@@ -59,12 +59,12 @@ EXPORT int nvmlDeviceGetTopologyNearestGpus(Handle handle, unsigned level, unsig
 
 /* `fabric_state`, `fabric_status`, `fabric_clique`, `fabric_health`, `fabric_summary`, and
  * `fabric_cluster` as 32 hexadecimal digits. */
-EXPORT int nvmlDeviceGetGpuFabricInfoV(Handle handle, FabricInfo *info)
+static int fill_fabric(const char *function, Handle handle, FabricInfo *info)
 {
     struct device device;
     unsigned long long state, number = 0;
     char text[TEXT_SIZE];
-    int code = enter(__func__, handle, &device);
+    int code = enter(function, handle, &device);
     if (code || !device_number(device, &state, "fabric_state"))
         return code ? code : NOT_SUPPORTED;
     unsigned version = info->version >> 24;
@@ -88,4 +88,19 @@ EXPORT int nvmlDeviceGetGpuFabricInfoV(Handle handle, FabricInfo *info)
         for (int byte = 0; byte < 16; byte++)
             sscanf(text + 2 * byte, "%2hhx", &info->cluster_uuid[byte]);
     return SUCCESS;
+}
+
+EXPORT int nvmlDeviceGetGpuFabricInfoV(Handle handle, FabricInfo *info)
+{
+    return fill_fabric(__func__, handle, info);
+}
+
+/* The first version has no version field, and ends with the state. */
+EXPORT int nvmlDeviceGetGpuFabricInfo(Handle handle, unsigned char info[28])
+{
+    FabricInfo whole = {.version = 2u << 24};
+    int code = fill_fabric(__func__, handle, &whole);
+    if (!code)
+        memcpy(info, (unsigned char *)&whole + sizeof whole.version, 28);
+    return code;
 }

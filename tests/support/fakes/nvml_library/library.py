@@ -5,6 +5,7 @@ A name is one value of NVML (`gpu.0.power_usage`), or says how a call goes: `cod
 number and not its index. What is set holds from the next call on, in every process.
 """
 
+import _ctypes
 import ctypes
 import functools
 import os
@@ -12,7 +13,7 @@ import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -78,6 +79,13 @@ def compile_library(name: str = FILE_NAME) -> bytes:
         return path.read_bytes()
 
 
+def _without_functions(library: bytes, names: Collection[str]) -> bytes:
+    """Rename the symbols, so that the loader does not find them."""
+    for name in names:
+        library = library.replace(f"{name}\0".encode(), f"x{name[1:]}\0".encode())
+    return library
+
+
 def uuid_of(gpu: int) -> str:
     return f"GPU-{gpu:x}f3c2b1a-0d4e-4c6b-9a7f-1e2d3c4b5a60"
 
@@ -89,6 +97,7 @@ class NvmlLibrary:
         self._path = folder / "nvml-state.txt"
         self._library_folder = folder / "nvml-library"
         self._library_folder.mkdir()
+        self._missing: Collection[str] = ()
         self.install("590.48.01")
         self._event_count = self._parsed_bytes = 0
         self._limits_watts = [700] * gpu_count
@@ -122,15 +131,23 @@ class NvmlLibrary:
         }
 
     @contextmanager
-    def loaded_here(self) -> Iterator[None]:
-        """Let this process use it as well, through NVIDIA's binding."""
+    def loaded_here(self, *, unloads: bool = False) -> Iterator[None]:
+        """Let this process use it as well, through NVIDIA's binding.
+
+        With `unloads`, the library is unloaded afterwards, so no call may still be running.
+        """
         os.environ["NVML_LIBRARY_STATE"] = str(self._path)
         path = self._library_folder / OWN_NAME
-        path.write_bytes(compile_library(OWN_NAME))
+        path.write_bytes(_without_functions(compile_library(OWN_NAME), self._missing))
+        loaded = ctypes.CDLL(str(path))
         try:
-            with install(ctypes.CDLL(str(path))):
+            with install(loaded):
                 yield
         finally:
+            if unloads:
+                os.environ["NVML_LIBRARY_UNLOADS"] = "1"
+                _ctypes.dlclose(loaded._handle)
+                del os.environ["NVML_LIBRARY_UNLOADS"]
             del os.environ["NVML_LIBRARY_STATE"]
 
     def change(self, values: Mapping[str, Value], *, gpu: int | None = None) -> None:
@@ -198,9 +215,15 @@ class NvmlLibrary:
     def install(self, version: str) -> None:
         """Replace the library's file by one of another version, as a package does."""
         fresh = self._library_folder / "fresh"
-        fresh.write_bytes(compile_library())
+        fresh.write_bytes(_without_functions(compile_library(), self._missing))
         (self._library_folder / "version").write_text(version)
         fresh.replace(self._library_folder / FILE_NAME)
+
+    def start_blank(self, version: str, missing: Collection[str]) -> None:
+        """Become a driver of a version that lacks these functions, and has no GPU yet."""
+        self._missing = missing
+        self._path.write_text(f"driver_version = {version}\n")
+        self.install(version)
 
     def load_module(self, version: str) -> None:
         """Load the kernel module of a version."""

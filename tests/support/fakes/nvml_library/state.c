@@ -69,6 +69,18 @@ static void refresh(void)
     free(fresh);
 }
 
+#ifndef _WIN32
+/* One process may load a thousand machines, one after another. */
+__attribute__((destructor)) static void forget(void)
+{
+    if (!getenv("NVML_LIBRARY_UNLOADS"))
+        return; /* at exit, other threads may still be in a call */
+    for (unsigned slot = 0; slot < SLOTS; slot++)
+        free(lines[slot]);
+    close(file);
+}
+#endif
+
 void state_refresh(void)
 {
     pthread_mutex_lock(&lock);

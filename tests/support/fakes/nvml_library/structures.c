@@ -222,6 +222,23 @@ static int list_processes(const char *function, Handle handle, const char *kind,
 PROCESSES(nvmlDeviceGetComputeRunningProcesses_v3, "compute_process")
 PROCESSES(nvmlDeviceGetGraphicsRunningProcesses_v3, "graphics_process")
 PROCESSES(nvmlDeviceGetMPSComputeRunningProcesses_v3, "mps_process")
+PROCESSES(nvmlDeviceGetComputeRunningProcesses_v2, "compute_process")
+PROCESSES(nvmlDeviceGetGraphicsRunningProcesses_v2, "graphics_process")
+
+/* The first version's entries end before the instances. */
+#define FIRST_PROCESSES(function, kind)                                                            \
+    EXPORT int function(Handle handle, unsigned *count, unsigned long long (*processes)[2])        \
+    {                                                                                              \
+        ProcessInfo *whole = processes ? calloc(*count + 1, sizeof *whole) : NULL;                 \
+        int code = list_processes(__func__, handle, kind, count, whole);                           \
+        for (unsigned place = 0; !code && place < *count; place++)                                 \
+            memcpy(processes[place], &whole[place], sizeof *processes);                            \
+        free(whole);                                                                               \
+        return code;                                                                               \
+    }
+
+FIRST_PROCESSES(nvmlDeviceGetComputeRunningProcesses, "compute_process")
+FIRST_PROCESSES(nvmlDeviceGetGraphicsRunningProcesses, "graphics_process")
 
 /* `process_sample.0`: `PID TIMESTAMP SM MEMORY ENCODER DECODER`. */
 EXPORT int nvmlDeviceGetProcessUtilization(Handle handle, ProcessSample *samples, unsigned *count,

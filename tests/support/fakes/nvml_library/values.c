@@ -156,12 +156,13 @@ EXPORT int nvmlDeviceGetMemoryErrorCounter(Handle handle, unsigned error, unsign
 EXPORT int nvmlDeviceSetPowerManagementLimit(Handle handle, unsigned milliwatts)
 {
     struct device device;
-    unsigned long long minimum, maximum;
+    unsigned long long minimum, maximum, requested;
     int code = enter(__func__, handle, &device);
     if (code)
         return code;
     if (!device_number(device, &minimum, "power_limit_min") ||
-        !device_number(device, &maximum, "power_limit_max"))
+        !device_number(device, &maximum, "power_limit_max") ||
+        !device_number(device, &requested, "power_limit"))
         return NOT_SUPPORTED;
     if (milliwatts < minimum || milliwatts > maximum)
         return INVALID_ARGUMENT;
@@ -191,7 +192,7 @@ EXPORT int nvmlDeviceResetGpuLockedClocks(Handle handle)
     return code;
 }
 
-EXPORT int nvmlSystemGetCudaDriverVersion_v2(int *version)
+static int give_cuda_version(int *version)
 {
     unsigned long long number;
     if (!state_number(&number, "cuda_version"))
@@ -202,7 +203,12 @@ EXPORT int nvmlSystemGetCudaDriverVersion_v2(int *version)
 
 EXPORT int nvmlSystemGetCudaDriverVersion(int *version)
 {
-    return nvmlSystemGetCudaDriverVersion_v2(version);
+    return give_cuda_version(version);
+}
+
+EXPORT int nvmlSystemGetCudaDriverVersion_v2(int *version)
+{
+    return give_cuda_version(version);
 }
 
 EXPORT const char *nvmlErrorString(int code)

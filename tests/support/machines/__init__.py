@@ -1,0 +1,1 @@
+"""Recorded and generated machines, and the checks that their owner would make."""

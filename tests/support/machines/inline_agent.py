@@ -1,0 +1,132 @@
+"""An agent's GPU collectors, controllers and power limits in this process, on a virtual clock."""
+
+import os
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from cluster.base import system
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.layout import Layout
+from esnode.api.status import describe
+from esnode.cli.power import slowdown
+from esnode.daemon import power_factory
+from esnode.drivers.nvml import session, slow_fields
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.capacity._domain_part import Setting
+from esnode.power.plan.originals import OriginalLimits
+from esnode.power.report.status_rack import describe_power
+from esnode.power.view import power_status_of
+from esnode.sdk import _demand
+from esnode.telemetry.collectors import gpu_detail
+from esnode.telemetry.registry import make_plan
+from esnode.telemetry.scheduler import CollectorScheduler
+from esnode.telemetry.worker import InlineWorkerPool
+from tests.support.builders.job_records import NOW, OTHER, SPEC, submitted
+from tests.support.harness.ticked_agent import TickedAgent
+
+NODE_ID = NodeId(bytes(16))
+MARGIN_PPM = 30_000
+TICK_SECONDS = 5.0
+
+
+class InlineAgent:
+    """Create it in a trio task. `folder` has the machine's `sys` and `proc`."""
+
+    def __init__(self, folder: Path, patch: pytest.MonkeyPatch, nursery: trio.Nursery) -> None:
+        self.file_errors: dict[str, int] = {}
+        self.opened_files: set[str] = set()
+        self._patch = patch
+        patch.setattr(system, "open_file", self._open_file)
+        patch.setattr(Path, "read_bytes", lambda path: self._read_bytes(path))
+        for module in (session, slow_fields):
+            patch.setattr(module, "monotonic_seconds", trio.current_time)
+        patch.setattr(power_factory, "boottime_seconds", trio.current_time)
+        patch.setattr(power_factory, "_static_reason", lambda *_: "")  # as for root
+        patch.setattr(power_factory, "ephemeral_reason", lambda _: None)
+        paths = {"sysfs_path": str(folder / "sys"), "procfs_path": str(folder / "proc")}
+        self._ticked = TickedAgent(folder / "state", **paths)
+        (folder / "state/power").mkdir(parents=True, exist_ok=True)
+        self.node = self._ticked.node
+        self.writer = self.node.power.limits.writer
+        self.writer._call_setter = self._call_setter
+        self.writer.devices.track_originals(OriginalLimits({}))
+        self.node.power._discovery.check_gpu_count = self._skip_boot_records
+        self._collection = CollectorScheduler(clock=trio.current_time, crew=InlineWorkerPool())
+        plan = make_plan(self.node.config, self.node._hardware)
+        gpus = tuple(one for one in plan.collectors if one.collector.name.startswith("gpu"))
+        patch.setattr(gpu_detail, "LISTING_WAIT_SECONDS", 0)  # a wait in real time
+        nursery.start_soon(self._collection.run, replace(plan, collectors=gpus))
+
+    def _open_file(self, path: Any, flags: int, mode: int = 0o777) -> int:
+        self.opened_files.add(str(path))
+        if code := self.file_errors.get(str(path)):
+            raise OSError(code, os.strerror(code))
+        return os.open(path, flags, mode)
+
+    def _read_bytes(self, path: Path) -> bytes:
+        with open(self._open_file(path, os.O_RDONLY), "rb") as file:
+            return file.read()
+
+    async def _call_setter(self, request: Any) -> Any:
+        return self.writer._setter.ask(request)
+
+    async def _skip_boot_records(self, writer: Any) -> None:
+        """They are written in a thread, which a virtual clock does not wait for."""
+
+    async def run_for(self, seconds: float) -> None:
+        await trio.sleep(0.1)  # never tick at the instant of a collection
+        for _ in range(round(seconds / TICK_SECONDS)):
+            await trio.sleep(TICK_SECONDS)
+            now = self._ticked.now = trio.current_time()
+            self.snapshot = self.node._pipeline.tick(self._collection.reading(), now=now).snapshot
+            for name in ("thermal", "conditions", "jobs"):
+                self.node._controllers[name].observe(self.snapshot)
+        await self.node.power._discovery.discover()
+        self.node.power.tick(self.snapshot)
+        self._rows = await self.node.migration.gpus._own_rows()
+
+    def status(self) -> dict[str, Any]:
+        return describe(self.snapshot, hostname="gpu-01", unix_seconds=NOW, uptime_seconds=0)
+
+    def warnings(self) -> list[str]:
+        conditions = self.node._own_state(self.snapshot).conditions
+        return [condition.message for condition in conditions if condition.severity != "info"]
+
+    def gpu_states(self) -> dict[str, str]:
+        """Return the states of `esnode gpus`, by UUID."""
+        return {row["uuid"]: row["state"] for row in self._rows}
+
+    def free_gpus(self) -> set[str]:
+        """Return the GPUs on which the queue would start jobs."""
+        table = self.node.work.job_table
+        for number in range(len(self.snapshot.gpus)):
+            job = f"{OTHER[:-1]}{number}"
+            if table.get(job) is None:
+                table.apply(submitted(job, spec=replace(SPEC, name=f"job-{number}", gpu_count=1)))
+        result = self.node.work.deps.scheduler.decide(table, self.snapshot, NOW)
+        self.waits = result.waits
+        return {gpu for start in result.starts for gpu in start.given.gpus}
+
+    def preview(self, cap_watts: int) -> str:
+        """Return the effects that `power budget set` shows for a budget that gives this cap."""
+        document = describe_power(power_status_of(self.node.power))
+        self._patch.setattr(_demand, "request_document", lambda *_, **__: document)
+        slot = Slot(name="u01", floor_watts=self.writer.devices.lowest_watts, node_id=NODE_ID)
+        budget_watts = round(cap_watts / (1 - MARGIN_PPM / 1e6))
+        setting = Setting(Layout(margin_ppm=MARGIN_PPM, slots=(slot,)), budget_watts)
+        node = InventoryNode(
+            node_id=NODE_ID, name="gpu-01", rack="r01", state="alive", is_asked=True
+        )
+        return " ".join(slowdown._describe(None, [node], None, setting).split())
+
+    async def enforce(self, cap_watts: int) -> bool:
+        """Apply a cap as the governor does after signing, and return whether the gate opens."""
+        if self.node.power.static_reason:
+            return False
+        in_force = await self.writer.set_cap(cap_watts, "test", lambda *_: None)
+        return in_force == cap_watts and not self.writer.standing
