@@ -26,7 +26,7 @@ def shut_down(life: Cluster, server: Server, order: str = "systemd") -> None:
     life.disturb()
     hardware = server.hardware
     if order == "jobs-first":
-        hardware.terminate_jobs(are_supervisors_told=True)
+        hardware.terminate_jobs(includes_supervisors=True)
         life.loop.sleep(0.1)
     if order == "term-first":
         server.signal(Stop.AGENT)
@@ -37,12 +37,12 @@ def shut_down(life: Cluster, server: Server, order: str = "systemd") -> None:
             return
     if order == "together":
         life.loop.sleep(0.1)
-        hardware.terminate_jobs(are_supervisors_told=False)
+        hardware.terminate_jobs(includes_supervisors=False)
     server.stop(Stop.MACHINE)
     for process in hardware.running:
         if process.checkpoint:
             life.fail("lost-work", f"{server.name} shuts down before {process.name} has saved")
-    hardware.terminate_jobs(are_supervisors_told=True)
+    hardware.terminate_jobs(includes_supervisors=True)
 
 
 @operation("job-faults", 2, job=_JOBS, order=_ORDERS)

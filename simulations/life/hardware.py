@@ -157,10 +157,10 @@ class Hardware:
         process.exit_signal = None if process.name in _EXITS_WITH_ZERO_ON_SIGTERM else 15
         self.end(process, how)
 
-    def terminate_jobs(self, *, are_supervisors_told: bool) -> None:
+    def terminate_jobs(self, *, includes_supervisors: bool) -> None:
         """Send SIGTERM to all jobs, as a shutdown does."""
         for process in self.running:
-            self.terminate(process, "stopped" if are_supervisors_told else "exited")
+            self.terminate(process, "stopped" if includes_supervisors else "exited")
 
     def finish_saves(self) -> None:
         """Write the checkpoints that are due."""
