@@ -49,17 +49,20 @@ def telemetry_conditions(snapshot: Snapshot) -> Iterator[Condition]:
 
 
 def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
-    """Failing collectors. Errors and targets other than GPUs are omitted: they may hold secrets."""
+    """Failing collectors. Only a GPU's error and name are given: others may hold secrets."""
     kinds = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
     failing: dict[tuple[str, str], list[str]] = {}
     for source in snapshot.sources:
         if source.state in kinds:
             failing.setdefault((source.collector, source.state), []).append(source.target)
     names = gpu_names(snapshot)
+    reasons = {one.target: one.reason for one in snapshot.sources if one.collector == "gpu"}
     for (collector, state), targets in failing.items():
         message = f"The {collector} collector has {state}"
         if all(target in names for target in targets):
             message += f" for GPU {', '.join(sorted(names[target] for target in targets))}"
+            if (collector, state) == ("gpu", "failed") and reasons[targets[0]]:
+                message += f": {reasons[targets[0]].removeprefix(f'{targets[0]}: ')}"
         elif all(targets):
             message += f" for {len(targets)} of its targets"
         yield Condition.of(kinds[state], message, collector)

@@ -22,6 +22,7 @@ _IDLE_PERFORMANCE_STATE = 8
 """From P8 on, clocks are so low that drawing a desktop takes much of the time. Work wakes a GPU."""
 _DESKTOP_OVERHEAD_BYTES = 1024**3
 """Beside a desktop, this much memory without an owner is frame buffers and unlisted programs."""
+_COLD_CELSIUS = 55
 _JOB_KINDS = ("esnode", "slurm", "kubernetes")
 
 
@@ -258,6 +259,14 @@ class GpuReading:
             has_draw=measures_draw(self.power_watts, self.absent),
             has_memory_owners=not self.are_memory_owners_hidden,
         )
+
+    @property
+    def slowdown_reasons(self) -> tuple[str, ...] | None:
+        """The throttle reasons, less the thermal one that some drivers set on a cold, idle GPU."""
+        reasons, celsius = self.throttle_reasons, self.temperature_celsius
+        if reasons and "gpu_idle" in reasons and celsius is not None and celsius < _COLD_CELSIUS:
+            return tuple(reason for reason in reasons if reason != "sw_thermal_slowdown")
+        return reasons
 
     @property
     def work_utilization_ratio(self) -> float | None:

@@ -201,7 +201,7 @@ def thermal_sample(
     reading: GpuReading, *, at_seconds: float, inlet_celsius: float | None = None
 ) -> ThermalSample:
     """Extract the inputs of thermal management from a GPU reading."""
-    reasons = reading.throttle_reasons
+    reasons = reading.slowdown_reasons
     return ThermalSample(
         gpu=reading.identity.uuid,
         at_seconds=at_seconds,

@@ -132,7 +132,7 @@ def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[DegradationFlag]:
     for gpu in gpus:
         if gpu.reading is None:
             continue
-        harmful = [r for r in gpu.reading.throttle_reasons or () if r in HARMFUL_THROTTLE_REASONS]
+        harmful = [r for r in gpu.reading.slowdown_reasons or () if r in HARMFUL_THROTTLE_REASONS]
         if harmful and harmful != ["sw_power_cap"]:  # running at the power cap is intended
             detail = "clocks throttled by " + ", ".join(harmful)
             flags.append(DegradationFlag(kind="gpu_throttle", subject=gpu.uuid, detail=detail))

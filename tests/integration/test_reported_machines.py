@@ -142,6 +142,12 @@ async def test_driver_that_is_too_old(agent_on, autojump_clock, version):
         assert "older than the oldest supported" in str(agent.status())
 
 
+async def test_cold_idle_gpu_is_not_overheating(agent_on, autojump_clock):
+    idle_and_thermal = 0x21
+    async with agent_on(LAPTOP | {"clocks_event_reasons": idle_and_thermal}) as (agent, _):
+        await check_usable(agent)
+
+
 async def test_name_that_is_not_utf_8(agent_on, autojump_clock, tmp_path):
     """wookayin/gpustat#170"""
     async with agent_on(CARD | {"driver_model": 0}, driver_version="555.85") as (agent, library):

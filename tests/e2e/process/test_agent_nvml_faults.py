@@ -159,7 +159,8 @@ def test_newly_supported_value_starts_being_served(library: NvmlLibrary, tmp_pat
 def test_processes_that_an_old_driver_does_not_list_are_absent_with_the_reason(
     library: NvmlLibrary, tmp_path: Path
 ) -> None:
-    library.fail("nvmlDeviceGetComputeRunningProcesses_v3", 13, gpu=0)
+    for version in ("_v3", "_v2", ""):
+        library.fail(f"nvmlDeviceGetComputeRunningProcesses{version}", 13, gpu=0)
 
     with agent_over(library, tmp_path) as agent:
         wait_for_ups(agent, True, True, True)

@@ -155,10 +155,14 @@ def test_gpu_that_answers_nothing_is_down_until_it_recovers(tmp_path):
         assert owner.run("gpus")[0] == code
         assert text in owner.run("status")[1]
 
+    def check_alert(text):
+        assert text in str(owner.agent.status()["conditions"])
+
     with owner.running_agent() as agent:
         wait_for_ups(agent, True)
         owner.library.change({f"code.nvmlDeviceGet{name}": 999 for name in sensors})
         eventually(lambda: check(1, "UNKNOWN (999)"))
+        eventually(lambda: check_alert("UNKNOWN (999)"))
         owner.library.change({f"code.nvmlDeviceGet{name}": None for name in sensors})
         eventually(lambda: check(0, "healthy"))
 
