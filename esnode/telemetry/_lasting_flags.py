@@ -4,6 +4,8 @@ A healthy host exceeds each threshold at times: it writes a checkpoint, wakes a 
 idle pages.
 """
 
+from collections.abc import Mapping
+
 from esnode.readings.snapshot import HealthState
 
 LASTING_SECONDS = {
@@ -18,7 +20,8 @@ LASTING_SECONDS = {
 class LastingFlags:
     """Remembers since when each flag has been raised without a break."""
 
-    def __init__(self) -> None:
+    def __init__(self, seconds: Mapping[str, float] = LASTING_SECONDS) -> None:
+        self._seconds = seconds
         self._since: dict[tuple[str, str], float] = {}
 
     def update(self, health: HealthState, now: float) -> HealthState:
@@ -28,6 +31,6 @@ class LastingFlags:
         flags = tuple(
             flag
             for flag in health.flags
-            if now - self._since[flag.kind, flag.subject] >= LASTING_SECONDS.get(flag.kind, 0.0)
+            if now - self._since[flag.kind, flag.subject] >= self._seconds.get(flag.kind, 0.0)
         )
         return HealthState(flags=flags, score=len({flag.kind for flag in flags}))

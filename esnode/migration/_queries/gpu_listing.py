@@ -145,7 +145,7 @@ def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
         "index": gpu.index,
         "uuid": gpu.uuid,
         "name": identity.name if identity else None,
-        "state": _state(gpu, reading, has_jobs=bool(jobs)) if reading else down,
+        "state": _state(reading, has_jobs=bool(jobs), is_used=is_in_use(gpu)) if reading else down,
         "power_watts": reading.power_watts if reading else None,
         "cap_watts": reading.power_limit_enforced_watts if reading else None,
         "utilization_ratio": reading.utilization_ratio if reading else None,
@@ -157,11 +157,11 @@ def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
     }
 
 
-def _state(gpu: GpuState, reading: GpuReading, *, has_jobs: bool) -> str:
+def _state(reading: GpuReading, *, has_jobs: bool, is_used: bool | None = None) -> str:
+    """`is_used` is the queue's view, which says nothing about MIG instances: it gives out none."""
     if not (has_jobs or reading.has_work):
-        # The queue gives out no MIG instance, so its view says nothing about their use.
-        is_split = reading.is_mig_enabled and reading.utilization_ratio is None
-        is_used = None if is_split else is_in_use(gpu)
+        if is_used is None or (reading.is_mig_enabled and reading.utilization_ratio is None):
+            return "unknown"
         if not is_used:
-            return "unknown" if is_used is None else "idle"
+            return "idle"
     return "capped" if is_power_capped(reading) else "busy"

@@ -151,6 +151,7 @@ def interface(name: str, factor: int = 1) -> InterfaceReading:
         speed_bytes_per_second=12_500_000_000.0,
         mtu_bytes=9000,
         columns=tuple(range(1, 17)),
+        receive_overruns_total=5,
     )
 
 

@@ -107,23 +107,33 @@ SOURCES = (
 
 
 RATES = RatesState(
-    disks=(DiskUsage(device="nvme0n1", busy_ratio=0.9, latency_seconds=0.0625),),
+    disks=(
+        DiskUsage(
+            device="nvme0n1", busy_ratio=0.9, latency_seconds=0.0625, requests_per_second=40.0
+        ),
+    ),
     interfaces=(
         InterfaceUsage(
             interface="lo",
             receive_bytes_per_second=9e9,
             transmit_bytes_per_second=9e9,
             drops_per_second=0.0,
+            overruns_per_second=0.0,
+            packets_per_second=9e5,
         ),
         InterfaceUsage(
             interface="eth0",
             receive_bytes_per_second=1000.0,
             transmit_bytes_per_second=2000.0,
             drops_per_second=3.0,
+            overruns_per_second=3.0,
+            packets_per_second=30.0,
         ),
     ),
     tcp_retransmission_ratio=0.03,
     swap_pages_per_second=300.0,
+    tcp_retransmissions_per_second=30.0,
+    swap_in_pages_per_second=200.0,
 )
 
 POWER = PowerState(

@@ -18,6 +18,7 @@ from esnode.metrics.model import AiopsStats, ControlStats, PolicyStats
 from esnode.readings.app import AppReading, TokenCount
 from esnode.readings.events import XID
 from esnode.readings.sample import Reading, Sample, SourceStatus
+from esnode.telemetry._lasting_flags import LastingFlags
 from esnode.telemetry.collectors.cpu import CpuCollector
 from esnode.telemetry.collectors.disk import DiskCollector
 from esnode.telemetry.collectors.gpu import GpuCollector
@@ -90,8 +91,8 @@ def host_files(step: int) -> Mapping[str, str | bytes | None]:
         "proc/diskstats": f"259 0 nvme0n1 {done} 0 {8 * done} {spent_ms} {done} 0 {16 * done} "
         f"{spent_ms} 0 {busy_ms} {2 * spent_ms}\n",
         "proc/1/net/dev": "header\nheader\n"
-        f"  eth0: {100 * more} {10 * more} {more} {drops} 0 0 0 0 {200 * more} {20 * more} 0 "
-        f"{more} 0 0 0 0\n",
+        f"  eth0: {100 * more} {10 * more} {more} {drops} {drops} 0 0 0 {200 * more} "
+        f"{20 * more} 0 {more} 0 0 0 0\n",
         "proc/1/net/snmp": "Tcp: CurrEstab InSegs OutSegs RetransSegs\n"
         f"Tcp: 1 1 {segments} {again}\n",
         "sys/class/net/eth0/operstate": "up\n",
@@ -135,6 +136,7 @@ class ChangingNode:
                 envelope_watts=ENVELOPE_WATTS,
             )
         )
+        self._agent._lasting = LastingFlags({})  # three readings are too few for a cause to last
         self._tally = EventCounters()
 
     def views(self) -> list[MetricsView]:
