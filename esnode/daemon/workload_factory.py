@@ -21,7 +21,7 @@ from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.report.headroom import spare_watts
 from esnode.power.view import binding_domain_of, power_status_of, throttle_watts_of
-from esnode.runtime.clock import unix_seconds
+from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.telemetry.registry import Hardware
 from esnode.workloads._inventory.gpu_contexts import GpuContexts
 from esnode.workloads._inventory.metering import JobMeter
@@ -66,6 +66,7 @@ def make_workloads(
         is_preemption_off=config.control_preemption == "off",
         refusals=heat.refusals,
         risk_scores=risk_scores,
+        snapshot_age_seconds=lambda snapshot: monotonic_seconds() - snapshot.taken_at_seconds,
     )
     local = LocalProcesses(journal.folder, root=Path(config.sysfs_path) / "fs/cgroup")
     contexts = GpuContexts(hardware.another_driver)

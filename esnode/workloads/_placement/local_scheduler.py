@@ -92,6 +92,8 @@ class LocalScheduler:
     is_preemption_off: bool | None = None
     """Whether the mode is `off`, so that no plan is made. None: while the reason is the default."""
     preemptions: deque[Preemption] = field(default_factory=lambda: deque(maxlen=PREEMPTIONS_KEPT))
+    snapshot_age_seconds: Callable[[Snapshot], float] = lambda snapshot: 0.0
+    """The time since a snapshot was taken, which the ages of its readings do not include."""
     _freed: dict[str, float] = field(default_factory=dict)
     """When each GPU was confirmed free."""
     _preempting_nodes: dict[JobId, str] = field(default_factory=dict)
@@ -210,7 +212,8 @@ class LocalScheduler:
         machine = machine_of(snapshot, jobs, self.power(), self.refusals(), self.node(), workloads)
         # Ignore future timestamps, which predate a backward clock step.
         freed = {uuid: at for uuid, at in self._freed.items() if at <= now}
-        ages = {gpu.uuid: gpu.age_seconds or 0.0 for gpu in snapshot.gpus}
+        snapshot_age = self.snapshot_age_seconds(snapshot)
+        ages = {gpu.uuid: snapshot_age + (gpu.age_seconds or 0.0) for gpu in snapshot.gpus}
         risky = {uuid for uuid, score in self.risk_scores().items() if score >= RISKY_SCORE}
         gpus = [replace(gpu, is_risky=True) if gpu.uuid in risky else gpu for gpu in machine.gpus]
         return replace(
