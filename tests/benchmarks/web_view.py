@@ -37,7 +37,7 @@ def cpu_seconds(agent):
 @contextmanager
 def busy_rack(names, **environment):
     """A rack under a budget, with a job on each node."""
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder, ExitStack() as stack:
         rack = PowerRack(Path(folder), stack, names)
         stack.callback(lambda: [end_jobs(rack.state_dir(name)) for name in names])
         start = rack.start

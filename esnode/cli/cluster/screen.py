@@ -81,8 +81,8 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
     if "summary" in wish.parts and _only_verdict(document) is None:
         blocks.append(_verdicts(document["racks"], wish.style))
     is_filtered = wish.condition is not None  # an empty result is then reported
-    if "racks" in wish.parts and document.get("domains") and not is_filtered:
-        blocks.append(_domains(overview_rows(document), wish.style))
+    if "racks" in wish.parts and not is_filtered and (domains := overview_rows(document)):
+        blocks.append(_domains(domains, wish.style))
     if "racks" in wish.parts and (document["racks"] or (is_filtered and len(wish.parts) == 1)):
         is_asked = wish.parts == ("racks",)
         blocks.append(table_of(document["racks"], RACK_COLUMNS, wish, is_asked=is_asked))

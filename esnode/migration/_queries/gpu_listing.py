@@ -36,7 +36,7 @@ class GpuLister:
 
     async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
         """Serve this node's GPUs to a peer."""
-        return json_parts(await self._own_rows())
+        return json_parts(await self._named_rows())
 
     async def list_gpus(self, rack: str = "") -> ClusterGpus:
         """Return the GPUs of all nodes or of one rack, and name the nodes that did not answer."""
@@ -56,7 +56,7 @@ class GpuLister:
         members = [peer for peer in members if rack in ("", peer.rack)]
         replies, unreachable = await ask_all(self._peers, members, GPU_LIST_RPC, b"", list[GpuRow])
         own = self._peers.own()
-        rows = await self._own_rows() if own is None or rack in ("", own.rack) else []
+        rows = await self._named_rows() if own is None or rack in ("", own.rack) else []
         for peer, peer_rows in replies:
             for row in peer_rows:
                 row["node_name"] = peer.name  # a node cannot report another node's GPUs
@@ -65,7 +65,15 @@ class GpuLister:
         warning = self._jobs.why_only_local()
         return {"schema": _SCHEMA, "gpus": rows, "unreachable": unreachable, "warning": warning}
 
-    async def _own_rows(self) -> list[GpuRow]:
+    async def _named_rows(self) -> list[GpuRow]:
+        """Return this node's rows, with names instead of UIDs."""
+        rows = self._own_rows()
+        for row in rows:
+            names = [await self._user_name(user) for user in row["users"]]
+            row["users"] = list(dict.fromkeys(names))
+        return rows
+
+    def _own_rows(self) -> list[GpuRow]:
         snapshot = self._jobs.work.snapshot
         if snapshot is None:
             return []
@@ -76,14 +84,12 @@ class GpuLister:
             if row["uuid"] in faulty and row["state"] != "down":
                 row["state"] = "faulty"
         workloads = self._jobs.work.inventory.workloads(snapshot)
-        holders = [self._add_holders(row, workloads) for row in rows]
-        for row, held_by in zip(rows, holders, strict=True):
-            users = [user for workload in held_by for user in _users(workload, row["uuid"])]
-            row["users"] = list(dict.fromkeys([await self._user_name(user) for user in users]))
+        for row in rows:
+            self._add_holders(row, workloads)
         return rows
 
-    def _add_holders(self, row: GpuRow, workloads: Iterable[Workload]) -> list[Workload]:
-        """Add the IDs of a GPU's jobs, and its unused time. Return its holders."""
+    def _add_holders(self, row: GpuRow, workloads: Iterable[Workload]) -> None:
+        """Add the IDs and users of a GPU's jobs, and its unused time."""
         work, gpu = self._jobs.work, row["uuid"]
         holders = [
             workload
@@ -96,7 +102,7 @@ class GpuLister:
         unused = [work.inventory.unused.of(workload, [gpu]) for workload in holders]
         seconds = [int(one.seconds) for one in unused if one is not None]
         row["unused_seconds"] = max(seconds, default=None)
-        return holders
+        row["users"] = [user for workload in holders for user in _users(workload, gpu)]
 
     async def _user_name(self, user: str) -> str:
         """Telemetry knows only the UID of a process."""

@@ -88,7 +88,7 @@ class InlineAgent:
                 self.node._controllers[name].observe(self.snapshot)
         await self.node.power._discovery.discover()
         self.node.power.tick(self.snapshot)
-        self._rows = await self.node.migration.gpus._own_rows()
+        self._rows = self.node.migration.gpus._own_rows()
 
     def status(self) -> dict[str, Any]:
         return describe(self.snapshot, hostname="gpu-01", unix_seconds=NOW, uptime_seconds=0)

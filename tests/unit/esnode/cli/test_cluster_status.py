@@ -55,6 +55,20 @@ def test_piped_status_is_complete_and_uncolored(machine: Machine, agent: Pretend
     assert "\x1b" not in result.stdout
 
 
+@pytest.mark.parametrize(("is_binding", "has_table"), [(True, True), (False, False)])
+def test_table_of_domains_appears_only_with_a_notable_phase(
+    machine: Machine, agent: PretendedAgent, is_binding: bool, has_table: bool
+) -> None:
+    phase = {"id": "phase:r01.l1", "racks": [], "grade": "A", "is_binding": is_binding}
+    phase |= {"budget_watts": 2000, "peak_watts": None, "limit_watts": None}
+    phase |= {"draw_watts": 1500, "is_draw_complete": True, "caps_watts": 1900}
+    agent.answers["/v1/cluster"] = (200, HEALTHY | {"domains": [phase]})
+
+    result = machine.run("status")
+
+    assert (result.exit_code, "DOMAIN" in result.stdout) == (0, has_table), result.output
+
+
 def test_the_json_is_the_agents_document(machine: Machine, agent: PretendedAgent) -> None:
     assert json.loads(machine.run("status", "--json").stdout) == HEALTHY
 

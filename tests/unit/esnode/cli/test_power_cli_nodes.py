@@ -59,6 +59,17 @@ def test_a_node_joins_a_slot(machine: Machine, agent: PretendedAgent) -> None:
     )
 
 
+def test_without_a_slot_a_node_joins_an_empty_one(machine: Machine, agent: PretendedAgent) -> None:
+    found(machine, agent)
+
+    result = machine.power("join", "gpu-04", *UNDER_BUDGET)
+
+    assert result.exit_code == 0, result.output
+    assert last_decree(agent) == JoinCommand(
+        currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH
+    )
+
+
 def test_a_machine_that_is_off_is_retired_and_replaced(
     machine: Machine, agent: PretendedAgent
 ) -> None:

@@ -38,7 +38,8 @@ def test_job_list_contains_only_public_fields() -> None:
     told = describe_listed(listed(view))
 
     assert told.pop("why") == "needs 2 GPUs"
-    assert told.pop("speed_ratio") is None
+    for key in ("speed_ratio", "limited_by", "unused_gpu_count", "unused_seconds"):
+        assert told.pop(key) is None
     shown = summarize(view)
     assert told == {key: shown[key] for key in told}
     assert "true" not in repr(told)  # its command
