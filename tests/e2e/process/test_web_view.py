@@ -35,7 +35,7 @@ FLAGS = (
     "--checkpoint-free-gib=0",
     "--jobs-from-peers=all",
 )
-BUDGET, CUT, PEAK = "5.00 kW", "4.10 kW", "4.50 kW"
+BUDGET, CUT, PEAK = "5.00 kW", "3.80 kW", "4.10 kW"
 
 
 @pytest.fixture
@@ -63,23 +63,23 @@ def test_browser_and_commands_follow_a_rack_through_a_cut_a_migration_and_a_fail
         assert browser.text("h1") == "Rack r01 has no power budget"
         keep_picture(browser, "no-budget")
 
-        start_work(rack)
+        node = start_work(rack)
         wait_for_figure(browser, "r01 budget", BUDGET)
         wait_for_text(browser, "h1", "Rack r01 is protected")
         wait_for_text(browser, "#jobs", "notebook")
 
         watch_a_cut_without_losing_the_place(rack, browser)
-        wait_for_text(browser, "#tiles", "on gpu-02, capped by the power budget")
+        wait_for_text(browser, "#tiles", f"on {node}, capped by the power budget")
         wait_for_text(browser, "#tiles", "Held but unused 1 GPU notebook", seconds=120)
-        compare_views(rack)
+        compare_views(rack, node)
         visit_every_page(browser, address)
 
-        watch_a_hot_job_move(rack, browser, address)
+        watch_a_hot_job_move(rack, browser, address, node)
         watch_nodes_die(rack, browser, address)
 
 
-def start_work(rack: PowerRack) -> None:
-    """A job that trains on gpu-02, and one that leaves its GPU on gpu-01 unused."""
+def start_work(rack: PowerRack) -> str:
+    """Start a job that leaves its GPU on gpu-01 unused, and one that trains; return its node."""
     rack.run("power", "budget", "set", "r01", "5kW", "--yes")
     program = rack.folder / "train.py"
     program.write_text(PROGRAM)
@@ -110,6 +110,7 @@ def start_work(rack: PowerRack) -> None:
     wait_until(
         lambda: job_row(rack, "train").get("state") == "running", seconds=60, why="train runs"
     )
+    return job_row(rack, "train")["node_name"]
 
 
 def job_row(rack: PowerRack, name: str) -> dict:
@@ -122,7 +123,7 @@ def watch_a_cut_without_losing_the_place(rack: PowerRack, browser: Browser) -> N
     browser.evaluate("scrollTo(0, 200)")
     browser.evaluate("window.kept = document.activeElement")
 
-    rack.run("power", "budget", "set", "r01", "4.1kW", "--peak", "4.5kW", "--yes")
+    rack.run("power", "budget", "set", "r01", "3.8kW", "--peak", "4.1kW", "--yes")
 
     wait_for_figure(browser, "r01 budget", CUT)
     wait_for_figure(browser, "r01 peak", PEAK)
@@ -131,7 +132,7 @@ def watch_a_cut_without_losing_the_place(rack: PowerRack, browser: Browser) -> N
     assert browser.evaluate("scrollY") > 0
 
 
-def compare_views(rack: PowerRack) -> None:
+def compare_views(rack: PowerRack, node: str) -> None:
     """Every route gives one verdict, and every view prints its figures.
 
     Watts move from second to second, so the views read documents that were taken together.
@@ -172,8 +173,8 @@ def compare_views(rack: PowerRack) -> None:
     slower = f"{100 * verdict['worst_slowdown_ratio']:.0f}%"
     user = verdict["slowest_job"]["user"]
     sentences = (
-        f"{draw} of {CUT} budget ({verdict['draw_watts'] / 4100:.0%}), peak {PEAK}, enforced",
-        f"1 job capped, {slower} slower (estimated): train ({user}) on gpu-02, by the power budget",
+        f"{draw} of {CUT} budget ({verdict['draw_watts'] / 3800:.0%}), peak {PEAK}, enforced",
+        f"1 job capped, {slower} slower (estimated): train ({user}) on {node}, by the power budget",
         "1 GPU held but unused, for",
         f"notebook ({user}) on gpu-01",
     )
@@ -219,7 +220,7 @@ def compare_views(rack: PowerRack) -> None:
     # The duration grows, so these views need only have passed the first minute.
     assert "has left its GPU unused for" in rack.run("why", "notebook")
     assert f"of {CUT} budget" in rack.run("why", "r01")
-    assert "gpu-02" in rack.run("why", "gpu-02")
+    assert node in rack.run("why", node)
     advice = json.loads(rack.run("why", "train", "--json"))["advice"]
     assert "budget" in advice, advice
     assert re.search(rf"unused \d+[sm] .* {user} .* notebook", rack.run("gpus", "--wide"))
@@ -256,18 +257,18 @@ def visit_every_page(browser: Browser, address: str) -> None:
     assert browser.errors() == []
 
 
-def watch_a_hot_job_move(rack: PowerRack, browser: Browser, address: str) -> None:
+def watch_a_hot_job_move(rack: PowerRack, browser: Browser, address: str, node: str) -> None:
+    (other,) = {"gpu-02", "gpu-03"} - {node}
     browser.open(f"{address}/?job={job_row(rack, 'train')['id']}")
-    assert browser.figure("job node") == "gpu-02"
-    rack.run(
-        "power", "budget", "set", "r01", "6kW", "--peak", "6.5kW", "--yes"
-    )  # enough to overheat
-    gpu = rack.agents["gpu-02"].status()["gpus"][0]["uuid"]
+    assert browser.figure("job node") == node
+    # The GPU needs more power to overheat.
+    rack.run("power", "budget", "set", "r01", "6kW", "--peak", "6.5kW", "--yes")
+    gpu = rack.agents[node].status()["gpus"][0]["uuid"]
     failure = CoolingSet(gpu=gpu, cooling_ratio=FAILED_FAN_RATIO)
 
-    Store(rack.machine_path("gpu-02")).change(lambda _: [failure], cause="test")
+    Store(rack.machine_path(node)).change(lambda _: [failure], cause="test")
 
-    wait_for_figure(browser, "job node", "gpu-03", seconds=180)
+    wait_for_figure(browser, "job node", other, seconds=180)
     wait_for_text(browser, "#events", "Job train moved")
     keep_picture(browser, "migrated")
 
