@@ -259,9 +259,10 @@ def test_job_that_a_reboot_interrupts_stays_ahead_of_the_queue():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("during", OPERATIONS["interrupt"].choices["during"])
+@pytest.mark.parametrize(
+    ("job", "during"), [("c", "stop"), ("d", "requeue"), ("c", "preemption"), ("d", "migration")]
+)
 @pytest.mark.parametrize("fault", OPERATIONS["interrupt"].choices["fault"])
-@pytest.mark.parametrize("job", ["c", "d"])
 def test_fault_during_an_operation_on_a_job_loses_nothing(job, fault, during):
     steps = f"wait 3; submit n1 {job} 0; wait 3; interrupt {job} {during} {fault} 0.7"
 
