@@ -1,4 +1,4 @@
-"""Lends a node's unused allowance to the nodes of its rack that are short of power.
+"""Lends a node's unused allowance to the nodes that are short of power, within one domain.
 
 1. A lender gives only energy that its meter shows it has *not used*, and gives each joule to one
    borrower. Its own allowance and cap stay as they are, so there is nothing to recall.

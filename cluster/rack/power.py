@@ -14,6 +14,7 @@ from cluster.base.structs import replace
 from cluster.rack import actuator as hardware
 from cluster.rack._confirmed import Confirmations
 from cluster.rack._gangs import balanced_demand
+from cluster.rack._lending import Borrowing, divide_energy
 from cluster.rack.actuator import Actuator
 from cluster.rack.continuous_budget import scaled_demand
 from cluster.rack.domain_ids import domain_argument
@@ -32,7 +33,6 @@ from cluster.rack.ledger.rack_report import NodeLoad, RackReport, ReportedNode
 from cluster.rack.ledger.state import BudgetTaken, Credited, LedgerState, Opened, Switched
 from cluster.rack.limit_enforcer import LimitCompliance
 from cluster.rack.limit_schedule import RackLimit
-from cluster.rack.loans import Loans
 from cluster.rack.meter import MeteredDraw
 from cluster.rack.power_domain import PowerDomain, row_of
 from cluster.rack.power_effects import Constraint, Effect, EntryPersisted, PowerView, SetCap
@@ -108,7 +108,7 @@ class RackPower:
         self._regulator = MeanRegulator()
         self._draw_bound_watts: float | None = None
         self._loan_seconds = float("-inf")
-        self._loans = Loans()
+        self._borrowing = Borrowing()
         self.may_lend = False
         """Whether to lend unused allowance."""
         self._floor_watts = 0
@@ -152,10 +152,8 @@ class RackPower:
         if isinstance(message, OverloadReport):
             domain.handle_overload(sender, message, now)
         elif isinstance(message, AllowanceLoan):
-            regulated = (one for one in self._domains.values() if one.is_regulated)
-            if domain.is_regulated and all(one.accepts_loan(sender, now) for one in regulated):
-                self._loans.receive(sender, message)
-                domain.record_lender(sender, now)
+            if domain.is_regulated:
+                self._borrowing.receive(self._regulated_domains, sender, message, now)
         elif isinstance(message, RackReport):
             was_asking = domain.ledger.is_asking
             domain.handle_rack_report(sender, message, now)
@@ -214,7 +212,7 @@ class RackPower:
             is_parked=self._is_outside,
             budget_control=self.budget_control(now),
             allowance_watts=self._allowance_watts(),
-            borrowed_watts=max(0, round(self._loans.borrowed_watts)),
+            borrowed_watts=max(0, round(self._borrowing.watts)),
         )
 
     @property
@@ -528,20 +526,29 @@ class RackPower:
         wants = self._demand
         if self._unlisted_in in self._circuits:  # parked, perhaps until an operator acts
             return _at_most(wants, 0)
+        # Loans from other racks are usable only as far as this domain's own shares cover them.
+        borrowed_watts = self._borrowing.watts_in(domain.domain_id)
         caps = [
-            self._busy_cap_watts(other, watts, now)
+            self._busy_cap_watts(
+                other,
+                watts,
+                now,
+                max(0, round(self._borrowing.watts_in(other.domain_id) - borrowed_watts)),
+            )
             for other in self._domains.values()
             if other is not domain and (watts := other.usable_watts(wants)) is not None
         ]
         return _at_most(wants, min(caps)) if caps else wants
 
-    def _busy_cap_watts(self, domain: PowerDomain, share_watts: int, now: float) -> int:
+    def _busy_cap_watts(
+        self, domain: PowerDomain, share_watts: int, now: float, borrowed_watts: int = 0
+    ) -> int:
         """Return the cap that shares of this value give a busy node."""
         if not domain.is_regulated:
             return share_watts
         allowance = int(domain.allowance_ratio * (self._floor_watts + share_watts))
         slack = self._regulator.busy_slack_watts(allowance, now)
-        return min(share_watts, max(0, allowance + slack - self._floor_watts))
+        return min(share_watts, max(0, allowance + slack + borrowed_watts - self._floor_watts))
 
     def set_draw_bound(self, watts: float | None) -> None:
         """Record the devices' draw plus the whole reserve, before the meter's reading."""
@@ -558,10 +565,10 @@ class RackPower:
         allowance, in_force = self._allowance_watts(), self._actuator.view(now).in_force_watts
         if draw_watts is None or allowance is None or in_force is None:
             self._regulator.lose_meter()
-            self._loans.suspend()
+            self._borrowing.suspend()
         else:
-            own_watts = draw_watts - self._loans.borrowed_watts
-            if self._loans.is_borrowing(allowance) and not self.may_lend:
+            own_watts = draw_watts - self._borrowing.watts
+            if self._borrowing.is_notable(allowance) and not self.may_lend:
                 self._loan_seconds = now
             is_busy = self._demand.is_busy and now - self._loan_seconds > _LOAN_SECONDS
             self._regulator.observe(
@@ -572,11 +579,22 @@ class RackPower:
                 is_busy=is_busy,
                 bound_watts=self._draw_bound_watts,
             )
-            joules = self._loans.settle(self._regulator.unused_watts, allowance, now)
-            if self.may_lend and (domain := self._regulated_domain) is not None:
-                domain.lend(joules, now)
+            regulated = self._regulated_domains
+            allowances = {
+                domain.domain_id: domain.allowance_watts(self._floor_watts, self._demand)
+                for domain in regulated
+            }
+            joules = self._borrowing.settle(self._regulator.unused_watts, allowances, now)
+            if self.may_lend or self._is_at_ceiling(allowance, now):
+                self._effects += divide_energy(regulated, joules, now)
         self._report_demand(now)
         return self._settle(now)
+
+    def _is_at_ceiling(self, allowance_watts: int, now: float) -> bool:
+        """Whether the peak keeps the cap from rising, so that unused energy is of no use here."""
+        ceiling = min(domain.ceiling_watts(self._demand) for domain in self._domains.values())
+        cap = allowance_watts + self._regulator.slack_watts(allowance_watts, now)
+        return not self._demand.is_fixed and cap >= self._floor_watts + ceiling
 
     def _repeat_refusal(self, now: float) -> None:
         """Under a peak, keep peers compensating for as long as the cap cannot be lowered.
@@ -605,9 +623,14 @@ class RackPower:
         self._floor_covered_seconds = min(now, self._floor_covered_seconds)
 
     @property
+    def _regulated_domains(self) -> list[PowerDomain]:
+        """The domains whose mean draw feedback holds."""
+        return [domain for domain in self._domains.values() if domain.is_regulated]
+
+    @property
     def _regulated_domain(self) -> PowerDomain | None:
         """Of the domains whose mean draw feedback holds, the one that allows this node least."""
-        regulated = [domain for domain in self._domains.values() if domain.is_regulated]
+        regulated = self._regulated_domains
         if len(regulated) < 2:
             return regulated[0] if regulated else None
         return min(regulated, key=lambda one: one.allowance_watts(self._floor_watts, self._demand))

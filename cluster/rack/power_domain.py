@@ -3,11 +3,11 @@
 import math
 import random
 from collections import Counter, deque
-from collections.abc import Container, Iterable, Mapping
-from math import inf
+from collections.abc import Collection, Container, Iterable, Mapping
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
+from cluster.rack._lending import divide_energy
 from cluster.rack.conservation import ConservationMonitor
 from cluster.rack.continuous_budget import OverloadWindow, allowance_ratio
 from cluster.rack.domain_ids import domain_kind, is_rack_domain
@@ -24,7 +24,7 @@ from cluster.rack.ledger.account import AppendEntry, LedgerAlarm, SendLedgerMess
 from cluster.rack.ledger.account import Effect as LedgerEffect
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.messages import AccountUpdate, AllowanceLoan, OverloadReport
+from cluster.rack.ledger.messages import AccountUpdate, OverloadReport
 from cluster.rack.ledger.rack_report import NodeLoad, RackReport
 from cluster.rack.limit_enforcer import LimitEnforcer
 from cluster.rack.meter import MeteredDraw
@@ -55,8 +55,6 @@ PROBE_RATIO = 0.05
 """Probability of attempting a transfer although the hardware last refused a lower cap."""
 GROWING_RATIO = 0.2
 """Fraction of the settle time during which a reservation may grow."""
-_LENDER_SECONDS = 2.5
-"""A peer gets no energy for this long after its own loan, so one lost message changes nothing."""
 _RESTART_RATIO = 2
 """Another transfer restarts the settle time of those reserved, so it must be this much larger."""
 COVER_WATTS_MIN = 5
@@ -103,6 +101,8 @@ class PowerDomain:
         self.cover_watts = 0
         self.covered_changes: tuple[str, ...] = ()
         self.is_short = False
+        self._short: Collection[NodeId] = ()
+        """The members with unmet demand, as `find_short` last saw them."""
         self.level_watts: float | None = None
         """The allocation per unit of weight of the nodes that are short; None if none is."""
         self._target_watts = 0
@@ -405,30 +405,15 @@ class PowerDomain:
         return max(1, int(self.allowance_ratio * (floor_watts + above)) - self.cover_watts)
 
     def lend(self, joules: int, now: float) -> None:
-        """Divide unused energy among the nodes of this rack whose demand is not met.
+        """Divide unused energy among the members whose demand is not met."""
+        self._effects += divide_energy([self], joules, now)
 
-        A node that pauses holds such a demand too, and shows that by lending. Such a lender gets an
-        empty loan, which only tells it that this node needs no energy either.
-        """
-        state, row = self.ledger.state, self.ledger.row(now)
-        if not joules or row is None or not self._may_lend_or_borrow:
-            return
-        short = self.rebalancer.short_watts(
-            row, state.members, self._shared_watts, now, last_in=state.last_in
-        )
-        peers = [
-            peer for peer in short if peer != row.node_id and not self.exchange.is_remote(peer)
-        ]
-        lenders = tuple(
-            peer for peer in peers if now - self._lent_seconds.get(peer, -inf) < _LENDER_SECONDS
-        )
-        borrowers = tuple(peer for peer in peers if peer not in lenders)
-        for recipients, total_joules in ((borrowers, joules), (lenders, 0)):
-            if recipients:
-                loan = AllowanceLoan(stamp=row.stamp, joules=total_joules // len(recipients))
-                self._effects.append(
-                    SendMessage(to=recipients, currency=self.domain_id, message=loan)
-                )
+    def _short_peers(self, now: float) -> list[NodeId]:
+        """Return the other members whose demand is not met."""
+        if self.is_rack:  # a larger domain is surveyed only when it trades, to save CPU time
+            self.find_short(now)
+        own = self.ledger.state.node_id
+        return [peer for peer in self._short if peer != own and self.rebalancer.is_alive(peer, now)]
 
     def record_lender(self, lender: NodeId, now: float) -> None:
         """Note that a member has energy to spare."""
@@ -440,6 +425,7 @@ class PowerDomain:
         return (
             self._may_lend_or_borrow
             and row is not None
+            and lender in state.members
             and self.rebalancer.is_alive(lender, now)
             and (row.epoch, row.version) == (state.epoch, self.ledger.reported_version)
         )
@@ -565,6 +551,7 @@ class PowerDomain:
             short = self.rebalancer.short_watts(
                 row, state.members, self._shared_watts, now, last_in=state.last_in
             )
+            self._short = short
             self.is_short = bool(short)
 
     def _check_conservation(self, row: AccountReport, now: float) -> None:

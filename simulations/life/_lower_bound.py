@@ -1,5 +1,6 @@
 """The lower bound: busy nodes get 90% of what the bounds and the absent nodes leave them.
 
+In a row, that is the lowest of a node's equal parts of its rack and of each domain above it.
 An absent node counts with its real shares, at the highest budget since all nodes were last in
 touch. `_exemptions` lists each case in which the bound does not apply.
 """
@@ -42,6 +43,10 @@ def _live(life: Cluster, rack: str) -> list[Server]:
     return [server for server in life.rack(rack) if server.agent]
 
 
+def _domains_above(life: Cluster, rack: str) -> list[str]:
+    return [domain for domain in life.domains if rack in life.racks_under(domain)]
+
+
 def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
     """Yield why safety, or another claim on the GPUs, may keep a rack lower."""
     expected = life.expected
@@ -56,8 +61,13 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
         yield "the shares of a lost ledger are unknown"
     if rack in expected.frozen or any(view.is_closing for view in _ledgers(live, config)):
         yield "a freeze or a retirement stops trading"
-    if any(rack in life.racks_under(domain) for domain in life.domains):
-        yield "a domain above the rack also binds; the ending checks that it trades"
+    for domain in _domains_above(life, rack):
+        if not all(life.has_slot(server, domain) for server in life.rack(rack)):
+            yield "a node is parked until its row admits it, or the row counts its rack as fixed"
+        elif any(map(expected.frozen.__contains__, life.racks_under(domain))):
+            yield "a freeze of one rack stops its trading with the row"
+        else:
+            yield from _exemptions(life, domain)
     if any(life.has_slot(server, phase) for server in live for phase in life.circuits):
         yield "a phase also binds; the ending checks that it trades"
     if any(map(is_parked_by_wiring, live)):
@@ -135,15 +145,21 @@ def _bound_watts(life: Cluster, rack: str, config: DomainConfig) -> int:
     return min(bounds)
 
 
+def _equal_part_watts(life: Cluster, domain: str) -> float:
+    """Return what a busy node of a rack or a row is due above its floor."""
+    live = _live(life, domain)
+    config = life.config(domain)
+    assert config is not None
+    shared_watts = config.layout.shared_watts(_bound_watts(life, domain, config))
+    return max(0.0, shared_watts - _absent_watts(life, domain, config, live)) / len(live)
+
+
 def _shortfall(life: Cluster, rack: str) -> str:
     """Say how far a rack is below its lower bound; empty if it is not, or is exempt."""
     if any(_exemptions(life, rack)):
         return ""
     live = _live(life, rack)
-    config = life.config(rack)
-    assert config is not None
-    shared_watts = config.layout.shared_watts(_bound_watts(life, rack, config))
-    part_watts = max(0.0, shared_watts - _absent_watts(life, rack, config, live)) / len(live)
+    part_watts = min(_equal_part_watts(life, one) for one in (rack, *_domains_above(life, rack)))
     due_watts = 0.0
     watts = 0
     for server in live:
@@ -165,5 +181,10 @@ def learned_watts(server: Server) -> float:
 
 
 def is_exempt(life: Cluster, rack: str) -> bool:
-    """Whether a rack has no budget, or need not reach its lower bound."""
-    return life.expected.budget(rack).watts == inf or any(_exemptions(life, rack))
+    """Whether a rack has no budget, or need not reach the lower bound of its own budget alone."""
+    return not has_lower_bound(life, rack) or bool(_domains_above(life, rack))
+
+
+def has_lower_bound(life: Cluster, rack: str) -> bool:
+    """Whether `saturate` would check a rack now."""
+    return life.expected.budget(rack).watts < inf and not any(_exemptions(life, rack))

@@ -16,7 +16,7 @@ from importlib import import_module
 from pathlib import Path
 
 from simulations.driver import describe_exception
-from simulations.life._lower_bound import is_exempt
+from simulations.life._lower_bound import has_lower_bound
 from simulations.life._preconditions import with_preconditions
 from simulations.life.cluster import Cluster, Skip, Violation
 from simulations.life.ending import end_life
@@ -212,7 +212,7 @@ def _draw_life(life: Cluster, plan: Plan, apply: Callable[[Step], bool]) -> None
             if not attempt(overdue):
                 attempt(overdue, repairs=True)
     for rack, name in {server.rack: name for name, server in life.servers.items()}.items():
-        if not is_exempt(life, rack):
+        if has_lower_bound(life, rack):
             apply(("saturate", name))
 
 

@@ -55,16 +55,21 @@ def write_trace(file, seconds):
     write_demand_trace(file, DemandTrace(columns=columns, seconds=times, rows=()), rows)
 
 
-def start_rack(folder, stack, seconds, older_nodes):
-    write_trace(folder / "trace.csv", seconds)
-    rack = NvmlRack(folder, stack, folder / "trace.csv")
+def serve_recorded_metrics(stack):
+    """Return the variables with which an agent takes its node for a model server."""
     server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), RecordedMetrics))
     threading.Thread(target=server.serve_forever, daemon=True).start()
     stack.callback(server.shutdown)
-    rack.machines["server"].environment |= {
+    return {
         "ESNODE_ENABLE_APP": "true",
         "ESNODE_APP_METRICS_URL": f"http://127.0.0.1:{server.server_port}/metrics",
     }
+
+
+def start_rack(folder, stack, seconds, older_nodes):
+    write_trace(folder / "trace.csv", seconds)
+    rack = NvmlRack(folder, stack, folder / "trace.csv")
+    rack.machines["server"].environment |= serve_recorded_metrics(stack)
     # Not in the agents' working directory, from which all of them would import it.
     release_folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     release = install(release_folder, "0.5.0") if older_nodes else None

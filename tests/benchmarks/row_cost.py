@@ -1,10 +1,10 @@
-"""`python -m tests.benchmarks.row_cost [NODES [RACK_NODES]]`: the ledger's cost in a large row.
+"""`python -m tests.benchmarks.row_cost`: the ledger's cost in a large row.
 
 Simulated nodes under a rack budget alone, and under a rack and a row budget, lose 20 % of their
 messages. CPU is the simulator's for each node, without its checkers; it includes no telemetry.
 """
 
-import sys
+import argparse
 import time
 
 from cluster.rack.fair_share import target
@@ -12,6 +12,7 @@ from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from simulations.power.measure import missing_watts, wants_of
 from simulations.power.nested_site import NestedSite
 from simulations.power.operator import CURRENCY
+from simulations.power.runs import PEAK_RATIO
 from simulations.power.site import Site
 from simulations.power.site_operator import rack_name
 
@@ -37,6 +38,25 @@ class Rack(Unchecked, Site):
 
 class Row(Unchecked, NestedSite):
     pass
+
+
+class PeakRow(Row):
+    """Every budget has a peak, and every node lends what it leaves unused."""
+
+    def _make_operator(self, *arguments):
+        operator = super()._make_operator(*arguments)
+        for domain_id, _, watts, _ in operator.domains.values():
+            operator.set_budget(int(watts / PEAK_RATIO), domain_id, watts)
+        return operator
+
+    def _fill(self, *arguments):
+        super()._fill(*arguments)
+        self.world.after(1.0, self._allow_loans)
+
+    def _allow_loans(self):
+        for node in self.nodes.values():
+            node.power.set_lending(may_lend=node.machine.demand_watts < node.machine.maximum_watts)
+        self.world.after(1.0, self._allow_loans)
 
 
 def measure(site, seconds, after_step=lambda: None):
@@ -67,9 +87,14 @@ def play(site, domain_id):
 
 
 def main():
-    nodes, rack_nodes = (*map(int, sys.argv[1:]), *(144, 16)[len(sys.argv) - 1 :])
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("nodes", type=int, nargs="?", default=144)
+    parser.add_argument("rack_nodes", type=int, nargs="?", default=16)
+    parser.add_argument("--peak", action="store_true", help="give the row's budgets peaks")
+    options = parser.parse_args()
+    nodes, rack_nodes = options.nodes, options.rack_nodes
     *rack, _ = play(Rack(16, 1), CURRENCY)
-    site = Row(nodes, 1, is_one_row=True, rack_nodes=rack_nodes)
+    site = (PeakRow if options.peak else Row)(nodes, 1, is_one_row=True, rack_nodes=rack_nodes)
     *row, seconds = play(site, PowerDomainId("site:main"))
     print(f"a row of {nodes} in racks of {rack_nodes}, against a rack of 16 (target: 3 times)")
     for name, (messages, cpu), (base_messages, base_cpu) in zip(

@@ -104,6 +104,9 @@ class DrawTracker:
         is_known = self._is_polled(device) or (load is not None and load.draw_watts is not None)
         if hold is None or not is_known or (watts := hold.watts) is None:
             return None
+        if self.is_lending and hold.is_holding and device in self._equal_watts:
+            # The caps total at most the peak, so a held cap is one that no borrower can use.
+            watts = hold.recent_watts or watts
         if reserve := self.reserves.get(device):
             is_slowed = self._now_seconds - self._low_clock_seconds.get(device, -inf) < HOLD_SECONDS
             is_ceiling = reserve.request.is_decode_only and not is_slowed

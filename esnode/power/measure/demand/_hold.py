@@ -13,6 +13,8 @@ from esnode.readings.limits import LimitRange
 HOLD_SECONDS = 300.0
 SHORT_HOLD_SECONDS = 5.0
 """For a device that no program has open, and for work with ``reserve = off``."""
+RECENT_SECONDS = 10.0
+"""Under a peak, for the watts above a tuned static cap. The cap itself is kept without a limit."""
 START_SECONDS = 45.0
 """A new process counts as the maximum for this long, because its draw is still unknown."""
 HEADROOM_RATIO = 1.04
@@ -46,6 +48,14 @@ class DemandHold:
         if self.is_holding and self._read_seconds - self._started_seconds < START_SECONDS:
             return self.range.maximum_watts
         return self._peaks[0][1]
+
+    @property
+    def recent_watts(self) -> int | None:
+        """Like `watts`, but from the last `RECENT_SECONDS` only."""
+        if not self._peaks or self._read_seconds - self._started_seconds < RECENT_SECONDS:
+            return self.watts
+        since_seconds = self._read_seconds - RECENT_SECONDS
+        return next(watts for seconds, watts in self._peaks if seconds >= since_seconds)
 
     def set_use(self, use: GpuUse) -> None:
         """Follow the device's processes. Ended work leaves no demand behind."""
