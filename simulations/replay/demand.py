@@ -50,7 +50,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--pattern",
         choices=LEVEL_SECONDS,
         default="idle",
-        help="for --generate: whether low draw is an idle GPU (the default) or a job's pause",
+        help="for --generate: low draw is an idle GPU (the default) or a job's pause; or jobs "
+        "start and end over a day",
     )
     add_output_arguments(parser)
 

@@ -1,72 +1,139 @@
 """`python -m tests.benchmarks.more_nodes`: the nodes that fit one budget at a 2% slowdown.
 
-For an hour of generated demand, this finds the lowest budget at which each method keeps 98% of the
-uncapped work. The number of nodes is inversely proportional to that budget. Without caps, the
-budget must cover the metered draw of a fully busy rack.
+For generated demand, this finds the lowest budget at which each method keeps 98% of the uncapped
+work. The number of nodes is inversely proportional to that budget. Without caps, the budget must
+cover the metered draw of a fully busy rack. 64 jobs run in a row of four racks.
 """
 
 import argparse
 import sys
 from bisect import bisect_left
+from collections import Counter
+from itertools import repeat
 from math import sqrt
 
+from cluster.rack.units import PowerDomainId
 from esnode.drivers.simulated.sensors import REALISTIC
+from esnode.power.capacity._work_tally import WorkTally
 from esnode.readings._speed_curves import DEFAULT
 from simulations.driver import run_all
 from simulations.power.runs import PEAK_RATIO
+from simulations.power.site_operator import Domain, rack_domain, rack_name
 from simulations.power.trace_node import inlet_watts
-from simulations.replay import demand, demand_score
+from simulations.power.trace_rack import node_watts
+from simulations.replay import demand, demand_score, site
 from simulations.replay._generated_demand import JOB_COUNTS, LEVEL_SECONDS, generate_demand
+from simulations.replay.site_file import SiteLayout
 
 SLOWDOWN_POINTS = 2.0
 TOLERANCE_POINTS = 0.1
 REPLAYS_MAX = 6
 USABLE_RATIO = 0.97
+ROW_JOBS, ROW_RACKS, RACK_NODES = 64, 4, 4
+ROW_SECONDS = 1200
+RACK_RATIO = 1.25
+"""A rack of the row may draw this many times its equal part."""
+UNUSED_WATTS_MAX, IDLE_WATTS = 77, 135
 
 
-def static_budget(trace, baseline, highest_watts):
-    budgets = range(highest_watts // 2, 2 * highest_watts, 10)
+def scores(trace, limits):
+    """Return the slowdown in percent: of all work, in the busiest period, and of the worst job."""
+    tally = WorkTally(DEFAULT)
+    gpus_of = {}
+    for number, column in enumerate(trace.columns):
+        gpus_of.setdefault(column.job, []).append(number)
+    # GPUs that have been unused run a new job afterwards.
+    unused_count = Counter()
+    for at, wanted, limit in zip(trace.seconds, trace.rows, limits, strict=False):
+        jobs = {}
+        for name, gpus in gpus_of.items():
+            unused_count[name] += wanted[gpus[0]] <= UNUSED_WATTS_MAX
+            if work := sum(max(0, wanted[gpu] - IDLE_WATTS) for gpu in gpus):
+                served = min(1, *(limit[gpu] / wanted[gpu] for gpu in gpus))
+                jobs[f"{name} {unused_count[name]}"] = work, served
+        if at >= demand_score.WARM_UP_SECONDS:
+            tally.add_step(jobs)
+    ratios = tally.speed_ratio(DEFAULT), tally.busiest_speed_ratio, tally.worst_job_speed_ratio
+    return [100 * (1 - ratio) for ratio in ratios]
 
-    def work_percent(budget):
-        return demand_score.work_percent(trace, baseline(trace, budget))
 
-    return budgets[bisect_left(budgets, 100 - SLOWDOWN_POINTS, key=work_percent)]
+def fixed_budgets(trace):
+    """Return the budgets of tuned caps and of fixed limits that use the peak, and their scores.
+
+    Both have the same limit. The second keeps the budget only for this demand, which it knows.
+    """
+    gpus, nodes = len(trace.columns), len(trace.nodes)
+    candidates = range(200, 701)
+
+    def work_percent(watts):
+        return demand_score.work_percent(trace, [[watts] * gpus] * len(trace.rows))
+
+    watts = candidates[bisect_left(candidates, 100 - SLOWDOWN_POINTS, key=work_percent)]
+    limits = [[watts] * gpus] * len(trace.rows)
+    caps_watts = nodes * node_watts(gpus // nodes, watts)
+    with_peak = max(caps_watts / PEAK_RATIO, demand_score.highest_minute_watts(trace, limits))
+    tuned = inlet_watts(watts * gpus, gpus)
+    return tuned / USABLE_RATIO, with_peak / USABLE_RATIO, scores(trace, repeat(limits[0]))
+
+
+def replay(trace, budget, seed, has_peak):
+    """Return the result and the limits of one rack, or of a row if the trace needs one."""
+
+    def bounds(watts):
+        return round(watts), int(PEAK_RATIO * watts) if has_peak else None
+
+    names = list(trace.nodes)
+    if len(names) <= RACK_NODES:
+        return demand.evaluate(trace, *bounds(budget), seed, sensors=REALISTIC)
+    nodes = {
+        rack_name(rack): names[rack * RACK_NODES : (rack + 1) * RACK_NODES]
+        for rack in range(ROW_RACKS)
+    }
+    domains = {rack: rack_domain(rack, *bounds(RACK_RATIO * budget / ROW_RACKS)) for rack in nodes}
+    domains["row"] = Domain(PowerDomainId("row:a"), tuple(nodes), *bounds(budget))
+    return site.evaluate(trace, SiteLayout(domains, nodes), seed, sensors=REALISTIC)
 
 
 def search(trace, budget, uncapped_watts, seed, has_peak):
     """Return the last replay of a secant search. The slowdown is about quadratic in the budget."""
     last_budget = uncapped_watts
     last_root = 0.0
-    for _ in range(REPLAYS_MAX):
-        peak = int(PEAK_RATIO * budget) if has_peak else None
-        result, limits = demand.evaluate(trace, budget, peak, seed, sensors=REALISTIC)
+    for replays_count in range(1, REPLAYS_MAX + 1):
+        result, limits = replay(trace, budget, seed, has_peak)
         slowdown = max(0.0, 100 - result["work_percent"])
-        print(f"{budget} W: {slowdown:.2f}% slower", file=sys.stderr, flush=True)
+        nodes = 100 * uncapped_watts / budget
+        print(f"{nodes:.1f} nodes: {slowdown:.2f}% slower", file=sys.stderr, flush=True)
         root = sqrt(slowdown)
-        if abs(slowdown - SLOWDOWN_POINTS) <= TOLERANCE_POINTS or root == last_root:
+        is_found = abs(slowdown - SLOWDOWN_POINTS) <= TOLERANCE_POINTS
+        if is_found or root == last_root or replays_count == REPLAYS_MAX:
             break
         step = (sqrt(SLOWDOWN_POINTS) - root) * (budget - last_budget) / (root - last_root)
         last_budget = budget
         last_root = root
         budget = max(round(budget + step), demand.lowest_budget_watts(trace, len(trace.nodes)))
-    return result, limits
+    return budget, result, limits
 
 
 def table_row(case):
-    jobs, pattern, seed, has_peak = case
-    trace = generate_demand(jobs, pattern, seed)
+    jobs, pattern, seed, has_peak, first_nodes = case
+    shape = (
+        {"nodes_max": ROW_RACKS * RACK_NODES, "seconds": ROW_SECONDS} if jobs == ROW_JOBS else {}
+    )
+    trace = generate_demand(jobs, pattern, seed, **shape)
     gpus = len(trace.columns)
     uncapped_watts = round(inlet_watts(700 * gpus, gpus) / USABLE_RATIO)
-    tuned_watts = static_budget(trace, demand_score.tuned_static_limits, uncapped_watts)
-    first_watts = round(0.83 * tuned_watts) if has_peak and jobs > 1 else tuned_watts
-    result, limits = search(trace, first_watts, uncapped_watts, seed, has_peak)
-    worst_percent = min(demand_score._jobs_percent(trace, limits, DEFAULT).values())
+    tuned_watts, fixed_watts, (_, fixed_busiest, fixed_worst) = fixed_budgets(trace)
+    first_watts = round((0.83 if has_peak and jobs > 1 else 1) * tuned_watts)
+    if first_nodes:
+        first_watts = round(100 * uncapped_watts / first_nodes)
+    watts, result, limits = search(trace, first_watts, uncapped_watts, seed, has_peak)
+    mean, busiest, worst = scores(trace, limits)
     cells = (
         f"{jobs} | `{pattern}`",
-        f"{100 * uncapped_watts / tuned_watts:.0f}",
-        f"{100 * uncapped_watts / result['budget_watts']:.0f}",
-        f"{100 - result['work_percent']:.1f}%",
-        f"{100 - worst_percent:.1f}%",
+        *(f"{100 * uncapped_watts / budget:.0f}" for budget in (tuned_watts, fixed_watts, watts)),
+        f"{mean:.1f}%",
+        f"{busiest:.1f}% ({fixed_busiest:.1f}%)",
+        f"{worst:.1f}% ({fixed_worst:.1f}%)",
         f"{result['highest_minute_ratio']:.1%}",
     )
     return f"| {' | '.join(cells)} |"
@@ -74,17 +141,23 @@ def table_row(case):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--loads", type=int, nargs="+", choices=JOB_COUNTS, default=(1, 4, 16))
-    parser.add_argument("--strict", action="store_true", help="allow no peak")
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--jobs", type=int, default=1, help="processes for the replays (1)")
+    option = parser.add_argument
+    option("--loads", type=int, nargs="+", choices=(*JOB_COUNTS, ROW_JOBS), default=(1, 16, 64))
+    option("--patterns", nargs="+", choices=LEVEL_SECONDS, default=tuple(LEVEL_SECONDS))
+    option("--strict", action="store_true", help="allow no peak")
+    option("--start", type=float, metavar="NODES", help="begin each search with this result")
+    option("--seed", type=int, default=1)
+    option("--jobs", type=int, default=1, help="processes for the replays (1)")
     options = parser.parse_args()
     cases = [
-        (jobs, pattern, options.seed, not options.strict)
+        (jobs, pattern, options.seed, not options.strict, options.start)
         for jobs in options.loads
-        for pattern in LEVEL_SECONDS
+        for pattern in options.patterns
     ]
-    print("| Jobs | Pattern | Tuned caps | esnode | Slowdown | Of the worst job | Highest minute |")
+    print(
+        "| Jobs | Pattern | Tuned caps | Fixed limits with the peak | esnode | Mean slowdown "
+        "| Busiest period (fixed) | Worst job (fixed) | Highest minute |"
+    )
     for row in run_all(table_row, cases, options.jobs):
         print(row, flush=True)
 

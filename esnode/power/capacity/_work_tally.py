@@ -1,0 +1,64 @@
+"""Adds up the work of a prediction: in all, by job, and in the busiest period."""
+
+from collections import defaultdict
+from collections.abc import Mapping
+from math import ceil
+
+from esnode.readings._speed_curves import Points
+from esnode.readings.interpolation import interpolate
+
+BUSIEST_RATIO = 0.05
+"""The part of the time, with the highest demand, that counts as the busiest period."""
+_BINS = 500
+"""The curves are nearly straight within so small a part of the demand."""
+
+
+class WorkTally:
+    """Work is in watts of demand above idle. `served` is the part of a demand that is met."""
+
+    def __init__(self, curve: Points) -> None:
+        self._curve = curve
+        self._speeds: dict[int, float] = {}
+        self._work_by_bin: defaultdict[int, float] = defaultdict(float)
+        self._served_by_bin: defaultdict[int, float] = defaultdict(float)
+        self._work_by_job: defaultdict[str | int, float] = defaultdict(float)
+        self._done_by_job: defaultdict[str | int, float] = defaultdict(float)
+        self._steps: list[tuple[float, float]] = []
+        """The work demanded and done at each step."""
+        self.work = 0.0
+
+    def add_step(self, jobs: Mapping[str | int, tuple[float, float]]) -> None:
+        """Add the work and the served part of each job, at one instant."""
+        step_work = step_done = 0.0
+        for job, (work, served) in jobs.items():
+            number = int(_BINS * served)
+            self._work_by_bin[number] += work
+            self._served_by_bin[number] += work * served
+            if number not in self._speeds:
+                self._speeds[number] = interpolate(self._curve, served)
+            done = work * self._speeds[number]
+            self._work_by_job[job] += work
+            self._done_by_job[job] += done
+            step_work += work
+            step_done += done
+        self._steps.append((step_work, step_done))
+        self.work += step_work
+
+    def speed_ratio(self, curve: Points) -> float:
+        """Return the speed of all work on a curve."""
+        done = sum(
+            work * interpolate(curve, self._served_by_bin[number] / work)
+            for number, work in self._work_by_bin.items()
+        )
+        return done / self.work
+
+    @property
+    def busiest_speed_ratio(self) -> float:
+        """The speed of all work in the busiest period."""
+        busiest = sorted(self._steps, reverse=True)[: ceil(BUSIEST_RATIO * len(self._steps))]
+        return sum(done for _, done in busiest) / sum(work for work, _ in busiest)
+
+    @property
+    def worst_job_speed_ratio(self) -> float:
+        """The speed of the slowest job."""
+        return min(self._done_by_job[job] / work for job, work in self._work_by_job.items())
