@@ -15,6 +15,7 @@ from esnode.client import (
 )
 from esnode.display._budget_advice import budget_advice
 from esnode.display._verdict import verdict_lines
+from esnode.display._watt_holders import watt_holders
 from esnode.display.alerts import alert_place, alert_text
 from esnode.inputs.names import fold_name
 from esnode.power.admin.errors import PowerCommandError
@@ -57,7 +58,8 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
         node for node in nodes if node["state"] in _LIVE_STATES and "power_shortage" in _kinds(node)
     )
     if node := next(capped, None):
-        sentences += filter(None, [_advice(endpoint, node)])
+        # A node's explanation names the holders already.
+        sentences += filter(None, [_advice(endpoint, node, with_holders=kind == "rack")])
     problems = [
         f"{alert['severity']}: {alert_place(alert)}: {alert_text(alert)} {alert['next_step'] or ''}"
         for alert in list_alerts(cluster)
@@ -85,19 +87,21 @@ def advice_for_node(endpoint: AgentEndpoint, name: str) -> str:
     nodes = cluster["nodes"] if cluster else ()
     live = (node for node in nodes if node["name"] == name and node["state"] in _LIVE_STATES)
     node = next(live, None)
-    return "" if node is None else _advice(endpoint, node)
+    return "" if node is None else _advice(endpoint, node, with_holders=True)
 
 
 def _kinds(node: Mapping[str, Any]) -> set[str]:
     return {condition["kind"] for condition in node.get("conditions") or ()}
 
 
-def _advice(endpoint: AgentEndpoint, node: Mapping[str, Any]) -> str:
+def _advice(endpoint: AgentEndpoint, node: Mapping[str, Any], *, with_holders: bool) -> str:
     path = "/v1/power" if node["is_asked"] else f"/v1/control/nodes/{node['id']}?path=/v1/power"
     try:
-        return budget_advice(request_document(endpoint, path, schema="esnode.power/"))
+        power = request_document(endpoint, path, schema="esnode.power/")
     except (AgentRefused, AgentUnreachable):
         return ""
+    holders = watt_holders(power) if with_holders else ""
+    return f"{holders} {budget_advice(power)}".strip()
 
 
 def _read_cluster(endpoint: AgentEndpoint, name: str) -> ClusterStatus | None:

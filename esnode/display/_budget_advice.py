@@ -86,8 +86,8 @@ def _reserves(
     yield _Reserve(
         watts,
         f"{_names(keeping)} asked for {watts:,} W more than is drawn there. A node keeps watts for "
-        "fans and CPUs, for a model server's bursts, and for a job that paused in the last five "
-        "minutes; `esnode power explain NODE` says which.",
+        "fans and CPUs, for a model server's bursts, and for a job that has paused; "
+        "`esnode power explain NODE` says which.",
     )
 
 

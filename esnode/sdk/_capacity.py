@@ -6,6 +6,7 @@ from typing import Any
 from urllib.parse import quote
 
 from cluster.base.ids import NodeId
+from cluster.base.structs import replace
 from cluster.rack.domain_ids import domain_id_of
 from cluster.rack.ledger.commands import MILLION, Slot
 from cluster.rack.ledger.layout import Layout
@@ -15,10 +16,12 @@ from esnode.power._wiring.domains import rack_tag, rack_tag_in
 from esnode.power.admin.inventory import InventoryNode, number_of, read_machines
 from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.capacity._domain_part import Setting, rack_part
+from esnode.power.capacity._nested import budget_parts
+from esnode.power.capacity.model import NodeDemand
 from esnode.power.capacity.rack import Demands, at_full_load, node_slots, thinned
 from esnode.power.site.names import resolve_name
 from esnode.sdk._capacity_document import describe_capacity
-from esnode.sdk._demand import known_demands, read_demand, read_draw
+from esnode.sdk._demand import NodeReading, known_demands, read_demand, read_draw
 from esnode.sdk._errors import InvalidRequest, Rejected, parsing_response
 
 
@@ -77,6 +80,9 @@ def read_capacity(
         members = [node for node in machines if node.node_id in slot_node_ids]
         on_progress(f"reading the demand of {rack}")
         readings = read_demand(endpoint, socket, members, period_ms)
+        parts = parts or DomainParts(endpoint, socket, period_ms)
+        inner = parts.inner_settings(rack, domains)
+        readings = _with_budgets(readings, inner)
         draw = read_draw(endpoint, socket, members, readings)
     if not any(reading.demand and reading.demand.gpus for reading in readings.values()):
         reasons = (
@@ -98,14 +104,39 @@ def read_capacity(
         fallback_watts=fallback_watts,
         feeds=feeds,
     )
-    chosen, others = document["outlook"]["recommendation"], _other_budgets(rack, domains)
+    chosen = document["outlook"]["recommendation"]
+    others = [name for name in _other_budgets(rack, domains) if name not in inner]
     if note:  # as a budget, the assumed part would be a cut, and gain nothing
         chosen |= {"method": None, "gain": None, "command": None, "steps": []}
     elif others and chosen["steps"]:
         check = f"Check that the budgets of {shortened_list(others)} leave room for this set-up"
         chosen["steps"].insert(0, f"{check}, with any peak: the gain assumes that they do.")
-    notes = filter(None, (note, circuits_note(rack, domains)))
+    notes = [note] if note else []
+    if inner:
+        notes.append(
+            f"The prediction includes the present budgets of {shortened_list(sorted(inner))}, "
+            "which added nodes would share"
+        )
     return document | {"is_part_assumed": bool(note), "warnings": [f"{line}." for line in notes]}
+
+
+def _with_budgets(
+    readings: Mapping[NodeId, NodeReading], settings: Mapping[str, Setting]
+) -> dict[NodeId, NodeReading]:
+    """Put each node's demand under the budgets that cover the node."""
+    parts = budget_parts(settings)
+
+    def bounded(node_id: NodeId, demand: NodeDemand | None) -> NodeDemand | None:
+        return demand and replace(demand, budget_parts=parts.get(node_id, ()))
+
+    return {
+        node_id: replace(
+            reading,
+            demand=bounded(node_id, reading.demand),
+            limited=bounded(node_id, reading.limited),
+        )
+        for node_id, reading in readings.items()
+    }
 
 
 def circuits_note(rack: str, domains: Sequence[Mapping[str, Any]]) -> str:
@@ -192,6 +223,20 @@ class DomainParts:
                 part = lower
                 note = _part_note(rack, setting.budget_watts, domain["id"], part.budget_watts)
         return part, note
+
+    def inner_settings(self, name: str, domains: Sequence[Mapping[str, Any]]) -> dict[str, Setting]:
+        """Return the budgets that lie within a rack or a domain: racks, rows, phases and banks."""
+        if rack_tag_in(name):
+            return {}
+        racks = next((set(one["racks"]) for one in domains if one["id"] == name), {name})
+        tags = set(map(rack_tag, racks))
+        inner = {
+            one["id"]
+            for one in domains
+            if rack_tag_in(one["id"]) in tags or (one["racks"] and set(one["racks"]) < racks)
+        }
+        settings = {one: self._setting(one) for one in (racks | inner) - {name}}
+        return {one: setting for one, setting in settings.items() if setting is not None}
 
     def _part(
         self,

@@ -364,6 +364,8 @@ def _row(
         "missing_watts": max(0, with_room_for(layout, added).lowest_budget_watts - budget_watts),
         "gpu_watts": None if watts is None else round(watts),
         "speed_ratio": _rounded(speed),
+        "busiest_period_speed_ratio": _rounded(prediction.busiest_speed_ratio),
+        "worst_job_speed_ratio": _rounded(prediction.worst_job_speed_ratio),
         "total_work_nodes": _rounded(None if speed is None else speed * nodes),
         "full_load_speed_ratio": _rounded(busy.predict(method, added).speed_ratio),
         **_speeds(expected, added),

@@ -119,9 +119,15 @@ def operate(row: Row) -> None:
     assert "holds nodes back" in row.run("n2", "cluster status").output
     assert "ROW a  grade A" in row.run("n3", "power status row:a").output
     assert "row:a" in row.run("n3", "power capacity --add 0").output
-    assert "CAPACITY of row:a" in row.run("n3", "power capacity row:a --add 0").output
+    capacity = " ".join(row.run("n3", "power capacity row:a --add 0").output.split())
+    assert "CAPACITY of row:a" in capacity
+    assert "includes the present budgets of r01" in capacity
+    assert "of the time. The slowest job runs at" in capacity
 
     row.until(lambda: "by the budget of row:a" in row.run("n1", "why train").output)
+    for command in ("why train", "power explain"):
+        said = " ".join(row.run("n1", command).output.split())
+        assert " most. Its other watts are held by n" in said.partition("row:a limits n")[2]
     check_binding_row(row)
     row.load(0.0, "n3", "n4")
     row.until(lambda: max(map(row.limit, RACKS)) > 450)

@@ -151,7 +151,7 @@ def operate(folder):
     assert rack.run("n6", "power status phase:r01.l1").exit_code == 0
     preview = rack.keyed("n6", "power budget set r01 4kW --peak 5kW --dry-run").output
     assert re.search(r"phase:r01.l1 +[34]\d% +[34]\d%\nphase:r01.l2 +idle", preview)
-    assert "does not include its phases" in rack.run("n6", "power capacity r01").output
+    assert "includes the present budgets of" in rack.run("n6", "power capacity r01").output
     assert rack.run("n6", "power capacity phase:r01.l1").exit_code == 0
 
     rack.sign("n1", "power budget set phase:r01.l1 1400W")

@@ -6,6 +6,7 @@ from typing import Any
 
 from esnode.cli.shared.text import UNKNOWN
 from esnode.power.capacity._outlook import GAIN_POINTS_MIN
+from esnode.power.capacity._work_tally import BUSIEST_RATIO
 
 Document = Mapping[str, Any]
 
@@ -193,6 +194,13 @@ def comparisons(document: Document) -> Iterator[str]:
     if premises:
         hidden = " Demand above those limits is estimated." * outlook["are_limits_lifted"]
         yield f"These results apply {', and '.join(premises)}.{hidden}"
+    if (busiest := row.get("busiest_period_speed_ratio")) and row["speed_ratio"]:
+        yield (
+            f"With {_counted(row['nodes'], 'node')}, {NAMES[outlook['method']]} runs at "
+            f"{percent(row['speed_ratio'])} speed on average, and at {percent(busiest)} in the "
+            f"busiest {percent(BUSIEST_RATIO)} of the time. The slowest job runs at "
+            f"{percent(row['worst_job_speed_ratio'])}."
+        )
     for gain in outlook.get("gains", ()):
         ours, theirs, points = gain["method"], gain["against"], round(gain["points"])
         subject, other = f"With {_counted(row['nodes'], 'node')}, {NAMES[ours]}", NAMES[theirs]

@@ -12,6 +12,7 @@ from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, terminal_width
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
+from esnode.display._watt_holders import watt_holders
 from esnode.display.cluster_text import cell_text
 
 LINE_CHARACTERS = 100
@@ -54,7 +55,10 @@ def _explanation(
         if node is not None and node != document["node"]:
             document = _document_of(ctx, endpoint, document, node)
         name = node or str(document["node"])
-        return name, [cell_text(entry) for entry in sentences_of(document, name)]
+        sentences = sentences_of(document, name)
+        if name == document["node"] and (holders := watt_holders(document)):
+            sentences.insert(0, holders)
+        return name, [cell_text(entry) for entry in sentences]
 
 
 def _other_circuits(

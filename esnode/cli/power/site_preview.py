@@ -2,19 +2,17 @@
 
 from typing import TYPE_CHECKING
 
-from esnode.cli.power.slowdown import present_slowdowns
+from esnode.cli.power._site_slowdowns import SiteSlowdowns
 from esnode.cli.shared.text import UNKNOWN, progress_line, table
 from esnode.client import AgentEndpoint
 from esnode.display.cluster_text import cell_text
 from esnode.inputs.errors import shortened_list
-from esnode.power.capacity.rack import node_slots
-from esnode.power.site.changes import Action, SiteChange
+from esnode.power.site.changes import SiteChange
 from esnode.readings.schemas.power import SitePlanDocument, SiteStep
-from esnode.sdk._demand import NodeReading, power_documents, read_demand
+from esnode.sdk._demand import power_documents, read_demand
 from esnode.sdk._unmet import planned_conditions, preview_lines, slot_floors
 
 if TYPE_CHECKING:
-    from cluster.base.ids import NodeId
     from esnode.sdk._site import SitePlan
 
 _NAMES_MAX = 6
@@ -29,26 +27,20 @@ def plan_document(
     That takes a request for each node, which a large plan is spared unless it `is_reviewed`.
     """
     machines = {node.node_id: node for node in plan.context.machines}
-    layouts = (one.layout for one in plan.changes if one.layout and one.after)
-    affected = {slot.node_id for layout in layouts for slot in node_slots(layout)}
-    asked = [one for key, one in machines.items() if key in affected]
-    readings: dict[NodeId, NodeReading] = {}
+    slowdowns = SiteSlowdowns(plan)
+    asked = [one for key, one in machines.items() if key in slowdowns.node_ids]
+    readings = slowdowns.readings
     with progress_line() as show:
         for at in range(0, len(asked), _BATCH) if is_reviewed or len(asked) <= _BATCH else ():
             show(f"reading the demand of nodes: {at:,} of {len(asked):,}")
             readings |= read_demand(socket, socket, asked[at : at + _BATCH])
-
-    regrouping = (Action.CHANGE_RACKS, Action.FIXED_RACK, Action.REMOVE_RACKS)
-    regrouped = {one.domain_id for one in plan.changes if one.action in regrouping}
 
     def step(line: str, change: SiteChange) -> SiteStep:
         slots = () if change.layout is None else change.layout.slots
         nodes = [machines[one.node_id] for one in slots if one.node_id in machines]
         before = after = None
         if readings and change.layout is not None and change.after is not None:
-            # The layout has the domain's final racks, which its earlier budget was not for.
-            earlier = None if change.domain_id in regrouped else change.before
-            before, after = present_slowdowns(readings, change.layout, (earlier, change.after))
+            before, after = slowdowns.of(change.layout)
         return {
             "action": change.action.name.lower().replace("_", "-"),
             "domain": change.domain_id,
@@ -85,7 +77,7 @@ def render_plan(document: SitePlanDocument) -> str:
         ]
         lines = [table(["STEP", "CHANGE", "ACKNOWLEDGED BY", "SLOWDOWN"], rows)]
     if any(one["slowdown_ratio"] is not None for one in steps):
-        lines.append("SLOWDOWN is predicted for the present load, under each budget alone.")
+        lines.append("SLOWDOWN is predicted for the present load, under all planned budgets.")
     if down := sorted({name for one in steps for name in one["unreachable_nodes"]}):
         lines.append(
             f"! not reachable: {shortened_list(down, _NAMES_MAX)}. The other nodes lower "

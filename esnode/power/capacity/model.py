@@ -1,15 +1,15 @@
 """Replays per-GPU demand against a rack's slots and budget."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from math import inf
 from statistics import fmean
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
+from esnode.power.capacity._work_tally import WorkTally
 from esnode.readings._speed_curves import DEFAULT, MEASURED, Points
-from esnode.readings.interpolation import interpolate
 
 SPEED_CURVE = DEFAULT
 _IDLE_RATIO = 0.193
@@ -50,6 +50,15 @@ class MeterLine(NamedTuple):
     slope: float
 
 
+class _BudgetPart(NamedTuple):
+    """A node's equal part of one budget, at the inlet."""
+
+    domain: str
+    caps_watts: float
+    mean_watts: float
+    """Infinite without a peak."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeDemand:
     """A node's range of caps at the inlet, and its GPUs."""
@@ -64,6 +73,8 @@ class NodeDemand:
     """The node's `power_speed_curve`. It counts if all nodes have the same."""
     unthrottled_watts: float = inf
     """A cap that covers the limits of the node's superchips, and so lowers no GPU's limit."""
+    budget_parts: tuple[_BudgetPart, ...] = ()
+    """The budgets that cover the node besides the predicted one, such as the racks of a row."""
 
     @property
     def gpu_range_watts(self) -> float:
@@ -91,6 +102,10 @@ class Prediction:
     """Mean draw of the working GPUs, weighted by their work."""
     curve_speed_ratios: tuple[float, ...] = ()
     """The speed on each of the measured curves."""
+    busiest_speed_ratio: float | None = None
+    """The speed in the twentieth of the time with the highest demand."""
+    worst_job_speed_ratio: float | None = None
+    """The speed of the slowest job. A GPU without a known job counts as one."""
 
 
 def _work_watts(gpu: GpuDemand, step: DemandStep) -> float:
@@ -110,53 +125,126 @@ def predict(
     Under a peak, `metered_watts` also bounds the total of the nodes' feedback lines. With
     `is_static`, the limits never move from the values that a fully busy rack would have.
     """
-    nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
-    gpus = [gpu for node in nodes for gpu in node.gpus]
-    bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
-    is_stuck = all(node.highest_watts <= node.lowest_watts for node in nodes if node.gpus)
-    if is_stuck and any(node.gpu_range_watts for node in nodes):
+    if _is_stuck(nodes) and any(node.gpu_range_watts for node in nodes):
         return Prediction(speed_ratio=None, gpu_watts=None)
-    pool = 0.0 if is_stuck else shared_watts * _gpu_watts_ratio(nodes)
-    if shared_watts >= sum(
-        node.unthrottled_watts - node.floor_watts for node in nodes if node.gpus
-    ):
-        pool = sum(gpu.highest_watts for gpu in gpus)
-    metered_pool = _metered_pool(nodes, metered_watts)
-    drawn = 0.0
-    work_by_served: defaultdict[float, float] = defaultdict(float)
-    limits = _equal_limits(gpus, bases, pool)
-    ceiling = _water_level(limits, metered_pool)
-    tuned = [min(limit, ceiling) for limit in limits] if metered_watts < inf else None
+    return _score(nodes, _limits_by_step(nodes, shared_watts, metered_watts, is_static=is_static))
+
+
+def _is_stuck(nodes: Sequence[NodeDemand]) -> bool:
+    return all(node.highest_watts <= node.lowest_watts for node in nodes if node.gpus)
+
+
+class _Budget:
+    """One budget over some of the GPUs."""
+
+    def __init__(
+        self,
+        nodes: Sequence[NodeDemand],
+        columns: Sequence[int],
+        shared_watts: float,
+        metered_watts: float,
+    ) -> None:
+        nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
+        self.columns = columns
+        """The positions of this budget's GPUs among all GPUs."""
+        self._gpus = gpus = [gpu for node in nodes for gpu in node.gpus]
+        self._bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
+        self._pool = 0.0 if _is_stuck(nodes) else shared_watts * _gpu_watts_ratio(nodes)
+        if shared_watts >= sum(
+            node.unthrottled_watts - node.floor_watts for node in nodes if node.gpus
+        ):
+            self._pool = sum(gpu.highest_watts for gpu in gpus)
+        self._metered_pool = _metered_pool(nodes, metered_watts)
+        self._tuned = None
+        if metered_watts < inf:
+            equal = _equal_limits(gpus, self._bases, self._pool)
+            ceiling = _water_level(equal, self._metered_pool)
+            self._tuned = [min(limit, ceiling) for limit in equal]
+
+    def lower(self, limits: list[float], all_steps: Sequence[DemandStep]) -> None:
+        """Lower the limits of this budget's GPUs until the budget holds."""
+        steps = [all_steps[column] for column in self.columns]
+        ceilings = [limits[column] for column in self.columns]
+        allocated = _allocate(self._gpus, self._bases, steps, self._pool, self._tuned, ceilings)
+        level = inf
+        if self._metered_pool < inf:
+            draws = [min(step.watts, limit) for step, limit in zip(steps, allocated, strict=True)]
+            level = _water_level(draws, self._metered_pool)
+        for column, gpu, limit in zip(self.columns, self._gpus, allocated, strict=True):
+            limits[column] = min(limits[column], limit, max(gpu.lowest_watts, level))
+
+
+def _budgets(
+    nodes: Sequence[NodeDemand], shared_watts: float, metered_watts: float
+) -> list[_Budget]:
+    """Return all budgets, the smallest first: a row shares only what its racks can use."""
+    members: defaultdict[str, list[tuple[NodeDemand, range, _BudgetPart]]] = defaultdict(list)
+    gpus_count = 0
+    for node in nodes:
+        columns = range(gpus_count, gpus_count + len(node.gpus))
+        gpus_count += len(node.gpus)
+        for part in node.budget_parts:
+            members[part.domain].append((node, columns, part))
+    budgets = [
+        _Budget(
+            [node for node, _, _ in entries],
+            [column for _, columns, _ in entries for column in columns],
+            max(0.0, sum(part.caps_watts - node.floor_watts for node, _, part in entries)),
+            sum(part.mean_watts for _, _, part in entries),
+        )
+        for entries in members.values()
+    ]
+    budgets.append(_Budget(nodes, range(gpus_count), shared_watts, metered_watts))
+    return sorted(budgets, key=lambda budget: len(budget.columns))
+
+
+def _limits_by_step(
+    nodes: Sequence[NodeDemand],
+    shared_watts: float,
+    metered_watts: float,
+    *,
+    is_static: bool = False,
+) -> Iterator[list[float]]:
+    """Yield the most that each GPU may draw, at each step of the demand."""
+    gpus = [gpu for node in nodes for gpu in node.gpus]
+    budgets = _budgets(nodes, shared_watts, metered_watts)
+
+    def limits_for(steps: Sequence[DemandStep]) -> list[float]:
+        limits = [gpu.ceiling_watts for gpu in gpus]
+        for budget in budgets:
+            budget.lower(limits, steps)
+        return limits
+
+    fixed = limits_for(_busy_steps(gpus)) if is_static else None
     for steps in zip(*(gpu.steps for gpu in gpus), strict=True):
-        limits = limits if is_static else _allocate(gpus, bases, steps, pool, tuned)
-        draws = [min(step.watts, limit) for step, limit in zip(steps, limits, strict=True)]
-        if not is_static and metered_pool < inf:
-            ceiling = _water_level(draws, metered_pool)
+        yield fixed or limits_for(steps)
+
+
+def _score(nodes: Sequence[NodeDemand], limits_by_step: Iterable[Sequence[float]]) -> Prediction:
+    """Return the speed of the nodes' work under these limits."""
+    gpus = [gpu for node in nodes for gpu in node.gpus]
+    curves = {node.speed_curve for node in nodes if node.gpus}
+    site = curves.pop() if len(curves) == 1 else ()
+    tally = WorkTally(site or SPEED_CURVE)
+    drawn = 0.0
+    all_steps = zip(*(gpu.steps for gpu in gpus), strict=True)
+    for steps, limits in zip(all_steps, limits_by_step, strict=True):
         jobs: dict[str | int, tuple[float, float]] = {}
         for at, (gpu, step) in enumerate(zip(gpus, steps, strict=True)):
             if (work := step.watts - _IDLE_RATIO * gpu.highest_watts) > 0:
-                draw = min(draws[at], max(gpu.lowest_watts, ceiling))
+                draw = min(step.watts, limits[at])
                 total, served = jobs.get(step.job or at, (0.0, 1.0))
                 jobs[step.job or at] = total + work, min(served, draw / step.watts)
                 drawn += work * draw
-        for work, served in jobs.values():
-            work_by_served[served] += work
-    if not (demanded := sum(work_by_served.values())):
+        tally.add_step(jobs)
+    if not tally.work:
         return Prediction(speed_ratio=None, gpu_watts=None)
-    work_by_bin: defaultdict[int, float] = defaultdict(float)
-    served_by_bin: defaultdict[int, float] = defaultdict(float)
-    for served, work in work_by_served.items():  # the curves are nearly straight within a bin
-        work_by_bin[int(500 * served)] += work
-        served_by_bin[int(500 * served)] += work * served
-    bins = [(work, served_by_bin[key] / work) for key, work in work_by_bin.items()]
-    curves = {node.speed_curve for node in nodes if node.gpus}
-    site = curves.pop() if len(curves) == 1 else ()
-    speed, *others = (
-        sum(work * interpolate(curve, served) for work, served in bins) / demanded
-        for curve in (site or SPEED_CURVE, *(site or one for one in MEASURED.values()))
-    )
     return Prediction(
-        speed_ratio=speed, gpu_watts=drawn / demanded, curve_speed_ratios=tuple(others)
+        speed_ratio=tally.speed_ratio(site or SPEED_CURVE),
+        gpu_watts=drawn / tally.work,
+        curve_speed_ratios=tuple(tally.speed_ratio(site or one) for one in MEASURED.values()),
+        busiest_speed_ratio=tally.busiest_speed_ratio,
+        worst_job_speed_ratio=tally.worst_job_speed_ratio,
     )
 
 
@@ -210,8 +298,11 @@ def _metered_pool(nodes: Sequence[NodeDemand], metered_watts: float) -> float:
 
 def _equal_limits(gpus: Sequence[GpuDemand], bases: Sequence[float], pool: float) -> list[float]:
     """Return the limits of a fully busy rack."""
-    busy = [DemandStep(gpu.highest_watts, gpu.highest_watts) for gpu in gpus]
-    return _allocate(gpus, bases, busy, pool)
+    return _allocate(gpus, bases, _busy_steps(gpus), pool)
+
+
+def _busy_steps(gpus: Sequence[GpuDemand]) -> list[DemandStep]:
+    return [DemandStep(gpu.highest_watts, gpu.highest_watts) for gpu in gpus]
 
 
 def _allocate(
@@ -220,12 +311,14 @@ def _allocate(
     steps: Sequence[DemandStep],
     pool: float,
     tuned: Sequence[float] | None = None,
+    ceilings: Sequence[float] = (),
 ) -> list[float]:
     """Return limits that meet the expected demand fairly, and then share what is left.
 
     Under a peak, a GPU with a process asks for at least its `tuned` equal limit.
     """
     limits = list(bases)
+    ceilings = ceilings or [gpu.ceiling_watts for gpu in gpus]
     if tuned is None:
         least = [gpu.reserve_watts for gpu in gpus]
     else:
@@ -236,8 +329,8 @@ def _allocate(
     expected = [max(step.expected_watts, watts) for step, watts in zip(steps, least, strict=True)]
     for targets in (expected, [gpu.highest_watts for gpu in gpus]):
         needs = [
-            max(0.0, min(target, gpu.ceiling_watts) - limit)
-            for gpu, target, limit in zip(gpus, targets, limits, strict=True)
+            max(0.0, min(target, ceiling) - limit)
+            for ceiling, target, limit in zip(ceilings, targets, limits, strict=True)
         ]
         level = _water_level(needs, pool)
         limits = [limit + min(need, level) for limit, need in zip(limits, needs, strict=True)]

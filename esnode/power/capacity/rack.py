@@ -129,7 +129,10 @@ def _predict_scaled(
     is_static: bool,
 ) -> Prediction:
     """Predict `count` nodes. Fewer nodes have fewer peers to trade with, so groups are averaged."""
-    if (part := len(known) / count) <= 1:
+    part = len(known) / count
+    if part != 1:
+        known = [_with_scaled_parts(node, part) for node in known]
+    if part <= 1:
         return predict(known, part * shared_watts, part * metered_watts, is_static=is_static)
     groups, rows, weights = min(len(known), max(_GROUPS_MIN, ceil(part))), [], []
     for number in range(groups):
@@ -142,6 +145,15 @@ def _predict_scaled(
         return Prediction(speed_ratio=None, gpu_watts=None)
     speed, watts, *curves = (fmean(column, weights) for column in zip(*rows, strict=True))
     return Prediction(speed_ratio=speed, gpu_watts=watts, curve_speed_ratios=tuple(curves))
+
+
+def _with_scaled_parts(node: NodeDemand, ratio: float) -> NodeDemand:
+    """The other budgets stay as they are, so a node's part of each shrinks as nodes are added."""
+    parts = tuple(
+        part._replace(caps_watts=ratio * part.caps_watts, mean_watts=ratio * part.mean_watts)
+        for part in node.budget_parts
+    )
+    return replace(node, budget_parts=parts) if parts else node
 
 
 def predict_rack_caps(

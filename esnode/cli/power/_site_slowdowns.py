@@ -1,0 +1,81 @@
+"""Predicts the present load before and after a site plan, under all budgets together."""
+
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.layout import Layout
+from esnode.power._wiring.steps import StepKind
+from esnode.power.capacity._domain_part import Setting
+from esnode.power.capacity._nested import JointPrediction
+from esnode.power.capacity.rack import node_slots
+from esnode.power.site.changes import Action
+from esnode.sdk._demand import NodeReading, known_demands, power_documents
+from esnode.sdk._slowdown import setting_of
+from esnode.sdk._unmet import blocks_work
+
+if TYPE_CHECKING:
+    from esnode.sdk._site import SitePlan
+
+
+class SiteSlowdowns:
+    """The budgets that a plan changes, and those that compete with them for the same nodes."""
+
+    def __init__(self, plan: "SitePlan") -> None:
+        self._before: dict[str, Setting] = {
+            domain_id: setting_of(config)
+            for domain_id, config in plan.context.domain_configs.items()
+            if not config.is_removed
+        }
+        self._after = dict(self._before)
+        changed: set[NodeId] = set()
+        for change in plan.changes:
+            step = change.wiring_step
+            if change.action is Action.REMOVE or (step and step.kind is StepKind.REMOVE):
+                self._after.pop(change.domain_id, None)
+            elif change.layout is not None and change.after is not None:
+                self._after[change.domain_id] = Setting(change.layout, *change.after)
+                changed |= _node_ids(change.layout)
+            elif change.layout is not None and (kept := self._after.get(change.domain_id)):
+                self._after[change.domain_id] = kept._replace(layout=change.layout)
+        layouts = (one.layout for one in (*self._before.values(), *self._after.values()))
+        self.node_ids = _connected(changed, list(map(_node_ids, layouts)))
+        """The nodes whose demand the predictions need."""
+        self.readings: dict[NodeId, NodeReading] = {}
+        """The caller fills this before it asks for a slowdown."""
+
+    def of(self, layout: Layout) -> tuple[float | None, float | None]:
+        """Return the slowdown of a layout's nodes before and after the plan; None if unknown."""
+        node_ids = _node_ids(layout)
+        own = {node_id: self.readings[node_id] for node_id in node_ids & self.readings.keys()}
+        if not own or blocks_work(layout, power_documents(own)):
+            return None, None
+        before, after = self._predictions
+        has_budget = not node_ids.isdisjoint(self._budgeted_before)
+        return _slowdown(before, node_ids) if has_budget else None, _slowdown(after, node_ids)
+
+    @cached_property
+    def _budgeted_before(self) -> set[NodeId]:
+        return {node_id for one in self._before.values() for node_id in _node_ids(one.layout)}
+
+    @cached_property
+    def _predictions(self) -> tuple[JointPrediction, JointPrediction]:
+        demands = known_demands(self.readings)
+        return JointPrediction(demands, self._before), JointPrediction(demands, self._after)
+
+
+def _slowdown(prediction: JointPrediction, node_ids: set[NodeId]) -> float | None:
+    speed = prediction.speed_ratio(sorted(node_ids))
+    return None if speed is None else round(1 - speed, 3)
+
+
+def _node_ids(layout: Layout) -> set[NodeId]:
+    return {slot.node_id for slot in node_slots(layout) if slot.node_id is not None}
+
+
+def _connected(node_ids: set[NodeId], domains: list[set[NodeId]]) -> set[NodeId]:
+    """Add every node that shares a domain with these nodes, directly or through others."""
+    found = set(node_ids)
+    while joined := [nodes for nodes in domains if nodes & found and not nodes <= found]:
+        found.update(*joined)
+    return found

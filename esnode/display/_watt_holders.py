@@ -1,0 +1,28 @@
+"""Names the budget that limits a node under several budgets, and the nodes that hold its watts."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from esnode.display.text import one_line
+
+_HOLDERS_MAX = 4
+
+
+def watt_holders(power: Mapping[str, Any]) -> str:
+    """Describe a node's own power document; empty if it has one budget, or gets its demand."""
+    domains, node = power.get("currencies") or (), power["node"]
+    domain = next((one for one in domains if one.get("is_binding")), None)
+    if domain is None or len(domains) < 2:
+        return ""
+    slots = [slot for slot in domain["slots"] if slot["node"] and slot["share_watts"] is not None]
+    own = next((slot for slot in slots if slot["node"] == node), None)
+    if own is None or (own["demand_watts"] or 0) <= own["share_watts"]:
+        return ""
+    others = sorted(
+        (slot for slot in slots if slot is not own), key=lambda one: -one["share_watts"]
+    )
+    named = [f"{slot['node']} ({slot['share_watts']:,} W)" for slot in others[:_HOLDERS_MAX]]
+    if rest := others[_HOLDERS_MAX:]:
+        named.append(f"{len(rest)} more ({sum(slot['share_watts'] for slot in rest):,} W)")
+    holders = f" Its other watts are held by {', '.join(named)}." if named else ""
+    return one_line(f"Of its budgets, {domain['currency']} limits {node} most.{holders}")

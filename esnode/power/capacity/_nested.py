@@ -1,0 +1,66 @@
+"""Predicts work under overlapping budgets, of which a node obeys the lowest."""
+
+from collections.abc import Iterable, Mapping
+from math import inf
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from esnode.power.capacity._domain_part import Setting
+from esnode.power.capacity.model import NodeDemand, _BudgetPart, _limits_by_step, _score
+from esnode.power.capacity.rack import Demands, node_slots
+
+
+def budget_parts(settings: Mapping[str, Setting]) -> dict[NodeId, tuple[_BudgetPart, ...]]:
+    """Return each node's equal part of every budget that covers it.
+
+    The parts of the nodes that can be read add up to their pool, so that any other node is assumed
+    to use its equal part.
+    """
+    parts: dict[NodeId, tuple[_BudgetPart, ...]] = {}
+    for domain, (layout, budget_watts, peak_watts) in settings.items():
+        slots = node_slots(layout)
+        shared_watts = max(0, layout.spare_watts(peak_watts or budget_watts))
+        mean_watts = layout.spare_watts(budget_watts) if peak_watts else inf
+        for slot in slots:
+            assert slot.node_id is not None
+            part = _BudgetPart(
+                domain,
+                slot.floor_watts + shared_watts / len(slots),
+                slot.floor_watts + mean_watts / len(slots),
+            )
+            parts[slot.node_id] = (*parts.get(slot.node_id, ()), part)
+    return parts
+
+
+class JointPrediction:
+    """The present demand under all of a site's budgets together."""
+
+    def __init__(self, demands: Demands, settings: Mapping[str, Setting]) -> None:
+        parts = budget_parts(settings)
+        floors = {
+            slot.node_id: slot.floor_watts
+            for setting in settings.values()
+            for slot in node_slots(setting.layout)
+        }
+        self._nodes: dict[NodeId, NodeDemand] = {
+            node_id: replace(
+                node,
+                floor_watts=floors.get(node_id, node.lowest_watts),
+                budget_parts=parts.get(node_id, ()),
+            )
+            for node_id, node in demands.items()
+        }
+        self._columns: dict[NodeId, range] = {}
+        first = 0
+        for node_id, node in self._nodes.items():
+            self._columns[node_id] = range(first, first + len(node.gpus))
+            first += len(node.gpus)
+        self._limits = list(_limits_by_step(list(self._nodes.values()), inf, inf))
+
+    def speed_ratio(self, node_ids: Iterable[NodeId | None]) -> float | None:
+        """Return the speed of some nodes' work; None if they have none."""
+        known = [node_id for node_id in node_ids if node_id is not None and node_id in self._nodes]
+        columns = [column for node_id in known for column in self._columns[node_id]]
+        limits = ([step[column] for column in columns] for step in self._limits)
+        nodes = [self._nodes[node_id] for node_id in known]
+        return _score(nodes, limits).speed_ratio if columns else None
