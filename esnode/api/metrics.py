@@ -1,5 +1,7 @@
 """Serves `/metrics` ahead of the router. A scrape reads the latest snapshot and never collects."""
 
+import trio
+
 from esnode.api.negotiate import BadQuery, parse_selection, wants_gzip, wants_openmetrics
 from esnode.api.snapshot_cache import SnapshotCache
 from esnode.api.web import ASGIApp, Receive, Scope, Send
@@ -34,6 +36,8 @@ async def answer_metrics(board: SnapshotCache, scope: Scope, send: Send) -> None
     if posted is None:
         await _answer(send, 503, b"the agent is stopping\n")
         return
+    if _header(scope, b"x-prometheus-scrape-timeout-seconds"):  # not sent by curl or the console
+        board._scraped_at_seconds = trio.current_time()
     is_openmetrics = wants_openmetrics(_header(scope, b"accept"))
     is_gzip = wants_gzip(_header(scope, b"accept-encoding"))
     body = posted.exposition.body(

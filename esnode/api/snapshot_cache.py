@@ -66,6 +66,8 @@ class SnapshotCache:
         self.latest: CachedSnapshot | None = None
         self.posted_at_seconds: float | None = None
         """When the latest tick was posted, by trio's clock."""
+        self._scraped_at_seconds: float | None = None
+        """When Prometheus last scraped the agent, by trio's clock."""
         self.is_closed = False
         self.event_clients = 0
         self._events: deque[CachedSnapshot] = deque(maxlen=KEPT_EVENTS)

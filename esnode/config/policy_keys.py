@@ -47,6 +47,6 @@ class PolicyKeys(SchedulerKeys):
         "auto",
         ("auto|on|off", values.one_of("auto", "on", "off")),
         "Send the warnings of `esnode cluster alerts` to the webhooks and Alertmanagers. Auto "
-        "sends them to the webhooks, unless `alertmanager_url` is set: the Prometheus rules may "
-        "then send them already.",
+        "sends them to the webhooks, unless Prometheus scrapes the agent or `alertmanager_url` is "
+        "set: the Prometheus rules may then send them already.",
     )

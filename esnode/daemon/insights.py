@@ -6,6 +6,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import trio
+
 from cluster.rack.conditions import ConditionDocument
 from esnode.api import aiops as aiops_api
 from esnode.api.cluster import EVENTS_SCHEMA
@@ -37,6 +39,9 @@ if TYPE_CHECKING:
     from esnode.daemon._alerts.service import ClusterAlerts
     from esnode.history.recorder import Recorder
     from esnode.kubernetes.pods import PodWatch
+
+_SCRAPED_SECONDS = 600.0
+"""Twice the longest scrape interval that Prometheus can query across."""
 
 
 class Insights:
@@ -175,7 +180,14 @@ def _make_cluster_alerts(
     def conditions() -> list[ConditionDocument]:
         return list(json.loads(cache.latest.status)["conditions"]) if cache.latest else []
 
-    return ClusterAlerts(urls, cluster, peers, conditions)
+    is_muted = partial(_is_scraped, cache) if is_auto else lambda: False
+    return ClusterAlerts(urls, cluster, peers, conditions, is_muted)
+
+
+def _is_scraped(cache: SnapshotCache) -> bool:
+    """Whether Prometheus watches this agent, so that its rules may send the same alerts."""
+    scraped_at = cache._scraped_at_seconds
+    return scraped_at is not None and trio.current_time() - scraped_at < _SCRAPED_SECONDS
 
 
 def _make_demand_recorder(

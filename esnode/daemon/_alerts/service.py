@@ -29,8 +29,10 @@ class ClusterAlerts:
         cluster: ClusterService,
         peers: ClusterPeers,
         conditions: Callable[[], list[ConditionDocument]],
+        is_muted: Callable[[], bool],
     ) -> None:
         """`urls` says of each URL whether it is an Alertmanager."""
+        self._is_muted = is_muted
         self._cluster = cluster
         self._peers = peers
         self._conditions = conditions
@@ -60,12 +62,15 @@ class ClusterAlerts:
             {
                 "kind": "alertmanager" if sender.receiver.is_alertmanager else "webhook",
                 "is_sender": sender.is_sender,
+                "is_left_to_prometheus": self._is_muted(),
                 "error": (sender.receiver.error or None) if sender.is_sender else None,
             }
             for sender in self._senders
         ]
 
     async def _observe(self) -> Observation | None:
+        if self._is_muted():
+            return None
         try:
             return observe_cluster(await self._view.document(detailed=()))
         except NotInCluster as error:

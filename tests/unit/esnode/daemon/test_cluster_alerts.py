@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -10,6 +11,8 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.gossip.effects import MemberStatus
 from cluster.transport.stream_frames import BODY_BYTES_MAX
+from esnode.api.metrics import answer_metrics
+from esnode.api.snapshot_cache import SnapshotCache
 from esnode.config import Config
 from esnode.daemon._alerts.sender import AlertSender, SenderState
 from esnode.daemon._alerts.tracker import (
@@ -288,3 +291,34 @@ def test_isolated_node_sends_one_alert_and_resolves_nothing_of_others():
 )
 def test_upgrade_sends_nothing_new_to_a_site_with_an_alertmanager(settings):
     assert _make_cluster_alerts(Config(**settings), None, None, None) is None
+
+
+@pytest.mark.parametrize(
+    ("mode", "header", "is_left"),
+    [
+        ("auto", b"x-prometheus-scrape-timeout-seconds", True),
+        ("auto", b"user-agent", False),
+        ("on", b"x-prometheus-scrape-timeout-seconds", False),
+    ],
+)
+async def test_upgrade_leaves_the_alerts_of_a_scraped_agent_to_prometheus(
+    autojump_clock, mode, header, is_left
+):
+    cache = SnapshotCache(run_id="run")
+    cache.latest = SimpleNamespace(exposition=SimpleNamespace(body=lambda **_: b""))
+    config = Config(alert_webhook_url=(URL,), cluster_alerts=mode)
+    alerts = _make_cluster_alerts(
+        config, cache, SimpleNamespace(rpc_handlers={}, incarnation_of=None), None
+    )
+    scope = {"method": "GET", "query_string": b"", "headers": [(header, b"10")]}
+
+    async def discard(message):
+        await trio.lowlevel.checkpoint()
+
+    await answer_metrics(cache, scope, discard)
+
+    assert alerts.status()[0]["is_left_to_prometheus"] == is_left
+    if is_left:
+        assert await alerts._observe() is None
+    await trio.sleep(601)
+    assert not alerts.status()[0]["is_left_to_prometheus"]
