@@ -222,11 +222,33 @@ class RackPower:
 
     def binding_domain(self, now: float) -> PowerDomainId | None:
         """Return the domain that allows this node the lowest cap, or has not admitted it."""
-        caps = [
-            (self._busy_cap_watts(domain, domain.ceiling_watts(self._demand), now), domain_id)
-            for domain_id, domain in self._domains.items()
-        ]
-        return self._unlisted_in or (min(caps)[1] if caps else None)
+        if self._unlisted_in or not self._domains:
+            return self._unlisted_in
+        is_held_by_share = self._is_held_by_share(now)
+
+        def cap_watts(domain_id: PowerDomainId) -> int:
+            domain = self._domains[domain_id]
+            ceiling = domain.ceiling_watts(self._demand)
+            if is_held_by_share:
+                return ceiling
+            borrowed_watts = max(0, round(self._borrowing.watts_in(domain_id)))
+            return self._busy_cap_watts(domain, ceiling, now, borrowed_watts)
+
+        return min(sorted(self._domains), key=cap_watts)
+
+    def is_peak_binding(self, now: float) -> bool:
+        """Whether the peak of `binding_domain` holds this node back, rather than its budget."""
+        domain_id = self.binding_domain(now)
+        domain = self._domains.get(domain_id) if domain_id else None
+        return domain is not None and domain.is_capped_by_peak and self._is_held_by_share(now)
+
+    def _is_held_by_share(self, now: float) -> bool:
+        """Whether the allowance would permit a higher cap, and the node could use it."""
+        allowance = self._allowance_watts()
+        if allowance is None or not self._is_at_ceiling(allowance, now):
+            return False
+        ceiling = min(domain.ceiling_watts(self._demand) for domain in self._domains.values())
+        return self._demand.demand_watts > ceiling
 
     @property
     def is_short(self) -> bool:

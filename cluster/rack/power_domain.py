@@ -388,11 +388,17 @@ class PowerDomain:
         return max(0, allowed - self.cover_watts - self.throttle_watts(wants))
 
     @property
+    def is_capped_by_peak(self) -> bool:
+        """Whether the shares divide a peak, rather than the budget or a temporary limit."""
+        return self.is_regulated and self.config is not None and bool(self.config.peak_watts)
+
+    @property
     def cap_reason(self) -> str:
         """What `ceiling_watts` derives from."""
         limit = "the fallback" if self.limits.is_fallback else "a temporary limit"
         limited = "" if self.limits.enforced_watts is None else f" under {limit}"
-        return f"its part of the budget of {self.domain_id}{limited}"
+        bound = "peak" if self.is_capped_by_peak else "budget"
+        return f"its part of the {bound} of {self.domain_id}{limited}"
 
     def allowance_watts(self, floor_watts: int, wants: PowerDemand) -> int:
         """Return the node's part of the continuous budget, at the inlet.

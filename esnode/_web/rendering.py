@@ -13,7 +13,7 @@ from esnode._web.address import link
 from esnode._web.bars import power_bar, share_text
 from esnode.display import _verdict, fields
 from esnode.display._usage import amount_text, unused_hours_text
-from esnode.display.cluster_text import long_watts, percent, quantity, short_duration
+from esnode.display.cluster_text import long_watts, partial_count, percent, quantity, short_duration
 from esnode.display.jobs import job_state
 from esnode.display.text import UNKNOWN, duration, number, one_line, size
 
@@ -54,6 +54,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         age=short_duration,
         since=lambda moment: duration(fields.seconds_since(moment)),
         measured_watts=partial(_quantity, write=long_watts),
+        total_watts=_total_watts,
         measured_percent=partial(_quantity, write=_percent),
         measured_celsius=partial(_quantity, write=partial(number, unit="°C")),
         amount=amount_text,
@@ -73,6 +74,11 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
 
 def _quantity(value: object, is_last_known: bool = False, *, write: Callable[[float], str]) -> str:
     return quantity(value, write, is_last_known=is_last_known)
+
+
+def _total_watts(total: object) -> str:
+    """A total that lacks some nodes is a lower bound."""
+    return "at least " * bool(partial_count(total)) + quantity(total, long_watts)
 
 
 def _percent(ratio: float | None) -> str:

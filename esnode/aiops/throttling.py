@@ -18,8 +18,9 @@ _LIMIT_SOURCES = {
     ),
     "rack": (
         ReasonCode.LIMITED_BY_BUDGET,
-        "the rack's power budget",
-        "Run `esnode power explain`; raise the budget or power priority, or migrate the job.",
+        "a power budget",
+        "Run `esnode power explain`, which names the budget or peak; raise that or the power "
+        "priority, or migrate the job.",
     ),
     "temporary": (
         ReasonCode.LIMITED_BY_BUDGET,

@@ -183,6 +183,8 @@ def describe_power_cap(workloads: WorkloadManager, job: Job) -> dict[str, int | 
     }
     if domain := workloads.deps.binding_domain():
         document["domain"] = domain
+    if workloads.deps.is_peak_binding():
+        document["is_peak_binding"] = True
     if limit := workloads.deps.temporary_limit():
         document["limit"] = limit
     if throttle := workloads.deps.throttle_watts():

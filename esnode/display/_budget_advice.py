@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from cluster.rack.domain_ids import domain_argument
+from esnode.display._watt_holders import binding_domain
 from esnode.display.text import one_line
 from esnode.inputs.errors import shortened_list
 
@@ -24,12 +25,14 @@ def budget_advice(power: Mapping[str, Any]) -> str:
 
     `power` is the node's own power document, because only it says whether it is calibrated.
     """
-    domains = power.get("currencies") or ()
-    if not domains:
+    domain = binding_domain(power)
+    # There is no headroom under a temporary limit, or while the draw is unknown.
+    if domain is None or not domain.get("headroom"):
         return ""
-    domain = next((one for one in domains if one.get("is_binding")), domains[0])
-    if not domain.get("headroom"):  # under a temporary limit, or while the draw is unknown
-        return ""
+    if advice := peak_advice(power):
+        absent = _reserve_of_absent_nodes(domain)
+        is_notable = absent.watts > _NOTABLE_RATIO * domain["budget_watts"]
+        return one_line(f"{absent.text} {advice}") if is_notable else advice
     is_calibrated = (power.get("cap") or {}).get("is_calibrated")
     largest = max(_reserves(domain, power["node"], is_calibrated=is_calibrated))
     if largest.watts > _NOTABLE_RATIO * domain["budget_watts"]:
@@ -45,6 +48,29 @@ def budget_advice(power: Mapping[str, Any]) -> str:
     )
 
 
+def peak_advice(power: Mapping[str, Any]) -> str:
+    """Advise a higher peak if a peak holds the node back; otherwise empty."""
+    domain = binding_domain(power)
+    if domain is None or not (power.get("cap") or {}).get("is_peak_binding"):
+        return ""
+    name = domain_argument(domain["currency"])
+    return one_line(
+        f"The {domain['peak_watts']:,} W peak of {name} limits {power['node']}, so a larger "
+        "budget alone would not help. Raise the peak if the breaker can carry it: "
+        f"`esnode power budget set {name} {domain['budget_watts']} --peak WATTS`."
+    )
+
+
+def _reserve_of_absent_nodes(domain: Mapping[str, Any]) -> _Reserve:
+    watts = domain["headroom"]["stranded_watts"] + domain["headroom"]["unreported_watts"]
+    absent = shortened_list(domain.get("absent_nodes") or ["some nodes"])
+    return _Reserve(
+        watts,
+        f"{watts:,} W of the budget are reserved for unreachable nodes: {absent}. Start their "
+        "agents, or run `esnode cluster recover NODE --powered-off` for a node that is gone.",
+    )
+
+
 def _reserves(
     domain: Mapping[str, Any], node: str, *, is_calibrated: bool | None
 ) -> Iterator[_Reserve]:
@@ -57,13 +83,7 @@ def _reserves(
         f"{shortened_list([slot['slot'] for slot in vacant])}. Fill one with "
         f"`esnode power join`, or release it with `esnode power slot remove {name} SLOT`.",
     )
-    watts = domain["headroom"]["stranded_watts"] + domain["headroom"]["unreported_watts"]
-    absent = shortened_list(domain.get("absent_nodes") or ["some nodes"])
-    yield _Reserve(
-        watts,
-        f"{watts:,} W of the budget are reserved for unreachable nodes: {absent}. Start their "
-        "agents, or run `esnode cluster recover NODE --powered-off` for a node that is gone.",
-    )
+    yield _reserve_of_absent_nodes(domain)
     reporting = [
         slot
         for slot in slots

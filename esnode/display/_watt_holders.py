@@ -8,10 +8,20 @@ from esnode.display.text import one_line
 _HOLDERS_MAX = 4
 
 
+def binding_domain(power: Mapping[str, Any]) -> Mapping[str, Any] | None:
+    """Return the entry of a node's own power document that sets its cap; None if unknown."""
+    domains = power.get("currencies") or ()
+    if name := (power.get("cap") or {}).get("binding_domain"):
+        return next((one for one in domains if one["currency"] == name), None)
+    # An older agent says only which domains hold any of their nodes back.
+    binding = [one for one in domains if one.get("is_binding") or len(domains) == 1]
+    return binding[0] if len(binding) == 1 else None
+
+
 def watt_holders(power: Mapping[str, Any]) -> str:
     """Describe a node's own power document; empty if it has one budget, or gets its demand."""
     domains, node = power.get("currencies") or (), power["node"]
-    domain = next((one for one in domains if one.get("is_binding")), None)
+    domain = binding_domain(power)
     if domain is None or len(domains) < 2:
         return ""
     slots = [slot for slot in domain["slots"] if slot["node"] and slot["share_watts"] is not None]
@@ -25,4 +35,5 @@ def watt_holders(power: Mapping[str, Any]) -> str:
     if rest := others[_HOLDERS_MAX:]:
         named.append(f"{len(rest)} more ({sum(slot['share_watts'] for slot in rest):,} W)")
     holders = f" Its other watts are held by {', '.join(named)}." if named else ""
-    return one_line(f"Of its budgets, {domain['currency']} limits {node} most.{holders}")
+    bound = "the peak of " if (power.get("cap") or {}).get("is_peak_binding") else ""
+    return one_line(f"Of its budgets, {bound}{domain['currency']} limits {node} most.{holders}")

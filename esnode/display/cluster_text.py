@@ -1,6 +1,7 @@
 """Formats cluster values: ``-`` is unknown (never 0), ``~`` an estimate, ``?`` stale."""
 
 import datetime
+import re
 from collections.abc import Callable, Mapping
 from enum import StrEnum
 from typing import Any
@@ -65,6 +66,12 @@ def figure(value: object) -> float | None:
 def whole_figure(given: object) -> float | None:
     """Return a total, or None if it is an estimate that covers only some nodes."""
     return None if find(given, "estimated") is True else figure(find(given, "value"))
+
+
+def partial_count(total: object) -> str:
+    """Return ``2/3`` for a total over two of three nodes; empty for a complete one."""
+    found = re.fullmatch(r"nodes (\d+/\d+)", str(find(total, "source")))
+    return found[1] if found else ""
 
 
 def quantity(given: object, write: Callable[[float], str], *, is_last_known: bool = False) -> str:

@@ -39,7 +39,8 @@ def headroom_parts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     parts = domain.get("headroom")  # older agents do not report it
     usable = (domain.get("verdict") or {}).get("usable_watts")
     if parts and usable is not None and usable < parts["usable_watts"]:
-        parts = {**parts, "usable_watts": usable, "above_watts": parts["usable_watts"] - usable}
+        above = parts.get("above_watts", 0) + parts["usable_watts"] - usable
+        parts = {**parts, "usable_watts": usable, "above_watts": above}
     return [
         (name, parts[key], purpose)
         for name, key, purpose in _HEADROOM_PARTS

@@ -86,7 +86,8 @@ _NEXT_STEPS = {
     "power-meter-unusable": "Run `esnode diagnostics` on {node}, or `esnode power meter test` for "
     "a configured meter.",
     "power-brake": "Check the power supplies and feeds of {node}.",
-    "power-shortage": "`esnode power capacity {rack}` shows what a larger budget would gain.",
+    "power-shortage": "`esnode power explain {node}` names the budget or peak that limits the "
+    "node; `esnode power capacity` for that rack or row shows what a larger one would gain.",
     "gpu-fault": f"Run {_DRAIN}. `esnode status` on the node names the remedy.",
     "driver-mismatch": f"Run {_DRAIN}, then reboot it. Until then keep its agent running: a new "
     "one could not set power limits.",

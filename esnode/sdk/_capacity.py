@@ -221,7 +221,7 @@ class DomainParts:
                 continue
             if (lower := self._part(rack, part, domain, cluster, is_full=is_full)) != part:
                 part = lower
-                note = _part_note(rack, setting.budget_watts, domain["id"], part.budget_watts)
+                note = _part_note(rack, setting, domain["id"], part)
         return part, note
 
     def inner_settings(self, name: str, domains: Sequence[Mapping[str, Any]]) -> dict[str, Setting]:
@@ -278,9 +278,12 @@ def status_setting(domain: Mapping[str, Any]) -> Setting:
     return Setting(layout_of(domain), domain["budget_watts"], domain.get("peak_watts"))
 
 
-def _part_note(rack: str, budget_watts: int, domain: str, part_watts: int) -> str:
+def _part_note(rack: str, own: Setting, domain: str, part: Setting) -> str:
+    bound, part_watts = f"{own.budget_watts:,} W", part.budget_watts
+    if own.peak_watts and part.budget_watts == own.budget_watts:  # only the peak is lower
+        bound, part_watts = f"{own.peak_watts:,} W peak", part.peak_watts or part.budget_watts
     return (
-        f"{domain} binds before the {budget_watts:,} W of rack {rack}, so this assumes the "
+        f"{domain} binds before the {bound} of rack {rack}, so this assumes the "
         f"{part_watts:,} W that its other racks leave. For all its racks, run "
         f"`esnode power capacity {domain}`"
     )
@@ -309,5 +312,6 @@ def part_of_domains(
             watts, caps_watts, binding = min(watts, part), min(caps_watts, caps_part), domain["id"]
     if not binding:
         return budget_watts, peak_watts, ""
-    note = _part_note(rack, budget_watts, binding, watts)
-    return watts, caps_watts if caps_watts > watts else None, note
+    lowered = Setting(layout, watts, caps_watts if caps_watts > watts else None)
+    note = _part_note(rack, Setting(layout, budget_watts, peak_watts), binding, lowered)
+    return lowered.budget_watts, lowered.peak_watts, note

@@ -64,6 +64,8 @@ class WorkloadDependencies:
     """Returns once a peer holds the job's spec, or the first attempt to find a peer has failed."""
     binding_domain: Callable[[], str] = lambda: ""
     """The row or feed that holds the node's cap lower than its rack does; otherwise empty."""
+    is_peak_binding: Callable[[], bool] = lambda: False
+    """Whether a peak holds the node back, rather than a budget."""
     temporary_limit: Callable[[], str] = lambda: ""
     """Describes the temporary limit that sets the node's cap; otherwise empty."""
     throttle_watts: Callable[[], int] = lambda: 0

@@ -263,6 +263,45 @@ def trade_under_limit(row: Row) -> None:
             assert compliance.is_within(layout.shared_watts(3000)), (second, compliance)
 
 
+def name_the_bound(row: Row) -> None:
+    """`why` and `power explain` agree on the domain that sets the cap, and on its peak."""
+
+    def said(command: str) -> str:
+        return " ".join(row.run("n1", command).output.split())
+
+    row.sign("n1", "power budget set r01 2kW --peak 2.5kW")
+    row.sign("n3", "power budget set r02 2kW --peak 2.5kW")
+    row.sign("n1", "power budget set row:a 3kW --peak 3.01kW --racks r01,r02")
+    row.run("n1", "job submit --name train --gpus 1 -- true")
+    row.wait(5)
+    row.load(1.0, *RACKS)
+    row.wait(40)
+    assert "Power-capped by the peak of row:a" in said("why train")
+    for text in map(said, ("why train", "power explain")):
+        assert "Of its budgets, the peak of row:a limits n1 most" in text
+        assert "Raise the peak if the breaker can carry it" in text
+        assert "--budget WATTS" not in text
+
+    row.sign("n1", "power budget set row:a 3kW --peak 3.9kW")
+    row.wait(40)
+    assert "Power-capped by the budget of row:a" in (text := said("why train"))
+    assert "Of its budgets, row:a limits n1 most" in text
+    assert "Raise the peak" not in text
+    assert "(node meter on 2 nodes, source not known here for 2 more)" in said("power status")
+    assert "row or feed" in said("power status r01")
+    assert "The row was " in said("power capacity row:a --add 0")
+    assert "`esnode power explain n1` names the budget" in said("cluster alerts --json")
+
+    row.life.servers["n2"].kill()
+    row.wait(20)
+    Path("site.toml").write_text(
+        '[domains.row-a]\nbudget = "3.4 kW"\npeak = "3.9 kW"\ncontains = ["r01", "r02"]\n'
+        + "".join(f'[racks.{rack}]\nbudget = "2 kW"\npeak = "2.5 kW"\n' for rack in ("r01", "r02"))
+    )
+    plan = row.life.sign(row.life.servers["n1"], "power site plan site.toml").output
+    assert "SLOWDOWN assumes that the unreachable nodes are back" in plan
+
+
 def main(scenario: str) -> int:
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)

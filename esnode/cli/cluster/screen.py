@@ -21,6 +21,7 @@ from esnode.display.cluster_text import (
     figure,
     find,
     long_watts,
+    partial_count,
     percent,
     quantity,
     short_duration,
@@ -238,7 +239,7 @@ def _rack_power(document: ClusterStatus, verdict: RackVerdict, style: TableStyle
     """Render the power of a cluster that is one rack."""
     lines = list(verdict_lines(verdict, style.units, style.paint, with_work=False))
     power = document["cluster"]["power"]
-    if reporting := _partial_count(power["draw_watts"]):
+    if reporting := partial_count(power["draw_watts"]):
         lines.append(f"{reporting} nodes reporting")
     if stranded := figure(power["stranded_watts"]["value"]):
         watts = long_watts(stranded, style.units)
@@ -275,7 +276,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
         return figure(find(power, name, "value")) is not None
 
     draw = figure(find(power, "draw_watts", "value"))
-    reporting = _partial_count(power.get("draw_watts"))
+    reporting = partial_count(power.get("draw_watts"))
     parts = ["at least " * bool(reporting) + shown("draw_watts")]
     if is_known("budget_watts"):
         budget = whole_figure(power.get("budget_watts"))
@@ -308,12 +309,6 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
     if ages and "summarized_racks" not in document:
         parts.append(f"oldest reading {short_duration(max(ages))}")
     return _folded(parts, style.width)
-
-
-def _partial_count(total: object) -> str:
-    """Return ``2/3`` for a total over two of three nodes; empty for a complete one."""
-    found = re.fullmatch(r"nodes (\d+/\d+)", str(find(total, "source")))
-    return found[1] if found else ""
 
 
 def _budgeted_racks(document: ClusterStatus, style: TableStyle) -> str:

@@ -97,7 +97,8 @@ def power_cap_line(cap: dict[str, Any]) -> str:
             f"({cap['missing_watts']:,} W short). The throttle ends by itself after the overload; "
             "`esnode cluster alerts` names the cause."
         )
-    budget = f"the budget of {domain}" if domain else "the rack budget"
+    bound = "peak" if cap.get("is_peak_binding") else "budget"
+    budget = f"the {bound} of {domain}" if domain else f"the rack {bound}"
     budget = one_line(cap.get("limit") or budget)
     return (
         f"Power-capped by {budget}: the node's cap is {cap['cap_watts']:,} W, its demand "

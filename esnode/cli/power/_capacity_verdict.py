@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
+from cluster.rack.domain_ids import domain_id_of, domain_kind
 from esnode.cli.shared.text import UNKNOWN
 from esnode.power.capacity._outlook import GAIN_POINTS_MIN
 from esnode.power.capacity._work_tally import BUSIEST_RATIO
@@ -83,10 +84,11 @@ def recorded_draw(document: Document) -> Iterator[str]:
         above = read["above_budget_seconds"]
         bound = "its assumed part" if document.get("is_part_assumed") else "the budget"
         verdict = f"above {bound} for {duration(above)}" if above else f"never above {bound}"
+        noun = domain_kind(domain_id_of(document["rack"])) if document["rack"] else "rack"
         gaps = " The draw during gaps is unknown." * (read["coverage_ratio"] < 0.99)
         yield (
             f"The highest draw was {kilowatts(read['highest_watts'])} ({basis}), at "
-            f"{_minute(read['highest_at'])} UTC. The rack was {verdict}.{gaps}"
+            f"{_minute(read['highest_at'])} UTC. The {noun} was {verdict}.{gaps}"
         )
 
 

@@ -12,6 +12,7 @@ from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, terminal_width
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
+from esnode.display._budget_advice import peak_advice
 from esnode.display._watt_holders import watt_holders
 from esnode.display.cluster_text import cell_text
 
@@ -58,6 +59,8 @@ def _explanation(
         sentences = sentences_of(document, name)
         if name == document["node"] and (holders := watt_holders(document)):
             sentences.insert(0, holders)
+        if name == document["node"] and (advice := peak_advice(document)):
+            sentences.append(advice)
         return name, [cell_text(entry) for entry in sentences]
 
 

@@ -76,13 +76,18 @@ def render_plan(document: SitePlanDocument) -> str:
             for number, one in enumerate(steps, 1)
         ]
         lines = [table(["STEP", "CHANGE", "ACKNOWLEDGED BY", "SLOWDOWN"], rows)]
-    if any(one["slowdown_ratio"] is not None for one in steps):
+    if is_predicted := any(one["slowdown_ratio"] is not None for one in steps):
         lines.append("SLOWDOWN is predicted for the present load, under all planned budgets.")
     if down := sorted({name for one in steps for name in one["unreachable_nodes"]}):
         lines.append(
             f"! not reachable: {shortened_list(down, _NAMES_MAX)}. The other nodes lower "
             "their caps to compensate"
         )
+        if is_predicted:
+            lines.append(
+                "! SLOWDOWN assumes that the unreachable nodes are back. Until then their watts "
+                "stay reserved, and work can be much slower than shown"
+            )
     return "\n".join([*lines, *(f"! {line}" for line in document["warnings"])])
 
 

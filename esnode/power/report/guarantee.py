@@ -43,10 +43,10 @@ def current_guarantee(
     if not any(slot.get("budget_control") for slot in slots):
         return Guarantee.PEAK, "only the peak is enforced: no node is regulating its draw"
     reason = "caps stay within the peak, and each minute's mean within the budget"
-    return Guarantee.MINUTE, reason + _sources_note(slots)
+    return Guarantee.MINUTE, reason + _sources_note(slots, noun)
 
 
-def _sources_note(slots: Sequence[SlotStatus]) -> str:
+def _sources_note(slots: Sequence[SlotStatus], noun: str) -> str:
     """Count the nodes by the source of the estimate that holds their mean."""
     counts = Counter(slot.get("feedback_source") for slot in slots)
     parts = [
@@ -54,4 +54,9 @@ def _sources_note(slots: Sequence[SlotStatus]) -> str:
         for source, label in _SOURCE_LABELS.items()
         if counts[source]
     ]
+    unknown = sum(
+        bool(slot.get("budget_control")) and not slot.get("feedback_source") for slot in slots
+    )
+    if parts and unknown and noun != "rack":  # reports from other racks do not name the source
+        parts.append(f"source not known here for {unknown} more")
     return f" ({', '.join(parts)})" if parts else ""

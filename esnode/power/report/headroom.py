@@ -45,10 +45,13 @@ def spare_watts(status: PowerStatus) -> int:
     return traded + max(0, (status.floor_watts or 0) - status.lowest_watts)
 
 
-def describe_headroom(domain: Mapping[str, Any], unclaimed: int | None) -> Document | None:
+def describe_headroom(
+    domain: Mapping[str, Any], unclaimed: int | None, *, usable_watts: int | None = None
+) -> Document | None:
     """Split the undrawn part of a budget by purpose; None if the draw is unknown.
 
     `domain` is an entry of `currencies` in the power status. The parts add up to the headroom.
+    `usable_watts` is the part of `unclaimed` for which the domains above have room.
     """
     slots, draw = domain["slots"], domain["metered_watts"]
     if draw is None and domain["draw_watts"] is not None:
@@ -77,4 +80,6 @@ def describe_headroom(domain: Mapping[str, Any], unclaimed: int | None) -> Docum
     }.items():
         parts[name] = min(left, watts)
         left -= parts[name]
+    if usable_watts is not None and usable_watts < parts["usable_watts"]:
+        parts |= {"usable_watts": usable_watts, "above_watts": parts["usable_watts"] - usable_watts}
     return {**parts, "busy_reserve_watts": left}

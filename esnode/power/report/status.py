@@ -207,6 +207,10 @@ class PowerStatus:
     """Names a member that has not reported since this agent started."""
     findings: tuple[Finding, ...] = ()
     """The conditions of the guarantee that this node does not meet."""
+    binding_domain: PowerDomainId | None = None
+    """The domain that sets this node's cap."""
+    is_peak_binding: bool = False
+    """That domain's peak holds the node back, rather than its budget."""
     peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
 
     def ledger(self, currency: PowerDomainId) -> LedgerView | None:
@@ -251,6 +255,9 @@ def describe_cap(known: PowerStatus) -> CapStatus:
         "is_settled": actuator is not None and actuator.is_settled,
         "is_refusing": actuator is not None and actuator.is_refusing,
     }
+    if known.binding_domain:
+        cap["binding_domain"] = known.binding_domain
+        cap["is_peak_binding"] = known.is_peak_binding
     if known.floor_parts:
         cap["floor_parts"] = known.floor_parts
     if known.highest_without_modules_watts:

@@ -238,7 +238,6 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         document["racks"] = sorted({*contained_racks(config, known.racks), *fixed_racks(config)})
         document["meter"] = to_builtins(_domain_meter(known, config))
         document["alarms"] += _older_agent_alarms(known, config)
-    unclaimed = _usable_watts(known, currency)
     limits, now = known.limits, known.unix_seconds
     described = (describe_limit(one.limit, now) for one in limits if one.limit.id != FALLBACK_ID)
     document["limits"] = [one for one in described if one["state"] not in OVER]
@@ -255,7 +254,9 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     if document["fallback"] and (problem := fallback_problem(document["fallback"])):
         document["alarms"].append(problem)
     if limit is None:
-        document["headroom"] = describe_headroom(document, unclaimed)
+        document["headroom"] = describe_headroom(
+            document, _unclaimed_watts(known, currency), usable_watts=_usable_watts(known, currency)
+        )
     else:
         document["headroom"] = None  # its parts add up to the budget, not to the limit
         if limit["is_met"] is False and limit["id"] != FALLBACK_ID:
@@ -274,18 +275,18 @@ def _rack_work(status: PowerStatus, config: DomainConfig) -> VerdictWork:
     return work_of_nodes([*nodes, *[("", None)] * silent_count])
 
 
+def _unclaimed_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:
+    watts = unclaimed_watts(live_reports(status, domain_id))
+    return watts and max(0, watts - _missed_cut_watts(status, status.charters[domain_id]))
+
+
 def _usable_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:
     """Return what new load can use. A rack's load must also fit the domains above it."""
-
-    def unclaimed(key: PowerDomainId) -> int | None:
-        watts = unclaimed_watts(live_reports(status, key))
-        return watts and max(0, watts - _missed_cut_watts(status, status.charters[key]))
-
-    own = unclaimed(domain_id)
+    own = _unclaimed_watts(status, domain_id)
     if own is None or not is_rack_domain(domain_id):
         return own
     above = (
-        unclaimed(other)
+        _unclaimed_watts(status, other)
         for other, config in status.charters.items()
         if status.rack in contained_racks(config, status.racks)
     )

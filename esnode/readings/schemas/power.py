@@ -48,6 +48,10 @@ class CapStatus(TypedDict):
     borrowed_watts: NotRequired[int]
     """What the node may draw above its allowance, on loan from model servers."""
     allowance_watts: NotRequired[int]
+    binding_domain: NotRequired[str]
+    """The rack, row or other domain that sets the node's cap."""
+    is_peak_binding: NotRequired[bool]
+    """That domain's peak holds the node back, so a larger budget would not raise the cap."""
     reason: str
     cover_watts: int
     throttle_watts: int

@@ -65,7 +65,7 @@ def test_another_node_blames_a_slow_job_on_the_rack_budget(rack):
     wait_until_persisted(second, "aiops.json", "PowerThrottling")
     why = " ".join(esnode(first, "why", "work").split())
     assert "1. power throttling (1.00)" in why
-    assert "by the rack's power budget" in why
+    assert "by a power budget" in why
     labels = '{cause="PowerThrottling",confidence="1.0"}'
     metric = "esnode_rca_detections_total"
     wait_until(lambda: second.samples(metric)[labels] == 1, seconds=30, why=metric)

@@ -280,7 +280,7 @@ def test_node_that_the_setting_holds_is_named_with_the_right_advice(rack):
             assert "take the rack out of that setting and restart the agent" in shown
 
         eventually(check)
-        assert "rack's power budget" not in run(rack, "why train", on=NODE)
+        assert "by a power budget" not in run(rack, "why train", on=NODE)
     finally:
         run(rack, "job cancel train", on=NODE)
 

@@ -83,7 +83,7 @@ def test_benign_changes_raise_no_incident(seconds, changes):
 @pytest.mark.parametrize(
     ("source", "cause", "text"),
     [
-        ("rack", Cause.POWER, "from 700 to 300 W by the rack's power budget"),
+        ("rack", Cause.POWER, "from 700 to 300 W by a power budget"),
         ("temporary", Cause.POWER, "by a temporary power limit"),
         ("fallback", Cause.POWER, "by the fallback budget"),
         ("emergency", Cause.POWER, "by the rack's emergency throttle"),
@@ -213,7 +213,7 @@ def test_further_drop_with_the_same_cause_ends_the_earlier_incident():
         ("policy", "by an efficiency policy"),
         ("job", "by the job's own request"),
         ("emergency", "by the rack's emergency throttle"),
-        ("other", "by the rack's power budget"),
+        ("other", "by a power budget"),
     ],
 )
 def test_limit_that_outlives_its_cause_is_not_blamed_on_the_budget(claim, expected):

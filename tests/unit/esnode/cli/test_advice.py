@@ -109,3 +109,12 @@ def test_completion_offers_what_the_command_takes(monkeypatch, words, start, exp
     items = ShellComplete(cli, {}, "esnode", "_X").get_completions(words.split(), start)
 
     assert [item.value for item in items] == expected
+
+
+def test_advice_follows_the_nodes_own_domain_when_several_hold_nodes_back():
+    shared = {"budget_watts": 5000, "slots": [busy(1, 1790)], "headroom": HEADROOM}
+    domains = [shared | {"currency": name, "is_binding": True} for name in ("rack:r01", "row:a")]
+    power = {"node": "n1", "currencies": domains}
+
+    assert "of row:a is in full use" in budget_advice(power | {"cap": {"binding_domain": "row:a"}})
+    assert budget_advice(power) == ""  # an older agent does not say which sets the cap

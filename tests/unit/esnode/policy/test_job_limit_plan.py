@@ -189,6 +189,7 @@ def test_rack_shortage_is_not_blamed_for_the_jobs_own_limit(is_own):
         is_own_limit_binding=lambda gpu: is_own,
         throttle_watts=int,
         binding_domain=str,
+        is_peak_binding=bool,
         temporary_limit=str,
     )
     assert (describe_power_cap(SimpleNamespace(deps=deps), OWN_JOB) is None) is is_own
@@ -200,6 +201,7 @@ def test_power_cap_names_the_throttle_and_omits_queued_jobs():
         is_own_limit_binding=lambda gpu: False,
         throttle_watts=lambda: 90,
         binding_domain=str,
+        is_peak_binding=bool,
         temporary_limit=str,
     )
     manager, queued = SimpleNamespace(deps=deps), replace(OWN_JOB, phase=Phase.QUEUED, gpus=())

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from cluster.base.ids import NodeId
+from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.messages import decode_message, encode_message
 from cluster.rack.ledger.rack_report import NodeLoad, RackReport, ReportedNode
 from cluster.rack.meter import MeteredDraw, MeterReport, MeterState
@@ -17,6 +18,7 @@ from esnode.federation.status_domains import binding_budget_watts
 from esnode.power.measure.external_meters.poller import MeterPoller
 from esnode.power.rack.domain_draw import rack_reading
 from esnode.power.rack.rack_state import RackStateCache
+from esnode.sdk._capacity import part_of_domains
 from simulations.power.site_operator import Domain, SiteOperator, rack_domain
 
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
@@ -74,6 +76,16 @@ def test_cluster_budget_is_the_tightest_cover_of_its_racks(
     domains: Any = [{"racks": list(racks), "budget_watts": one} for racks, one in budgets.items()]
 
     assert binding_budget_watts(dict.fromkeys("abcd", 10), domains) == expected
+
+
+def test_capacity_note_names_the_peak_if_only_that_is_lowered() -> None:
+    row = {"id": "row:a", "racks": ["r01", "r02"], "budget_watts": 8000, "peak_watts": 9000}
+    layout = Layout(margin_ppm=30_000, slots=())
+
+    *part, note = part_of_domains("r01", 4000, 5000, layout, {"racks": [], "domains": [row]})
+
+    assert part == [4000, 4500]
+    assert "before the 5,000 W peak of rack r01, so this assumes the 4,500 W" in note
 
 
 def test_why_names_the_domain_that_binds() -> None:

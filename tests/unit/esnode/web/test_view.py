@@ -256,3 +256,20 @@ def test_agent_imports_nothing_of_the_view_until_a_browser_asks():
         if name.startswith(("esnode._web", "pygal", "esnode.display", "esnode.sdk"))
     ]
     assert loaded == []
+
+
+async def test_partial_draw_is_a_lower_bound_and_a_row_says_that_it_holds_nodes_back():
+    served = documents()
+    cluster = served["/v1/cluster"]
+    cluster["racks"].append(cluster["racks"][0] | {"id": "r02"})
+    cluster["cluster"]["power"]["draw_watts"] |= {"value": 3020, "source": "nodes 3/4"}
+    cluster["domains"] = [
+        {"id": "row:a", "draw_watts": 3020, "budget_watts": 6000, "is_binding": True}
+        | {"is_draw_complete": False, "peak_watts": None, "is_shadow": False}
+        | {"grade": "B", "problem": ""}
+    ]
+
+    text = visible_text(await pages_of(served).html(""))
+
+    assert re.search(r"Power at least ~?3\.02 kW", text)
+    assert "Holds nodes back" in text
