@@ -46,6 +46,8 @@ _ROLES = {
 }
 """The names of each role's column, best first."""
 _UNIT = re.compile(r"\s*[\[(](.*)[\])]$|[_ ]([mk]?w|watts)$|\s*#[a-z]$")
+_GPU_WATTS = re.compile(r"gpu[_ ]?[\[(]?([mk]?w|watts)[\])]?")
+"""A draw, although the name without its unit is that of an index."""
 _SCALES = {"mw": 0.001, "kw": 1000.0}
 _LEGEND = re.compile(
     r"(?:power[ _.])?(?:(?P<node>\S+?)(?:\s*[:/|,]\s*|\s+-?\s*|[-_.](?=gpu)))?(?:gpu[ #_]?)?"
@@ -57,7 +59,10 @@ _LEGEND = re.compile(
 def column_names(header: Sequence[str], renames: Sequence[tuple[str, str]] = ()) -> list[str]:
     """Return each column's role, or else its name. `renames` pairs roles with columns."""
     cells = [cell.rpartition(": ")[2].lstrip("# ").lower() for cell in header]
-    names = [re.sub(r"[ .-]+", "_", _UNIT.sub("", cell)) for cell in cells]
+    names = [
+        "gpu_power" if _GPU_WATTS.fullmatch(cell) else re.sub(r"[ .-]+", "_", _UNIT.sub("", cell))
+        for cell in cells
+    ]
     roles = {
         at: role
         for role, column in renames

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import islice, pairwise
 from statistics import multimode
 from typing import NamedTuple, NoReturn
@@ -21,7 +21,7 @@ from esnode.recordings import RecordingError, metrics
 from esnode.recordings import _log_columns as columns
 from esnode.recordings._labels import normalized
 from esnode.recordings._log_files import LogFile
-from esnode.recordings._plausibility import names_other_load, other_loads_error
+from esnode.recordings._plausibility import names_gpu, names_other_load, other_loads_error
 from esnode.recordings._wide_columns import WideColumn, legend_columns, named_columns
 from esnode.recordings.csv_cells import _AmbiguousDate, parse_cell_time, parse_cell_watts
 from esnode.recordings.metrics import Labels, Quantity
@@ -201,6 +201,16 @@ class LogTable:
             names = shortened_list([shortened(self._header[at], 30) for at in unread])
             self.warnings[f"Columns that name no GPU's draw were ignored: {names}."] = None
         return found
+
+    @cached_property
+    def names_gpus(self) -> bool:
+        """Whether the columns say that the draws are those of GPUs."""
+        draws = [at for at, (quantity, _) in self._wide if quantity is Quantity.DRAW]
+        if not self._wide:
+            if {"gpu", "uuid", "series"} & {*self._names}:
+                return True
+            draws = [at for at, name in enumerate(self._names) if name == "power"]
+        return any(names_gpu(self._header[at]) for at in draws)
 
     @property
     def skipped_warning(self) -> str:

@@ -25,9 +25,9 @@ _PROGRESS_READINGS = 200_000
 class _Scanned:
     """The first pass over one series of draws."""
 
-    def __init__(self, key: SeriesKey) -> None:
+    def __init__(self, key: SeriesKey, *, is_named_gpu: bool) -> None:
         self.track = Track()
-        self.check = DrawCheck(metrics.model_of(dict(key[1])))
+        self.check = DrawCheck(metrics.model_of(dict(key[1])), is_named_gpu=is_named_gpu)
         self.first_times: list[int] = []
 
     @property
@@ -67,7 +67,8 @@ class LogSource:
         for count, (key, at_ms, watts) in enumerate(readings):
             if count % _PROGRESS_READINGS == 0:
                 self._on_progress(f"reading {table.path}: {count:,} readings")
-            one = found.get(key) or found.setdefault(key, _Scanned(key))
+            if (one := found.get(key)) is None:
+                one = found[key] = _Scanned(key, is_named_gpu=table.names_gpus)
             one.check.add(watts)
             if len(one.first_times) < _FIRST_TIMES:
                 one.first_times.append(at_ms)
@@ -81,6 +82,12 @@ class LogSource:
             table.warnings[
                 f"{table.path} has several readings of one GPU at the same time. If it holds "
                 "several nodes, they were merged; pass --columns node=NAME."
+            ] = None
+        is_one_per_node = {*table.round_sizes.values()} == {1}
+        if is_one_per_node and not all(one.check.is_gpu for one in found.values()):
+            table.warnings[
+                "The log has one draw per node, and nothing says that it is a GPU's. If these are "
+                "whole nodes, this estimate is wrong: record each GPU's draw."
             ] = None
         return found
 

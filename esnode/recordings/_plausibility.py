@@ -5,6 +5,7 @@ promise too much. Only a rare glitch is dropped.
 """
 
 import re
+from collections.abc import Collection
 
 from esnode.inputs.errors import BadDocument, shortened, shortened_list
 from esnode.readings._gpu_models import find_model
@@ -13,6 +14,10 @@ from esnode.recordings import RecordingError
 _GPU_WATTS_MAX = 3000
 _UNKNOWN_MODEL_WATTS_MAX = 1800
 """Above the limit of any GPU that is sold, with room for brief peaks."""
+_COMMON_GPU_WATTS_MAX = 800
+"""Above the limit of the common GPUs. Higher readings may as well be those of a small server."""
+_ABOVE_LIMIT_RATIO, _ABOVE_LIMIT_SHARE_MAX = 1.25, 0.05
+"""A GPU overshoots its highest limit only briefly."""
 _PEAK_RATIO = 2.0
 """Of a model's default limit. Peaks and raised limits stay below this."""
 _BUSY_WATTS_MIN = 15
@@ -32,23 +37,33 @@ _OTHER_LOAD = re.compile(
     re.IGNORECASE,
 )
 _GPU = re.compile(r"gpu|card|board|graphics|dcgm|accel", re.IGNORECASE)
+_GPU_TOOL_COLUMN = re.compile(r"power[._]draw|\bpwr\b|socket_power", re.IGNORECASE)
+"""The draw as nvidia-smi and amd-smi name it."""
+_GPU_MODEL = re.compile(
+    r"nvidia|tesla|geforce|rtx|instinct|radeon|gaudi|\b(g?[abhv][1-3]00|mi[0-9]{3}x?)\b",
+    re.IGNORECASE,
+)
 
 
 class DrawCheck:
     """Counts the readings of one GPU that it cannot have."""
 
-    def __init__(self, model: str = "") -> None:
+    def __init__(self, model: str = "", *, is_named_gpu: bool = True) -> None:
+        self.is_gpu = is_named_gpu or bool(_GPU.search(model) or _GPU_MODEL.search(model))
+        """Whether anything in the recording says that the series is a GPU's."""
         part = find_model(model)
         self._model = model if part else ""
         self._bound_watts = _UNKNOWN_MODEL_WATTS_MAX
         if part:
             self._bound_watts = min(_GPU_WATTS_MAX, round(_PEAK_RATIO * part.default_watts))
+        elif not self.is_gpu:
+            self._bound_watts = _COMMON_GPU_WATTS_MAX
         self._count = self._high_count = 0
         self.highest_watts = 0.0
 
     def add(self, watts: float) -> None:
         """Count a reading, unless it stands for a missing one."""
-        if 0 < watts < _PLACEHOLDER_WATTS_MIN and watts not in _PLACEHOLDERS:
+        if _is_reading(watts):
             self._count += 1
             self._high_count += watts > self._bound_watts
             if watts > self.highest_watts:
@@ -65,13 +80,56 @@ class DrawCheck:
         cause = f"These look like whole nodes or racks. {_NEEDS_GPUS}"
         if self.highest_watts >= _MILLIWATTS_MIN:
             cause = (
-                "If the unit is milliwatts, end the column's name in [mW]. If these are whole "
-                f"nodes or racks, they cannot be used. {_NEEDS_GPUS}"
+                f"{_unit_advice('milliwatts', 'mW')}. If these are whole nodes or racks, they "
+                f"cannot be used. {_NEEDS_GPUS}"
             )
+        subject = "a GPU's readings"
+        excess = f"too much for one {self._model or 'GPU'}"
+        if not self.is_gpu:
+            subject = "a series' readings"
+            excess = "too much for most GPUs, and nothing in the log says that they are a GPU's"
+            if self.highest_watts <= _UNKNOWN_MODEL_WATTS_MAX:
+                cause += ". Only if each reading is of a single GPU, put `gpu` in the column's name"
         raise RecordingError(
-            f"{origin}: {ratio:.0%} of a GPU's readings are above {self._bound_watts:,} W, up to "
-            f"{self.highest_watts:,.0f} W, too much for one {self._model or 'GPU'}. {cause}"
+            f"{origin}: {ratio:.0%} of {subject} are above {self._bound_watts:,} W, up to "
+            f"{self.highest_watts:,.0f} W, {excess}. {cause}"
         )
+
+
+def _is_reading(watts: float) -> bool:
+    return 0 < watts < _PLACEHOLDER_WATTS_MIN and watts not in _PLACEHOLDERS
+
+
+def _unit_advice(unit: str, symbol: str) -> str:
+    return f"If the unit is {unit}, end the column's name in [{symbol}], in place of any other unit"
+
+
+def require_within_limit(
+    origin: str, draws: Collection[float], highest_watts: int, source: str
+) -> None:
+    """Raise `RecordingError` if many of a GPU's readings are well above its highest limit.
+
+    The estimate cuts readings off at that limit, so it would promise too much.
+    """
+    count = sum(watts > _ABOVE_LIMIT_RATIO * highest_watts for watts in draws)
+    if count > max(_GLITCH_COUNT_MAX, _ABOVE_LIMIT_SHARE_MAX * len(draws)):
+        raise RecordingError(
+            f"{origin}: {count / len(draws):.0%} of a GPU's readings are well above its highest "
+            f"limit, {highest_watts:,} W ({source}), up to {max(draws):,.0f} W. Either these are "
+            f"whole nodes, or that limit is wrong. {_NEEDS_GPUS}. Take --gpu-max from "
+            "`nvidia-smi -q -d POWER` or `amd-smi static --limit`, never from the readings"
+        )
+
+
+def ignored_limits_warning(ignored: Collection[float]) -> str:
+    """Explain a series of limits that has no usable value; empty if it has only placeholders."""
+    if not (highest := max(filter(_is_reading, ignored), default=0)):
+        return ""
+    if highest > _GPU_WATTS_MAX:
+        size, advice = "high", _unit_advice("milliwatts", "mW")
+    else:
+        size, advice = "low", _unit_advice("kilowatts", "kW")
+    return f"Recorded power limits that are too {size} for a GPU were ignored. {advice}."
 
 
 def require_watts(origin: str, highest_watts: float) -> None:
@@ -79,9 +137,13 @@ def require_watts(origin: str, highest_watts: float) -> None:
     if 0 < highest_watts < _BUSY_WATTS_MIN:
         raise RecordingError(
             f"{origin}: the highest reading is {highest_watts:g}, which is too low for a GPU in "
-            "watts. If the unit is kilowatts, end the column's name in [kW]. If the GPUs were "
-            "idle, record a typical day"
+            f"watts. {_unit_advice('kilowatts', 'kW')}. If the GPUs were idle, record a typical day"
         )
+
+
+def names_gpu(column: str) -> bool:
+    """Whether a column's name says that it measures a GPU."""
+    return bool(_GPU.search(column) or _GPU_TOOL_COLUMN.search(column))
 
 
 def names_other_load(column: str) -> bool:

@@ -19,6 +19,7 @@ from esnode.power.report._held_demand import demand_steps
 from esnode.readings._gpu_models import GPUS_PER_MODULE, find_model, is_workstation_card
 from esnode.readings.limits import LimitRange
 from esnode.recordings import RecordingError
+from esnode.recordings._plausibility import require_within_limit
 from esnode.recordings.series import GPU_WATTS_MAX, RecordedGpu, RecordedNode, SeriesSet
 
 JobSize = Literal["gpu", "node", "all"]
@@ -161,6 +162,9 @@ class RecordedRack:
                 f"the lowest GPU limit, {lowest:,.0f} W, must be below the highest, "
                 f"{highest:,.0f} W; pass --gpu-min and --gpu-max"
             )
+        source = "--gpu-max" if options.gpu_highest_watts else model or "recorded"
+        for gpu in gpus:
+            require_within_limit(self._series.origin, gpu.draws.values(), round(highest), source)
         return _Range(round(lowest), round(highest), basis)
 
     def _fit_meter(self, node: RecordedNode) -> MeterLine | None:

@@ -18,7 +18,7 @@ from esnode.power.capacity._track import Track
 from esnode.power.capacity.sampling import STEP_MS_MIN, nearest
 from esnode.recordings import RecordingError, metrics
 from esnode.recordings._labels import Origin, origin_of
-from esnode.recordings._plausibility import DrawCheck, require_watts
+from esnode.recordings._plausibility import DrawCheck, ignored_limits_warning, require_watts
 from esnode.recordings.metrics import Labels, Quantity
 
 Points = Iterable[tuple[int, float]]
@@ -146,6 +146,12 @@ class SeriesSet:
             gpu.jobs |= {at: job for at, _ in points}
         gpu.model = gpu.model or metrics.model_of(labels)
         valid = [point for point in points if GPU_WATTS_MIN <= point[1] <= GPU_WATTS_MAX]
+        if (
+            quantity is not Quantity.DRAW
+            and not valid
+            and (warning := ignored_limits_warning([watts for _, watts in points]))
+        ):
+            self.warnings[warning] = None
         match quantity:
             case Quantity.DRAW:
                 self.dropped_count += len(points) - len(valid)

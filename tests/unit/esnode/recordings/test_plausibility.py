@@ -1,9 +1,14 @@
 """The estimate gives no verdict from readings that are not GPUs' draws in watts."""
 
 import pytest
+from click.testing import CliRunner
 
+from esnode.cli import cli
 from esnode.recordings._log_files import LogFile
 from esnode.recordings._log_table import LogOptions, LogTable
+from esnode.recordings._logs import LogSource
+from esnode.recordings.rack import RackOptions, RecordedRack
+from esnode.recordings.series import SeriesSet
 from tests.support.builders.power_logs import estimate_of, run_on
 
 START = 1_790_000_010
@@ -80,3 +85,82 @@ def test_wide_log_with_full_labels_is_read(tmp_path, node_count):
     table = LogTable(LogFile(str(path), lambda: path.open("rb")), LogOptions())
 
     assert len({key for key, _, _ in table.readings(lambda _: True)}) == 8 * node_count
+
+
+def long_log(header, cells_at):
+    rows = (
+        f"{START + 15 * step},n{node},{cells_at(step)}" for step in range(240) for node in (0, 1)
+    )
+    return {"log.csv": "\n".join([f"timestamp,hostname,{header}", *rows, ""]).encode()}
+
+
+def rack_of(folder, files, highest_watts=700):
+    """Read a log without the costly estimate."""
+    path = folder / "log.csv"
+    path.write_bytes(files["log.csv"])
+    logs, series = [LogFile(str(path), lambda: path.open("rb"))], SeriesSet()
+    LogSource(logs, LogOptions(), (0, 2000 * START), lambda _: None).read(series)
+    return RecordedRack(series, RackOptions(gpu_lowest_watts=200, gpu_highest_watts=highest_watts))
+
+
+def small_server(step):
+    return 900 + 3 * step
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        long_log("watts", small_server),
+        long_log("name,power", lambda step: f"web,{small_server(step)}"),
+        wide_log(["power_1", "power_2"], small_server),
+    ],
+)
+@pytest.mark.parametrize("highest", [450, 1700])
+def test_small_servers_are_not_taken_for_gpus(tmp_path, files, highest):
+    with pytest.raises(AssertionError, match=r"nothing in the log says.*whole nodes"):
+        run_on(tmp_path, files, f"--gpu-max={highest}")
+
+
+@pytest.mark.parametrize("column", ["gpu_watts", "power.draw [W]"])
+def test_large_gpus_are_accepted_if_the_log_names_them(tmp_path, column):
+    files = long_log(column, lambda step: 900 + step)
+
+    assert list(rack_of(tmp_path, files, 1200).nodes) == ["n0", "n1"]
+
+
+def test_draw_that_may_be_a_node_or_a_gpu_gets_a_warning(tmp_path):
+    warnings = rack_of(tmp_path, long_log("watts", lambda step: 300 + step)).warnings()
+
+    assert any("If these are whole nodes" in line for line in warnings)
+
+
+def test_readings_well_above_the_stated_maximum_are_refused(tmp_path):
+    with pytest.raises(AssertionError, match=r"highest limit, 450 W \(--gpu-max\).*whole nodes"):
+        run_on(tmp_path, wide_log(["gpu0_power"], busy_quarter(200, 700)), "--gpu-max=450")
+
+
+def test_readings_well_above_the_known_maximum_are_refused(tmp_path):
+    files = long_log("name,power", lambda step: f"NVIDIA H100 80GB HBM3,{900 + step}")
+    (tmp_path / "log.csv").write_bytes(files["log.csv"])
+    words = ["power", "capacity", "--budget=25kW", f"--file={tmp_path / 'log.csv'}"]
+
+    result = CliRunner().invoke(cli, words)
+
+    assert result.exit_code != 0
+    assert "highest limit, 700 W" in result.stderr
+
+
+@pytest.mark.parametrize("draw", [350_000, 0.35])
+def test_advice_about_the_unit_says_to_replace_it(tmp_path, draw):
+    with pytest.raises(AssertionError, match="in place of any other unit"):
+        run_on(tmp_path, long_log("power.draw [W]", lambda _: draw))
+
+
+@pytest.mark.parametrize("column", ["power.limit", "power.max_limit"])
+@pytest.mark.parametrize(("limit", "units"), [(700_000, ["[mW]"]), (0.7, ["[kW]"]), (700, [])])
+def test_limit_in_another_unit_gets_a_warning(tmp_path, column, limit, units):
+    files = long_log(f"power.draw [W],{column} [W]", lambda step: f"{300 + step},{limit}")
+
+    warnings = " ".join(rack_of(tmp_path, files).warnings())
+
+    assert [unit for unit in ("[mW]", "[kW]") if unit in warnings] == units
