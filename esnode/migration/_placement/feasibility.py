@@ -41,6 +41,10 @@ class _Verdict(msgspec.Struct, frozen=True):
     is_certain: bool = True
 
 
+class _NoVerdict(_Verdict, frozen=True):
+    """Stands in for the answer of a node that gave none."""
+
+
 @dataclass(slots=True, kw_only=True)
 class Feasibility:
     """The answers of the queried nodes, by node name."""
@@ -49,6 +53,8 @@ class Feasibility:
     unable: dict[str, str] = field(default_factory=dict)
     unknown: dict[str, str] = field(default_factory=dict)
     """Nodes that did not answer, or that may join again."""
+    answered: list[str] = field(default_factory=list)
+    """Includes the unknown nodes that cannot run the job now, as while a GPU is lost."""
     placement_error: str = ""
     """Which names in the job's placement match no node."""
 
@@ -63,9 +69,11 @@ class Feasibility:
         if self.able:
             return ""
         parts = (self.placement_error, by_reason(self.unable), by_reason(self.unknown))
-        which = "no node" if self.is_impossible else "no responding node"
+        has_all_answers = self.unknown.keys() <= {*self.answered}
+        which = "no node" if has_all_answers else "no responding node"
+        when = " now" if has_all_answers and self.unknown else ""
         details = "; ".join(filter(None, parts)) or "no node matches its placement"
-        return f"{which} can run the job: {details}"
+        return f"{which} can run the job{when}: {details}"
 
 
 def by_reason(reasons: Mapping[str, str]) -> str:
@@ -181,6 +189,8 @@ class FeasibilityChecker:
                 source.collector == "gpu" and source.state not in ("ok", "unavailable")
                 for source in snapshot.sources
             )
+            if spec.gpu_count and inventory and inventory.lost:
+                reason += " (not counting GPUs that do not answer)"
             return _Verdict(reason, is_certain=not (spec.gpu_count and is_unread))
         with trio.move_on_after(FILES_SECONDS):
             return _Verdict(
@@ -196,10 +206,12 @@ def _failed(error: PeerRequestFailed, spec: JobSpec) -> _Verdict:
     if error.is_refused and (reason := why_newer_agent_is_needed(spec)):
         return _Verdict(reason, is_certain=False)
     reason = f"the agent {UNSUPPORTED}" if error.is_refused else error.code or "unreachable"
-    return _Verdict(f"unknown ({reason})", is_certain=False)
+    return _NoVerdict(f"unknown ({reason})", is_certain=False)
 
 
 def _record(result: Feasibility, name: str, verdict: _Verdict) -> None:
+    if not isinstance(verdict, _NoVerdict):
+        result.answered.append(name)
     if not verdict.reason:
         result.able.append(name)
     else:
