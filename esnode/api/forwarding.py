@@ -74,6 +74,7 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
                 "entries": [dict(entry.fields) for entry in entries],
                 "power_cap": describe_power_cap(workloads, job),
                 "move_refusal": moves.evacuator.why_held(job.id),
+                "trouble": workloads.view(job.id).trouble if job.is_live else "",
             }
         )
 

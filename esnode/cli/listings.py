@@ -279,7 +279,7 @@ def gpus(
 ) -> None:
     """List the GPUs of all nodes, or of each NODE, with draw, cap, load, temperature and job.
 
-    Exits with 1 if a node did not answer, or a listed GPU is down or faulty. For a full health
+    Exits with 1 if a node or a GPU did not answer, or a listed GPU is faulty. For a full health
     check, use `esnode cluster alerts`.
 
     \b
@@ -302,11 +302,10 @@ def gpus(
         with parsing_response(endpoint.shown):
             if names:
                 document["gpus"] = [row for row in document["gpus"] if row["node_name"] in names]
-                document["unreachable"] = {
-                    name: reason
-                    for name, reason in document["unreachable"].items()
-                    if name in names
-                }
+                for key in document.keys() & {"unreachable", "unidentified"}:
+                    document[key] = {
+                        name: one for name, one in document[key].items() if name in names
+                    }
             document["gpus"] = selected_rows(document["gpus"], options)
         return document
 

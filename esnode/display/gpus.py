@@ -37,3 +37,6 @@ def missing_gpus(document: ClusterGpus) -> Iterator[str]:
         yield f"only this node is listed: {document['warning']}"
     for name, reason in document["unreachable"].items():
         yield f"GPUs of {name} are not listed: {reason}"
+    for name, count in document.get("unidentified", {}).items():
+        gpus = f"1 GPU of {name} does" if count == 1 else f"{count} GPUs of {name} do"
+        yield f"{gpus} not answer and cannot be listed; run `esnode status` on that node"

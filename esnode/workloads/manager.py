@@ -21,6 +21,7 @@ from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.timer import next_aligned_time
 from esnode.workloads._inventory.current import Inventory
 from esnode.workloads._inventory.external import ExternalWorkloads
+from esnode.workloads._inventory.lost_gpus import lost_gpus
 from esnode.workloads._inventory.stray_processes import stray_process
 from esnode.workloads._inventory.usage_store import load_usage, persist_usage
 from esnode.workloads._inventory.workloads import OWN
@@ -224,7 +225,7 @@ class WorkloadManager:
             job=job,
             seen=None if runner is None else runner.seen,
             stage="" if runner is None else runner.stage,
-            trouble=(runner.error if runner else "") or self._stray_process(job),
+            trouble=(runner.error if runner else "") or self._gpu_trouble(job),
             waits=saving or self._waits_of(job),
             power_watts=meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
@@ -234,11 +235,13 @@ class WorkloadManager:
             why_no_memory_limit=self.deps.why_no_memory_limit(),
         )
 
-    def _stray_process(self, job: Job) -> str:
+    def _gpu_trouble(self, job: Job) -> str:
         snapshot = self.snapshot
         if snapshot is None or not job.is_live:
             return ""
-        return stray_process(job, self.inventory.workloads(snapshot), snapshot)
+        return lost_gpus(job, snapshot) or stray_process(
+            job, self.inventory.workloads(snapshot), snapshot
+        )
 
     def _waits_of(self, job: Job) -> tuple[str, ...]:
         """Return why a job waits: first in the whole cluster, then on this node."""

@@ -1,5 +1,6 @@
 """Lists the GPUs of all nodes, with the jobs that use them."""
 
+from collections import Counter
 from collections.abc import Iterable
 
 import trio
@@ -63,7 +64,13 @@ class GpuLister:
             rows += peer_rows
         rows.sort(key=lambda row: (row["node_name"], row["index"] is None, row["index"] or 0))
         warning = self._jobs.why_only_local()
-        return {"schema": _SCHEMA, "gpus": rows, "unreachable": unreachable, "warning": warning}
+        return {
+            "schema": _SCHEMA,
+            "gpus": [row for row in rows if row["uuid"]],
+            "unreachable": unreachable,
+            "unidentified": dict(Counter(row["node_name"] for row in rows if not row["uuid"])),
+            "warning": warning,
+        }
 
     async def _named_rows(self) -> list[GpuRow]:
         """Return this node's rows, with names instead of UIDs."""
@@ -80,6 +87,9 @@ class GpuLister:
         faulty = faulty_gpus(snapshot)
         node_name = self._peers.own_name()
         rows = [_row(node_name, gpu, self._holders(snapshot, gpu.uuid)) for gpu in snapshot.gpus]
+        # Peers get these as rows without a UUID, which older agents can also read.
+        unidentified = GpuState(uuid="", is_up=False)
+        rows += [_row(node_name, unidentified, []) for _ in range(_unidentified_count(snapshot))]
         for row in rows:
             if row["uuid"] in faulty and row["state"] != "down":
                 row["state"] = "faulty"
@@ -125,6 +135,15 @@ class GpuLister:
             else:
                 names.append(owner_of(workload).line)
         return names
+
+
+def _unidentified_count(snapshot: Snapshot) -> int:
+    """Count the lost GPUs that this agent has never seen."""
+    if (inventory := snapshot.gpu_inventory) is None:
+        return 0
+    present = {gpu.uuid for gpu in inventory.gpus}
+    known = {f"gpu:{gpu.index}" for gpu in snapshot.gpus if gpu.uuid not in present}
+    return sum(loss.what not in known for loss in inventory.lost)
 
 
 def _users(workload: Workload, gpu: str) -> list[str]:

@@ -36,5 +36,7 @@ class ClusterGpus(TypedDict):
     gpus: list[GpuRow]
     unreachable: dict[str, str]
     """Why a node's GPUs are missing, by node name."""
+    unidentified: NotRequired[dict[str, int]]
+    """How many GPUs have not answered since their agent started, by node name. They have no row."""
     warning: str | None
     """Why a member of a cluster lists only itself."""

@@ -3,12 +3,13 @@
 import json
 import signal
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, running_agent, wait_until
-from tests.support.harness.job_agents import end_all, submit, wait_for
+from tests.support.harness.agents import run_esnode, running_agent, started_agent, wait_until
+from tests.support.harness.job_agents import end_all, jobs, submit, wait_for
 from tests.support.harness.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
@@ -64,3 +65,34 @@ def test_listings_work_without_a_cluster(tmp_path: Path) -> None:
         assert "REASON" in local
         assert "TOK/J" in local
         assert "job work started" in run("cluster", "events", "--since", "yesterday")
+
+
+def test_lost_gpu_is_named_before_and_after_an_agent_restart(tmp_path: Path) -> None:
+    hardware = "--hardware", "simulated:h100x2"
+    with ExitStack() as stack:
+        with running_agent(tmp_path, *hardware) as agent:
+            stack.callback(end_all, agent.state_dir)
+            run = partial(run_esnode, tmp_path, "--state-dir", str(agent.state_dir))
+            job = submit(agent, "sleep 600", "devices: {gpu: 2}")
+            wait_for(agent, job, "running")
+
+            assert run("simulated", "fault", "1", "lost").returncode == 0
+
+            wait_until(lambda: jobs(agent)[job]["trouble"], seconds=30, why="the job's trouble")
+            for words in (("jobs", "--wide"), ("job", "show", job), ("why", job)):
+                assert "GPU 1 does not answer" in run(*words).stdout
+            listing = json.loads(run("gpus", "--json").stdout)
+            assert (listing["gpus"][1]["state"], listing["unidentified"]) == ("down", {})
+            uuid = listing["gpus"][1]["uuid"]
+
+        with started_agent(tmp_path, *hardware):
+            wait_until(
+                lambda: f"{uuid} does not answer" in run("jobs", "--wide").stdout,
+                seconds=60,
+                why="the job's trouble after the restart",
+            )
+            done = run("gpus")
+            assert (done.returncode, done.stdout.count("H100")) == (1, 1)
+            assert "1 GPU of " in done.stderr
+            submitted = run("job", "submit", "--gpus=2", "--", "true")
+            assert "no node can run the job now" in submitted.stderr
