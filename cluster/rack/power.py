@@ -657,6 +657,11 @@ class RackPower:
             return regulated[0] if regulated else None
         return min(regulated, key=lambda one: one.allowance_watts(self._floor_watts, self._demand))
 
+    def _permitted_watts(self, domain: PowerDomain) -> float:
+        """Return the mean draw that a domain permits this node, including loans."""
+        allowance = domain.allowance_watts(self._floor_watts, self._demand)
+        return allowance + self._borrowing.watts_in(domain.domain_id)
+
     def _allowance_watts(self) -> int | None:
         """Return this node's part of the continuous budget, at the inlet; None without a peak."""
         domain = self._regulated_domain
@@ -751,6 +756,8 @@ class RackPower:
         if (regulated := self._regulated_domain) is not None:
             allowance = regulated.allowance_watts(self._floor_watts, self._demand)
             cap = allowance + self._regulator.slack_watts(allowance, now)
+            if self._borrowing.watts > 0:  # loans can lift the lowest allowance above another
+                regulated = min(self._regulated_domains, key=self._permitted_watts)
             is_limited = regulated.limits.mean_watts is not None
             bound = "temporary mean limit" if is_limited else "continuous budget"
             reason = f"the {bound} of {regulated.domain_id}"

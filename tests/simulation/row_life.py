@@ -302,6 +302,20 @@ def name_the_bound(row: Row) -> None:
     assert "SLOWDOWN assumes that the unreachable nodes are back" in plan
 
 
+def borrow_up_to_the_rack(row: Row) -> None:
+    """Loans from an idle rack lift the row's allowance above that of a rack with a dead agent."""
+    row.sign("n1", "power budget set r01 2kW --peak 2.5kW")
+    row.sign("n1", "power budget set row:a 2.7kW --peak 3.1kW --racks r01,r02")
+    row.sign("n3", "power budget set r02 2kW --peak 2.5kW")
+    row.load(1.0, "n1", "n2")
+    row.wait(30)
+    row.life.servers["n2"].kill()
+    row.wait(30)
+    cap = row.run("n1", "power status --json").document["cap"]
+    assert cap["binding_domain"] == "rack:r01"
+    assert cap["reason"] == "the continuous budget of rack:r01"
+
+
 def main(scenario: str) -> int:
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)

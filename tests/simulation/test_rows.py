@@ -22,7 +22,13 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 @pytest.mark.parametrize(
-    "scenario", ["grow", "trade_under_limit", "name_the_bound", *slow_cases(["operate", "extend"])]
+    "scenario",
+    [
+        "grow",
+        "trade_under_limit",
+        "name_the_bound",
+        *slow_cases(["operate", "extend", "borrow_up_to_the_rack"]),
+    ],
 )
 def test_row_commands_keep_the_limits_within_the_row(scenario: str) -> None:
     command = [sys.executable, "-m", "tests.simulation.row_life", scenario]
