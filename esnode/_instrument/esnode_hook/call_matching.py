@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from . import older_records
 from .digest import short_hash
-from .evidence import CALLERS, COMMAND_LINE, LOOP_VARIABLE, differences, listed
+from .evidence import CALLERS, COMMAND_LINE, COUNTER, LOOP_VARIABLE, differences, listed
 from .resume_record import CLAIM_PREFIX, Call, ResumeRecord, load_records
 
 if TYPE_CHECKING:
@@ -99,15 +99,35 @@ def claim_seed(settings: Settings, process_name: str) -> int | None:
     return record.call.seeds[process_name]
 
 
-def differs_from_series(settings: Settings, record: ResumeRecord, names: list[str]) -> bool:
-    """Return whether some evidence tells a call from each other call of its loop."""
+def is_known_only_by_counter(
+    settings: Settings, record: ResumeRecord, data_names: list[str], *, is_data_visible: bool
+) -> bool:
+    """Return whether the next call of a loop could have this call's evidence after a restart.
 
-    def hashes(call: Call) -> list[str | None]:
-        stages = [call.evidence.required, call.later_evidence.get("setup", {})]
-        return [stage.get(name) for stage in stages for name in names]
+    The other calls of the loop show which evidence tells its calls apart.
+    """
 
-    others = _series(settings, record)
-    return bool(others) and all(hashes(other.call) != hashes(record.call) for other in others)
+    def names_that_differ(other: Call) -> list[str]:
+        own = record.call
+        names = differences(_without_counters(own), _without_counters(other))
+        names += differences(own.evidence.files, other.evidence.files)
+        return [name for name in names if not name.startswith("argument ")]
+
+    def identifies(name: str) -> bool:
+        # Other evidence, such as the seed or the initial weights, may follow from the counter.
+        return name in data_names or name.startswith((LOOP_VARIABLE, "file "))
+
+    others = [names_that_differ(other.call) for other in _series(settings, record)]
+    if is_data_visible:
+        return not all(others)  # two calls look the same, so their difference is hidden
+    return not others or not all(any(map(identifies, names)) for names in others)
+
+
+def _without_counters(call: Call) -> dict[str, str]:
+    hashes = call.evidence.required
+    kept = {name: found for name, found in hashes.items() if not found.startswith(COUNTER)}
+    later = call.later_evidence.get("setup", {})
+    return {name: kept.get(name, "") + later.get(name, "") for name in {**kept, **later}}
 
 
 def discard_series(settings: Settings, record: ResumeRecord) -> None:

@@ -93,8 +93,8 @@ class Digester:
 
     @property
     def has_seen_rows(self) -> bool:
-        """Whether the hashed objects held data, and not only the means to fetch it."""
-        return bool(self.files) or self._values_count > _SMALL_COLLECTION
+        """Whether the hashed objects held data. A file that they name may hold all folds."""
+        return self._values_count > _SMALL_COLLECTION
 
     def of(self, value: Any, *, is_data: bool = False, has_hooks: bool = False) -> str:
         """Hash a value. `has_hooks` includes the methods named `on_*`."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import numbers
 import os
 import re
 import sys
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 COMMAND_LINE = "the command line"
 CALLERS = "the calling code"
 LOOP_VARIABLE = "loop variable "
+COUNTER = "#"
+"""Marks the hash of an integer loop variable, which may count from 0 again in the next attempt."""
 _NAMES_SHOWN = 3
 _NOT_TRAINING_DATA = re.compile(r"(datamodule\.)?_?(eval|val|test|data_collator)")
 
@@ -106,7 +109,8 @@ def find_origin(began_unix_seconds: float, folder: str, process_seed: tuple[str,
     }
     for name, value in place.loop_variables.items():
         # A date is no time stamp here: the loop may run over days.
-        required[LOOP_VARIABLE + name] = Digester(Volatile()).of(value)
+        kind = COUNTER if isinstance(value, numbers.Integral) else ""
+        required[LOOP_VARIABLE + name] = kind + Digester(Volatile()).of(value)
     advisory = digester.of_each("argument ", place.arguments)
     return Origin(required, advisory, place.is_repeated, place.has_index, process_seed)
 

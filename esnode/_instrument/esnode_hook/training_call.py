@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from . import checkpoint_files, evidence, job_notes, older_records, random_weights
-from .call_matching import claim_record, differs_from_series, discard_series
+from .call_matching import claim_record, discard_series, is_known_only_by_counter
 from .digest import Digester
 from .messages import describe, log
 from .responder import Responder, SaveFailed
@@ -160,10 +160,16 @@ class TrainingCall:
         if not call.evidence.is_repeated and not call.has_script_ended:
             return False
         subject = self._adapter.subject()
-        if evidence.is_data_visible(self._began_unix_seconds, subject):
-            return False
-        names = list(evidence.training_data(subject))
-        return not differs_from_series(self.responder.settings, self._record, names)
+        # The next batch checks an interrupted call, but nothing checks a finished one.
+        is_visible = evidence.is_data_visible(self._began_unix_seconds, subject) or (
+            bool(call.evidence.files) and not call.is_finished
+        )
+        return is_known_only_by_counter(
+            self.responder.settings,
+            self._record,
+            list(evidence.training_data(subject)),
+            is_data_visible=is_visible,
+        )
 
     def keep_folders(self, folders: dict[str, Any]) -> None:
         """Record where the run writes, so that the next attempt can continue there."""

@@ -133,8 +133,9 @@ def test_next_fold_never_gets_the_result_of_the_fold_that_the_script_has_skipped
 
 
 @slow
-def test_later_fold_with_hidden_data_never_gets_the_checkpoint_of_an_interrupted_fold(job):
-    command = (PROGRAMS / "trainer_staged_folds.py", "hidden", "relative", "three")
+@pytest.mark.parametrize("visible", ["nothing", "catalog", "keys"])
+def test_later_fold_with_hidden_data_never_gets_the_checkpoint_of_an_interrupted_fold(job, visible):
+    command = (PROGRAMS / "trainer_staged_folds.py", "hidden", "relative", "three", visible)
 
     found = run_stopped(job, ["step 5"], *command)
 

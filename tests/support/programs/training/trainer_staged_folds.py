@@ -18,6 +18,9 @@ class Files(torch.utils.data.Dataset):
     def __init__(self, root_dir, fold):
         self.root_dir = root_dir
         self.fold = fold
+        # Like a database file and its keys, these are the same for every fold.
+        self.catalog = __file__ if "catalog" in sys.argv else None
+        self.keys = list(range(100)) if "keys" in sys.argv else None
 
     def __len__(self):
         return parts.ROWS
