@@ -44,7 +44,9 @@ _SET_BY_AGENT = (
 _INTERACTIVE_ONLY = ("PYTHONSTARTUP", "PYTHONINSPECT", "CONDA_PROMPT_MODIFIER")
 _SCRIPT_NAME = re.compile(r"(?i)\.(py|sh|bash|sbatch|slurm|R|jl)$|makefile$|justfile$")
 _SCRIPT_CHARACTERS_MAX = 1_000_000
-_VARIABLE_USE = re.compile(r"""\$[{(]?(\w+)|["']([A-Z][A-Z0-9_]+)["']""")
+_VARIABLE_USE = re.compile(
+    r"""\$[{(]?(\w+)|["']([A-Z][A-Z0-9_]+)["']|(?:environ\[|environ\.get\(|getenv\()["'](\w+)["']"""
+)
 _SEARCH_PATHS = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH")
 
 
@@ -54,7 +56,7 @@ class CallerEnvironment(NamedTuple):
     passed: dict[str, str]
     secrets: list[str]
     named_by_script: list[str]
-    """Passed only because the script names them. No list of names recognizes every secret."""
+    """Passed, and named by the script. No list of names recognizes every secret."""
 
 
 def caller_environment(command: Sequence[str]) -> CallerEnvironment:
@@ -73,7 +75,7 @@ def caller_environment(command: Sequence[str]) -> CallerEnvironment:
             selected.secrets.append(name)
         else:
             selected.passed[name] = _absolute(value) if name in _SEARCH_PATHS else value
-            if not is_listed and name not in asked_for:
+            if name in used and name not in asked_for:
                 selected.named_by_script.append(name)
     return selected
 

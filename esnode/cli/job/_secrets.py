@@ -8,18 +8,19 @@ _SECRET_NAME = re.compile(
     r"""
     TOKEN(?!IZER|S|_PATH) | SECRET | PASSW | PASSPHRASE | PASSCODE | CREDENTIAL | AUTH | WEBHOOK
     | (API|ACCESS|PRIVATE|LICENSE|SSH|APP)_?KEY | CONN(ECTION)?_?STR | COOKIE | BEARER
-    | (?<!BY)(?<!COM)PASS$ | (^|_)(KEY|PAT|PW|CREDS?|DSN|JWT|SAS|OTP)(_|$) | _PWD(_|$)
+    | (?<!BY)(?<!COM)PASS$ | (^|_)(KEY|PAT|PW|CREDS?|DSN|JWT|SAS|OTP|LOGIN)\d*(_|$) | .PWD?$
     """,
     re.IGNORECASE | re.VERBOSE,
 )
 _URL_WITH_USER = re.compile(r"://[^/\s]*@|^[^/\s:]+:[^/\s]+@")
 _SECRET_PARAMETER = re.compile(r"(?i)(^|[?&;\s])\w*(password|pwd|secret|token|key|sig)=")
 """In a URL's query, or in a connection string."""
+_SECRET_FIELD = re.compile(r"""(?i)(password|secret|token)["']:|\bbearer\s\S""")
 _SERVICE_TOKEN = re.compile(
     r"^(sk-|hf_|gh[opsu]_|github_pat_|glpat-|nvapi-|xox.-|AKIA|AIza|eyJ)[\w.-]{16,}$"
 )
 _PRIVATE_KEY = re.compile(r"PRIVATE\sKEY-----")
-_SECRET_VALUES = (_URL_WITH_USER, _SECRET_PARAMETER, _SERVICE_TOKEN, _PRIVATE_KEY)
+_SECRET_VALUES = (_URL_WITH_USER, _SECRET_PARAMETER, _SECRET_FIELD, _SERVICE_TOKEN, _PRIVATE_KEY)
 HIDDEN = "(hidden)"
 
 

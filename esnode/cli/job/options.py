@@ -26,6 +26,7 @@ from esnode.inputs._ranges import expand_names
 from esnode.inputs.errors import shortened
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import choice_in_script, uncorrectable_choice
+from esnode.workloads._model.spec_values import RESERVED
 
 
 def command_document(command: Sequence[str], options: Mapping[str, Any]) -> dict[str, Any]:
@@ -191,6 +192,8 @@ def _why_not_a_program(word: str, folder: str) -> str:
     if "/" in word and os.path.isfile(path):
         return "" if os.access(path, os.X_OK) else f"{word!r} is not executable. Run `chmod +x`."
     if name := re.match(r"(\w+)=", word):
+        if name[1] in RESERVED:
+            return f"The agent sets {name[1]}. Remove it from the command, and use --gpus N."
         return (
             f"A job starts without a shell. Set {name[1]} with `--env {name[1]}=VALUE` before --."
         )

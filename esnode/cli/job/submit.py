@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.job._secrets import without_values
+from esnode.cli.job._secrets import HIDDEN, without_values
 from esnode.cli.job.client import fetch_job
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.interrupts import message_on_interrupt
@@ -215,6 +215,8 @@ def _explained(spec: "JobSpec") -> str:
         value = getattr(spec, key.attribute)
         is_default = not key.is_needed and value == key.default
         shown = json.dumps(plain_value(key, value)) if value is not None else "none"
+        if key.attribute == "environment" and value:
+            shown = json.dumps(dict.fromkeys(dict(value), HIDDEN))
         rows.append((key.path, shown, "default" if is_default else "", key.why))
     return "\n" + table(("KEY", "VALUE", "", "DESCRIPTION"), rows) + "\n"
 

@@ -19,14 +19,19 @@ _SELECTING_VARIABLE = r"(?:CUDA|ROCR|HIP)_VISIBLE_DEVICES"
 _ASSIGNMENT = re.compile(
     rf"((?:--env=|APPTAINERENV_|SINGULARITYENV_)?({_SELECTING_VARIABLE})=)((?:\d|GPU-)[\w,-]*)"
 )
+_UNSETS = re.compile(rf"(?:-u|--unset) {_SELECTING_VARIABLE}")
 _DEEPSPEED_COUNTS = ("--num_gpus", "--num_accelerators")
+_ACCELERATE_IDS = ("--gpu_ids", "--gpu-ids")
 _DEEPSPEED_SWITCHES = (
     "--module", "--no_python", "--no_local_rank", "--no_ssh", "--no_ssh_check", "--force_multi",
     "--save_pid", "--elastic_training", "--bind_cores_to_rank", "-q", "--quiet",
 )  # fmt: skip
 _SAME_COMMAND = r"(?:[^\n;|&]|\\\n)*?"
 _CHOICES_IN_SCRIPTS = (
-    rf"""{_SELECTING_VARIABLE}(?:["']\]\s*=\s*|=)["']?\d[\d,]*""",
+    # An assignment of anything but an empty value, -1, or a part of the variable itself.
+    rf"""(?:\w*\[["'])?{_SELECTING_VARIABLE}(?:["']\] *= *(?!=)|=)"""
+    rf"""(?![^\n;]*_VISIBLE_DEVICES)["']?[\w$][^\s;]*""",
+    rf"(?:\bunset|\benv +-u) +{_SELECTING_VARIABLE}",
     rf"\bdeepspeed {_SAME_COMMAND}--(?:num_gpus|num_accelerators|include|exclude)\b",
     r"--gpu[_-]ids[= ]+\d[\d,]*",
     rf"\benroot +start\b(?!{_SAME_COMMAND}_VISIBLE_DEVICES)",
@@ -57,6 +62,9 @@ def on_own_gpus(command: Sequence[str], environment: Mapping[str, str]) -> list[
         is_default = choice.prefix.startswith("--include") and choice.gpus_count == len(gpus)
         corrected = choice.prefix + ",".join(gpus[: choice.gpus_count])
         words[choice.start : choice.stop] = [corrected] if choice.prefix and not is_default else []
+    start = _after(words, "accelerate", "launch")
+    if start is not None and not any(word.startswith(_ACCELERATE_IDS) for word in words):
+        words.insert(start, "--gpu_ids=all")  # or its configuration file would choose the GPUs
     if (start := _after(words, "enroot", "start")) is not None:  # enroot clears the environment
         names = (name for name in GPU_VARIABLES if name in environment)
         words[start:start] = [word for name in names for word in ("--env", name)]
@@ -81,13 +89,15 @@ def choice_in_script(text: str) -> str:
     """Return the code by which a script seems to choose its own GPUs; empty if there is none."""
     code = "\n".join(line for line in text.splitlines() if not line.lstrip().startswith("#"))
     matches = (re.search(pattern, code) for pattern in _CHOICES_IN_SCRIPTS)
-    return next((" ".join(match[0].split()) for match in matches if match), "")
+    return next((" ".join(match[0].replace("\\\n", "").split()) for match in matches if match), "")
 
 
 def _choices(command: Sequence[str]) -> Iterator[Choice]:
     for position, word in enumerate(command):
         if match := _ASSIGNMENT.fullmatch(word):
             yield Choice(position, position + 1, _count(match[3]), match[1], match[2])
+        elif _UNSETS.fullmatch(" ".join(command[position : position + 2])):
+            yield Choice(position, position + 2, None, "")
     if (start := _after(command, "deepspeed")) is not None:
         yield from _deepspeed_choices(command, start)
     if (start := _after(command, "accelerate", "launch")) is not None:
@@ -95,7 +105,7 @@ def _choices(command: Sequence[str]) -> Iterator[Choice]:
             name, value, stop = _option_at(command, position)
             if name.endswith(".py"):
                 break
-            if name in ("--gpu_ids", "--gpu-ids") and value != "all":
+            if name in _ACCELERATE_IDS and value != "all":
                 yield Choice(position, stop, _count(value), f"{name}=")
 
 

@@ -160,7 +160,8 @@ def test_variables_that_select_an_environment_are_passed_and_secrets_are_named(m
 
 SECRET_NAMES = (
     "DB_PASS", "MYSQL_PWD", "GITHUB_PAT", "OPENAI_APIKEY", "SLACK_WEBHOOK_URL", "SSH_PASSPHRASE",
-    "AZURE_STORAGE_CONNECTION_STRING", "NGC_APIKEY", "SSHPASS", "SENTRY_DSN",
+    "AZURE_STORAGE_CONNECTION_STRING", "NGC_APIKEY", "SSHPASS", "SENTRY_DSN", "MYPW",
+    "WANDB_KEY2", "VLLM_LOGIN",
 )  # fmt: skip
 
 
@@ -189,14 +190,14 @@ def test_an_ordinary_setting_is_passed_without_a_note(monkeypatch, capsys, name)
 
 
 def test_each_variable_taken_for_the_script_is_named(tmp_path, monkeypatch, capsys):
-    (tmp_path / "train.py").write_text('os.environ["VAULT_ID"], os.environ["HF_HOME"]')
-    for name in ("VAULT_ID", "HF_HOME"):
+    (tmp_path / "train.py").write_text('os.environ["VAULT_ID"], os.getenv("data_dir")')
+    for name in ("VAULT_ID", "data_dir", "HF_HOME"):
         monkeypatch.setenv(name, "abc")
 
     spec("python", "train.py")
 
     noted = capsys.readouterr().err
-    assert "the job gets your VAULT_ID, which" in noted
+    assert "the job gets your VAULT_ID, data_dir, which" in noted
     assert "abc" not in noted
 
 

@@ -21,6 +21,7 @@ AMD = {"ROCR_VISIBLE_DEVICES": "4,5", "HIP_VISIBLE_DEVICES": "0,1"}
         ("uv run deepspeed -q -i localhost:0,1 --module a", "uv run deepspeed -q --module a"),
         ("conda run -n deepspeed deepspeed --num_gpus 2 a", "conda run -n deepspeed deepspeed a"),
         ("accelerate launch --gpu_ids 0,1 a.py", "accelerate launch --gpu_ids=2,3 a.py"),
+        ("accelerate launch -m a", "accelerate launch --gpu_ids=all -m a"),
         ("env CUDA_VISIBLE_DEVICES=0 python a.py", "env CUDA_VISIBLE_DEVICES=2 python a.py"),
         (
             "apptainer exec --env=CUDA_VISIBLE_DEVICES=0,1 a.sif a",
@@ -62,12 +63,21 @@ def test_option_that_needs_other_gpus_is_named(option):
     assert f"`{option}`" in uncorrectable_choice(shlex.split(f"deepspeed {option} a.py"), 2)
 
 
+def test_removal_of_the_variable_is_refused():
+    assert "override" in uncorrectable_choice(["env", "-u", "CUDA_VISIBLE_DEVICES", "a"], 2)
+
+
 @pytest.mark.parametrize(
     ("script", "is_found"),
     [
         ("export CUDA_VISIBLE_DEVICES=0,1", True),
         ('os.environ["CUDA_VISIBLE_DEVICES"] = "0"', True),
         ("deepspeed --master_port 1 \\\n  --num_gpus $N a.py", True),
+        ("for i in 0 1; do CUDA_VISIBLE_DEVICES=$i python a.py & done", True),
+        ("os.environ['CUDA_VISIBLE_DEVICES'] = args.gpus", True),
+        ("unset CUDA_VISIBLE_DEVICES", True),
+        ('if os.environ["CUDA_VISIBLE_DEVICES"] == "0":', False),
+        ('CUDA_VISIBLE_DEVICES="" python a.py', False),
         ("enroot start image", True),
         ("enroot start -e CUDA_VISIBLE_DEVICES image", False),
         ("# CUDA_VISIBLE_DEVICES=0 python a.py", False),
