@@ -154,6 +154,7 @@ class RackPower:
         elif isinstance(message, AllowanceLoan):
             if domain.is_regulated:
                 self._borrowing.receive(self._regulated_domains, sender, message, now)
+            return []  # a loan changes nothing before the next reading, and a row sends many
         elif isinstance(message, RackReport):
             was_asking = domain.ledger.is_asking
             domain.handle_rack_report(sender, message, now)

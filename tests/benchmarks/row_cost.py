@@ -104,6 +104,8 @@ def main():
             f"{name}: {messages:.0f} messages/s ({messages / base_messages:.1f} times), "
             f"{cpu:.2%} of a core ({cpu / base_cpu:.1f} times)"
         )
+    if options.peak:
+        return  # the ideal caps above are those of a strict budget
     print(f"90 % of the shift: {f'{seconds:g} s' if seconds else 'not reached'} (target: 15 s)")
 
 
