@@ -13,7 +13,13 @@ from esnode._web.address import link
 from esnode._web.bars import power_bar, share_text
 from esnode.display import _verdict, fields
 from esnode.display._usage import amount_text, unused_hours_text
-from esnode.display.cluster_text import long_watts, partial_count, percent, quantity, short_duration
+from esnode.display.cluster_text import (
+    _partial_count,
+    long_watts,
+    percent,
+    quantity,
+    short_duration,
+)
 from esnode.display.jobs import job_state
 from esnode.display.text import UNKNOWN, duration, number, one_line, size
 
@@ -78,7 +84,7 @@ def _quantity(value: object, is_last_known: bool = False, *, write: Callable[[fl
 
 def _total_watts(total: object) -> str:
     """A total that lacks some nodes is a lower bound."""
-    return "at least " * bool(partial_count(total)) + quantity(total, long_watts)
+    return "at least " * bool(_partial_count(total)) + quantity(total, long_watts)
 
 
 def _percent(ratio: float | None) -> str:

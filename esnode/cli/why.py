@@ -75,7 +75,7 @@ class _CurrentDecisions:
     """The job's throttled GPU with the lowest SM clock, on any node."""
     move_refusals: tuple[str, ...] = ()
     """What prevents a move that heat, a fault, a power shortage or a drain calls for."""
-    job_troubles: tuple[str, ...] = ()
+    job_problems: tuple[str, ...] = ()
     """What is wrong with the running job, such as a lost GPU."""
     node: str = ""
     """The node on which the job is slowest."""
@@ -146,7 +146,7 @@ def why(
         is_self_limited = any(map(has_own_limit, now.listed_jobs)) or any(
             entry.fields.get("own_limit_watts") for entry in before
         )
-        for trouble in now.job_troubles:
+        for trouble in now.job_problems:
             echo(fitted(one_line(f"{what} has a problem: {trouble}")))
         for uuid, reason in now.unusable_gpus.items():
             index = now.gpu_indices.get(uuid)
@@ -204,7 +204,7 @@ def why(
         or now.unused_jobs
         or now.usage
         or now.unusable_gpus
-        or now.job_troubles
+        or now.job_problems
     ):
         hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
         note(f"no decisions about {what} are active or recorded in {folder}{hint}")
@@ -224,7 +224,7 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         **({"unusable_gpus": dict(now.unusable_gpus)} if now.unusable_gpus else {}),
         "slowest_gpu": now.slowest_gpu,
         **({"move_refusals": list(now.move_refusals)} if now.move_refusals else {}),
-        **({"job_troubles": list(now.job_troubles)} if now.job_troubles else {}),
+        **({"job_problems": list(now.job_problems)} if now.job_problems else {}),
         "usage": None if now.error else list(now.usage),
         "rca_events": None if now.error else list(now.slowdowns),
         **({"scheduler_runs": list(now.scheduler_runs)} if now.scheduler_runs else {}),
@@ -485,7 +485,7 @@ def _with_job(
                 continue
             now = replace(now, power_cap=audit["power_cap"] or now.power_cap)
             if trouble := audit.get("trouble"):
-                now = replace(now, job_troubles=(*now.job_troubles, trouble))
+                now = replace(now, job_problems=(*now.job_problems, trouble))
             if refusal := audit.get("move_refusal"):
                 now = replace(now, move_refusals=(*now.move_refusals, refusal))
             if node.is_remote:

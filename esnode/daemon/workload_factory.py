@@ -20,7 +20,12 @@ from esnode.power._held_back import temporary_limit_of
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.report.headroom import spare_watts
-from esnode.power.view import binding_domain_of, is_peak_binding, power_status_of, throttle_watts_of
+from esnode.power.view import (
+    _is_peak_binding,
+    binding_domain_of,
+    power_status_of,
+    throttle_watts_of,
+)
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.telemetry.registry import Hardware
 from esnode.workloads._inventory.gpu_contexts import GpuContexts
@@ -88,7 +93,7 @@ def make_workloads(
         why_no_memory_limit=lambda: local.groups.why_no_memory_limit,
         tell=tell,
         binding_domain=partial(binding_domain_of, power),
-        is_peak_binding=partial(is_peak_binding, power),
+        is_peak_binding=partial(_is_peak_binding, power),
         temporary_limit=partial(temporary_limit_of, power),
         throttle_watts=partial(throttle_watts_of, power),
         describe_own_limit=describe_own_limit,

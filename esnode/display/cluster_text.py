@@ -68,7 +68,7 @@ def whole_figure(given: object) -> float | None:
     return None if find(given, "estimated") is True else figure(find(given, "value"))
 
 
-def partial_count(total: object) -> str:
+def _partial_count(total: object) -> str:
     """Return ``2/3`` for a total over two of three nodes; empty for a complete one."""
     found = re.fullmatch(r"nodes (\d+/\d+)", str(find(total, "source")))
     return found[1] if found else ""

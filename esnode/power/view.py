@@ -48,10 +48,10 @@ def binding_domain_of(controller: PowerController) -> str:
     return "" if not domain_id or is_rack_domain(domain_id) else domain_id
 
 
-def is_peak_binding(controller: PowerController) -> bool:
+def _is_peak_binding(controller: PowerController) -> bool:
     """Whether a peak holds this node back, rather than a budget."""
     governor = controller.governor
-    return governor is not None and governor.power.is_peak_binding(controller.deps.clock())
+    return governor is not None and governor.power._is_peak_binding(controller.deps.clock())
 
 
 def power_status_of(powering: PowerController) -> PowerStatus:
@@ -103,7 +103,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         settle_seen=None if devices is None else devices.draws.settling.seen,
         view=view,
         binding_domain=None if governor is None else governor.power.binding_domain(now),
-        is_peak_binding=is_peak_binding(controller),
+        is_peak_binding=_is_peak_binding(controller),
         devices=() if devices is None else _device_facts(controller),
         charters=observable_configs(controller),
         rows=deps.rack_state.rows(now),

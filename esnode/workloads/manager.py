@@ -225,7 +225,7 @@ class WorkloadManager:
             job=job,
             seen=None if runner is None else runner.seen,
             stage="" if runner is None else runner.stage,
-            trouble=(runner.error if runner else "") or self._gpu_trouble(job),
+            trouble=(runner.error if runner else "") or self._gpu_problem(job),
             waits=saving or self._waits_of(job),
             power_watts=meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
@@ -235,7 +235,7 @@ class WorkloadManager:
             why_no_memory_limit=self.deps.why_no_memory_limit(),
         )
 
-    def _gpu_trouble(self, job: Job) -> str:
+    def _gpu_problem(self, job: Job) -> str:
         snapshot = self.snapshot
         if snapshot is None or not job.is_live:
             return ""

@@ -16,12 +16,12 @@ from esnode.display._folding import (
 )
 from esnode.display._verdict import protection_counts, verdict_lines, work_lines, worst_work
 from esnode.display.cluster_text import (
+    _partial_count,
     cell_text,
     count,
     figure,
     find,
     long_watts,
-    partial_count,
     percent,
     quantity,
     short_duration,
@@ -239,7 +239,7 @@ def _rack_power(document: ClusterStatus, verdict: RackVerdict, style: TableStyle
     """Render the power of a cluster that is one rack."""
     lines = list(verdict_lines(verdict, style.units, style.paint, with_work=False))
     power = document["cluster"]["power"]
-    if reporting := partial_count(power["draw_watts"]):
+    if reporting := _partial_count(power["draw_watts"]):
         lines.append(f"{reporting} nodes reporting")
     if stranded := figure(power["stranded_watts"]["value"]):
         watts = long_watts(stranded, style.units)
@@ -276,7 +276,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
         return figure(find(power, name, "value")) is not None
 
     draw = figure(find(power, "draw_watts", "value"))
-    reporting = partial_count(power.get("draw_watts"))
+    reporting = _partial_count(power.get("draw_watts"))
     parts = ["at least " * bool(reporting) + shown("draw_watts")]
     if is_known("budget_watts"):
         budget = whole_figure(power.get("budget_watts"))

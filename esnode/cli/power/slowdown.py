@@ -36,6 +36,7 @@ from esnode.sdk._slowdown import (
 )
 from esnode.sdk._unmet import blocks_work, planned_conditions, preview_lines, slot_floors
 
+_PRESENT_LOAD = "present load"
 _IDLE = ("idle", UNKNOWN)
 _UNPREDICTED = ("unknown", UNKNOWN)
 _BLOCKED = "This budget would NOT be enforced, and would stop work, so no slowdown is predicted."
@@ -120,7 +121,7 @@ def _fallback_effect(
     if not any(node.gpus for node in present.values()):
         return "Caps with a feed lost are unknown: no node reports GPUs with a power limit."
     rows = []
-    for label, demands in (("present load", present), ("all GPUs busy", at_full_load(present))):
+    for label, demands in ((_PRESENT_LOAD, present), ("all GPUs busy", at_full_load(present))):
         caps = predict_rack_caps(layout, watts, demands, None).values()
         span = " to ".join(f"{one:,}" for one in sorted({min(caps), max(caps)}))
         rows.append([label, f"{span} W", *_compared(setting, setting, demands, is_full=False)])
@@ -177,7 +178,7 @@ def _describe(
     full = "all GPUs busy" + (", empty slots filled" if empty_slot_count(after.layout) else "")
     rows = [
         [label, *_compared(before or after, after, present, is_full=is_full)]
-        for label, is_full in (("present load", False), (full, True))
+        for label, is_full in ((_PRESENT_LOAD, False), (full, True))
     ]
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
     lines += compute_bound_note(after, present)
@@ -222,13 +223,13 @@ def _answer(setting: Setting, demands: Demands, full_label: str) -> str:
     """Return one figure and its chart, as a paragraph that previews move to their top."""
     speeds = {
         label: speed
-        for label, is_full in (("present load", False), (full_label, True))
+        for label, is_full in ((_PRESENT_LOAD, False), (full_label, True))
         if (speed := predict_setting(setting, demands, is_full).speed_ratio) is not None
     }
     if not speeds:
         return ""
     label, speed = next(iter(speeds.items()))
-    load = "at the present load" if label == "present load" else "when all GPUs are busy"
+    load = "at the present load" if label == _PRESENT_LOAD else "when all GPUs are busy"
     chart = ratio_bars([(name, ratio, f"{ratio:.0%} speed") for name, ratio in speeds.items()])
     return f"Expected slowdown {load}: {100 * (1 - speed):.0f}%\n{chart}\n\n"
 
