@@ -6,14 +6,15 @@ from esnode.drivers.simulated.demand_traces import DemandTrace
 
 _UNUSED_WATTS_MAX = 77
 """An unused H100 draws about 70 W, and one with an idle process about 120 W."""
-_LOADING_SECONDS = 5.0
+LOADING_SECONDS = 5.0
 """A process opens its GPU this long before it draws power."""
 
 
 class TraceProcesses:
     """The lifetimes of the processes of one trace."""
 
-    def __init__(self, trace: DemandTrace) -> None:
+    def __init__(self, trace: DemandTrace, loading_seconds: float = LOADING_SECONDS) -> None:
+        self._loading_seconds = loading_seconds
         self._step_seconds = trace.step_seconds
         elapsed = [seconds - trace.seconds[0] for seconds in trace.seconds]
         self._used_seconds = [
@@ -25,4 +26,4 @@ class TraceProcesses:
         """Whether a GPU has a process this long after the first row."""
         used = self._used_seconds[column]
         upcoming = bisect_right(used, elapsed_seconds - self._step_seconds)
-        return upcoming < len(used) and used[upcoming] - elapsed_seconds <= _LOADING_SECONDS
+        return upcoming < len(used) and used[upcoming] - elapsed_seconds <= self._loading_seconds

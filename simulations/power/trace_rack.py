@@ -20,7 +20,7 @@ from esnode.power.measure._reserve import default_reserve_watts
 from esnode.power.measure.supply import round_up
 from esnode.power.measure.uncapped_bound import EFFICIENCY
 from esnode.readings.limits import LimitRange
-from simulations.power._trace_processes import TraceProcesses
+from simulations.power._trace_processes import LOADING_SECONDS, TraceProcesses
 from simulations.power.machine import Machine
 from simulations.power.node import Datagram, RowGossip
 from simulations.power.operator import FLOOR_WATTS, SimulatedOperator, rack_limit
@@ -55,10 +55,11 @@ class TraceRack:
         peak_watts: int | None = None,
         seed: int = 1,
         sensors: Sensors = IDEAL,
+        loading_seconds: float = LOADING_SECONDS,
     ) -> None:
         self.world = World(seed)
         self._trace, self._columns = trace, trace.nodes
-        self._processes = TraceProcesses(trace)
+        self._processes = TraceProcesses(trace, loading_seconds)
         self._chance = self.world.chance("network")
         self._last_sent: tuple[object, Datagram] = None, RowGossip((), 0)
         keys = KeyedHashKeyring()
