@@ -51,7 +51,7 @@ def binding_domain_of(controller: PowerController) -> str:
 def _is_peak_binding(controller: PowerController) -> bool:
     """Whether a peak holds this node back, rather than a budget."""
     governor = controller.governor
-    return governor is not None and governor.power._is_peak_binding(controller.deps.clock())
+    return governor is not None and governor.power.is_peak_binding(controller.deps.clock())
 
 
 def power_status_of(powering: PowerController) -> PowerStatus:
