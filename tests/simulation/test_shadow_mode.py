@@ -37,7 +37,9 @@ def test_budget_set_confirms_shadow_mode_without_a_timeout(phases):
 
 
 def test_status_predicts_caps_that_favour_the_busy_node_within_the_budget(phases):
-    rows = re.findall(r"^u0\d +n\d +\S+ +- +([\d.]+)(k?) +550 +observing$", phases["shadow"], re.M)
+    rows = re.findall(
+        r"^u0\d +n\d +\S+ +- +([\d.]+)(k?)W +550W +observing$", phases["shadow"], re.M
+    )
     busy, *idle = (float(watts) * (1000 if unit else 1) for watts, unit in rows)
 
     assert "grade C: shadow mode: the budget is observed, not enforced" in phases["shadow"]

@@ -39,7 +39,9 @@ def test_output_flood_is_bounded_and_does_not_block_the_job(place, monkeypatch, 
     """A container's client writes to a pipe, and any other job to a terminal, which is slower."""
     document = launch.launch_document
     monkeypatch.setattr(
-        launch, "launch_document", lambda *given: document(*given) | {"has_terminal": has_terminal}
+        launch,
+        "launch_document",
+        lambda *given, **options: document(*given, **options) | {"has_terminal": has_terminal},
     )
     job = place.bash(f"yes | head -c {size}", logs={"size": "1MiB", "files": 3})
 
