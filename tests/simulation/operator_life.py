@@ -245,7 +245,7 @@ def raise_under_a_full_row_predicts_no_gain():
     site.load(0.0, "n2")
     site.wait(120)
     text = site.run("n1", "power capacity row-a --since 1m").output
-    assert "Check that the budgets of r01, r02 leave room" in text
+    assert "The prediction includes the present budgets of r01, r02" in text
     rack = site.run("n1", "power capacity r01 --since 1m --add 0 --json").document
     assert abs(rack["rows"][0]["gpu_watts"] / site.limit("n1") - 1) < 0.03
     preview = site.keyed("n1", "power budget set r01 999W --dry-run").output
