@@ -17,7 +17,7 @@ def shut_down(life: Cluster, server: Server, order: str = "systemd") -> None:
     """Signal a server's processes as a shutdown does, until the agent has exited.
 
     systemd: SIGUSR1 to the agent, and SIGTERM to the rest when the agent has exited.
-    offline: the same, but the network stops first, so the agent waits for its peers in vain.
+    offline: the same, but the network stops first, so the agent gets no answer from peers.
     term-first: the agent's SIGTERM arrives just before its SIGUSR1.
     together: the jobs get SIGTERM while the agent still runs, and their supervisors last.
     jobs-first: the jobs and their supervisors get SIGTERM before the agent's signal.
