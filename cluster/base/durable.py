@@ -155,7 +155,8 @@ class RecordLog:
         with _translate_os_errors(self.path):
             atomic_write(self.path, whole)
             # Later appends are durable only once the directory entry is synced.
-            self._end_bytes, self._is_named = len(whole), False
+            self._end_bytes = len(whole)
+            self._is_named = False
             sync_folder(self.path.parent)
             self._is_named = True
 
@@ -259,7 +260,8 @@ def _write_at(descriptor: int, data: bytes, offset: int) -> None:
         at = offset
         while view:
             written = os.pwrite(descriptor, view, at)
-            view, at = view[written:], at + written
+            view = view[written:]
+            at = at + written
         os.fsync(descriptor)
     except OSError:
         with contextlib.suppress(OSError):

@@ -66,7 +66,8 @@ def salvage(content: bytes, begin: int) -> ParsedRecords:
     """Parse all intact records from `begin`, skipping corrupt regions."""
     search = _Search(content)
     parsed = split(content, begin)
-    records, damaged_bytes = list(parsed.records), 0
+    records = list(parsed.records)
+    damaged_bytes = 0
     while parsed.end < len(content):
         after = search.find(parsed.end + 1)
         if after is None and _is_corrupt(content, parsed.end):

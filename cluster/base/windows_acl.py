@@ -13,12 +13,22 @@ from ctypes import byref, c_void_p, c_wchar_p, wintypes
 from typing import Any
 
 # Sources: winnt.h, accctrl.h, fileapi.h, and "Well-known SIDs" in Microsoft's documentation.
-_SYSTEM, _ADMINISTRATORS, _EVERYONE = "S-1-5-18", "S-1-5-32-544", "S-1-1-0"
+_SYSTEM = "S-1-5-18"
+_ADMINISTRATORS = "S-1-5-32-544"
+_EVERYONE = "S-1-1-0"
 _OWNER_RIGHTS = "S-1-3-4"
-_OWNER, _DACL, _PROTECTED_DACL = 0x1, 0x4, 0x80000000
-_FILE_OBJECT, _TOKEN_USER, _SDDL_REVISION = 1, 1, 1
-_TOKEN_QUERY, _GENERIC_WRITE, _CREATE_NEW, _NORMAL_FILE = 0x8, 0x40000000, 1, 0x80
-_ALLOWING_TYPES, _INHERIT_ONLY = (0x0, 0x9), 0x8
+_OWNER = 0x1
+_DACL = 0x4
+_PROTECTED_DACL = 0x80000000
+_FILE_OBJECT = 1
+_TOKEN_USER = 1
+_SDDL_REVISION = 1
+_TOKEN_QUERY = 0x8
+_GENERIC_WRITE = 0x40000000
+_CREATE_NEW = 1
+_NORMAL_FILE = 0x80
+_ALLOWING_TYPES = (0x0, 0x9)
+_INHERIT_ONLY = 0x8
 _SID_OFFSET = 8
 _CURRENT_PROCESS = _INVALID_HANDLE = c_void_p(-1)
 
@@ -51,7 +61,9 @@ if sys.platform == "win32":
 
     def privacy_problem(path: str) -> str:
         """Return who else can reach a file, with the remedy; empty if it is private."""
-        owner, acl, descriptor = c_void_p(), c_void_p(), c_void_p()
+        owner = c_void_p()
+        acl = c_void_p()
+        descriptor = c_void_p()
         if code := _advapi.GetNamedSecurityInfoW(
             path, _FILE_OBJECT, _OWNER | _DACL, byref(owner), None, byref(acl), None,
             byref(descriptor),
@@ -73,7 +85,8 @@ if sys.platform == "win32":
         return ""
 
     def _allowed_sids(acl: c_void_p) -> Iterator[str]:
-        entry, index = c_void_p(), 0
+        entry = c_void_p()
+        index = 0
         while _advapi.GetAce(acl, index, byref(entry)) and entry.value:
             kind, flags = ctypes.string_at(entry, 2)
             if kind in _ALLOWING_TYPES and not flags & _INHERIT_ONLY:
@@ -82,7 +95,8 @@ if sys.platform == "win32":
 
     @functools.cache
     def _user_sid() -> str:
-        token, size = c_void_p(), wintypes.DWORD()
+        token = c_void_p()
+        size = wintypes.DWORD()
         user = (c_void_p * 32)()  # a TOKEN_USER, followed by the SID that it points to
         _check(_advapi.OpenProcessToken(_CURRENT_PROCESS, _TOKEN_QUERY, byref(token)))
         try:

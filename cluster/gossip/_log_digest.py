@@ -25,7 +25,8 @@ class LogDigest:
         """Set this node's digest."""
         if value != self.value:
             self._earlier.append(self.value)
-            self.value, self._retries = value, {}
+            self.value = value
+            self._retries = {}
 
     def is_sync_due(self, theirs: int, now: float) -> bool:
         """Handle a peer's digest. A peer with an earlier one is behind, and starts its own sync."""

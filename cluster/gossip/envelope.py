@@ -120,7 +120,9 @@ class _ReplayWindow:
 
     def mark(self, version: Version) -> None:
         if version.epoch != self.epoch:
-            self.epoch, self.highest, self.seen_bits = version.epoch, version.sequence, 1
+            self.epoch = version.epoch
+            self.highest = version.sequence
+            self.seen_bits = 1
             return
         ahead = version.sequence - self.highest
         if ahead > 0:
@@ -230,7 +232,9 @@ class DatagramAuthenticator:
         """Reject the sender's incarnations below `epoch`."""
         window = self._windows.setdefault(sender, _ReplayWindow())
         if epoch > window.epoch:
-            window.epoch, window.highest, window.seen_bits = epoch, 0, 0
+            window.epoch = epoch
+            window.highest = 0
+            window.seen_bits = 0
 
     def _check(
         self, envelope: Envelope, public_key: bytes, source: Address, now: float
@@ -285,9 +289,11 @@ class DatagramAuthenticator:
         return (now - familiar.share_seconds) * share_per_second >= 1
 
     def _charge(self, source: Address, now: float) -> None:
-        own, shared = self._familiar.get(source), self._all_familiar
+        own = self._familiar.get(source)
+        shared = self._all_familiar
         if own is None:
-            own, shared = self._strangers.get(source), self._all_strangers
+            own = self._strangers.get(source)
+            shared = self._all_strangers
         if own is None:
             if len(self._strangers) >= _SOURCES_MAX:
                 self._strangers.pop(next(iter(self._strangers)))

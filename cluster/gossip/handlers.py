@@ -221,7 +221,8 @@ class GossipHandlers:
     def _handle_record(self, record: bytes, source: Address, now: float) -> None:
         if hashlib.sha256(record).digest() in self._records_seen:
             return
-        elapsed, self._records_seconds = now - self._records_seconds, now
+        elapsed = now - self._records_seconds
+        self._records_seconds = now
         left = self._records_left_count + max(0.0, elapsed) * _RECORDS_PER_SECOND
         self._records_left_count = min(_RECORDS_MAX, left)
         if self._records_left_count < 1:

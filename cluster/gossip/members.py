@@ -49,7 +49,8 @@ class RttEstimator:
     def add(self, seconds: float) -> None:
         """Add a sample."""
         if self._mean_seconds is None:
-            self._mean_seconds, self._spread_seconds = seconds, seconds / 2
+            self._mean_seconds = seconds
+            self._spread_seconds = seconds / 2
             return
         off = abs(seconds - self._mean_seconds)
         self._spread_seconds += _SPREAD_WEIGHT * (off - self._spread_seconds)
@@ -229,7 +230,9 @@ class MemberList:
         self, member: Member, introduction: MemberIdentity, record: MemberRecord, version: Version
     ) -> None:
         """Apply a newer member record."""
-        member.identity, member.record, member.version = introduction, record, version
+        member.identity = introduction
+        member.record = record
+        member.version = version
         self._locate(member)
 
     def change(self, member: Member, after: MemberStatus, reason: str, now: float) -> MemberChanged:
@@ -337,7 +340,8 @@ class MemberList:
     def _place(self, member: Member) -> None:
         """Update the status indexes for a member."""
         self.revision += 1
-        node_id, status = member.node_id, member.status
+        node_id = member.node_id
+        status = member.status
         if member.is_here:
             self.roll.add(node_id)
         else:

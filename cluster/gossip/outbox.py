@@ -41,7 +41,8 @@ class Outbox:
 
     def drain(self) -> list[Effect]:
         """Remove and return the queued effects, in order."""
-        effects, self._effects = self._effects, []
+        effects = self._effects
+        self._effects = []
         return effects
 
     def send(self, to: Address, messages: Sequence[Message], *, has_news: bool = True) -> None:
@@ -70,7 +71,8 @@ class Outbox:
             size = len(statement.encoded) + 8
             if used + size > PAYLOAD_BYTES_MAX - _FRAME_BYTES:
                 self.send(to, batch, has_news=False)
-                batch, used = [], 0
+                batch = []
+                used = 0
                 datagrams_max -= 1
                 if datagrams_max <= 0:
                     return

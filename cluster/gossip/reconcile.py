@@ -123,7 +123,8 @@ class Reconciler:
             size = len(page.entries) + 1
             if count + size > _ENTRIES_MAX:
                 self._outbox.send(to, batch, has_news=False)
-                batch, count = [], 0
+                batch = []
+                count = 0
             batch.append(page)
             count += size
         if batch:

@@ -96,10 +96,12 @@ class Refuter:
 
     def advance(self, now: float) -> None:
         """Supersede a conflicting incarnation, or refute a pending suspicion."""
-        version, self._merger.outlived = self._merger.outlived, None
+        version = self._merger.outlived
+        self._merger.outlived = None
         if version is not None:
             self._backoff.record_version(version)
-        accused_by, self._suspicions.accused_by = self._suspicions.accused_by, None
+        accused_by = self._suspicions.accused_by
+        self._suspicions.accused_by = None
         outlived = self._backoff.take(now)
         if outlived is not None:
             entry = self._merger.records.get(RecordSlot.MEMBER, self._own.node_id)

@@ -131,7 +131,8 @@ class ShuffledRoundRobin:
             self._moved.clear()
         count = self._nodes.places_count
         if not self._left_count:
-            self._known_count, self._left_count = count, count
+            self._known_count = count
+            self._left_count = count
         for index in range(self._known_count, count):
             self._moved[self._left_count] = index
             self._left_count += 1

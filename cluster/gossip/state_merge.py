@@ -296,7 +296,8 @@ class StateMerger:
                 is_own_word = introduction.rack == self._own.introduction.rack
                 lowest = floor.state
             case _:
-                is_own_word, lowest = True, floor.member
+                is_own_word = True
+                lowest = floor.member
         if not is_own_word:
             self._outbox.reject(DropReason.CONTRADICTS_CERTIFICATE, source)
         elif statement.version < lowest:
@@ -357,7 +358,9 @@ class StateMerger:
         if is_restart:
             # Frequent restarts indicate a crash loop or a competing clone.
             member.flaps.add(now, self._settings.flap_half_life_seconds)
-            member.state_body, member.state_seconds, member.misses_count = None, None, 0
+            member.state_body = None
+            member.state_seconds = None
+            member.misses_count = 0
         reason = "restarted" if is_restart else "moved" if is_move else "refuted"
         if member.status is not MemberStatus.ALIVE or is_move:
             self._outbox.emit(self.members.change(member, MemberStatus.ALIVE, reason, now))

@@ -112,7 +112,8 @@ class History:
 
     def knows(self, later: SignedRecord, earlier: SignedRecord) -> bool:
         """Whether `earlier` is an ancestor of `later`, also through merges."""
-        own, other = self._segment_of.get(later.hash, 0), self._segment_of.get(earlier.hash, 0)
+        own = self._segment_of.get(later.hash, 0)
+        other = self._segment_of.get(earlier.hash, 0)
         if own == other:
             return earlier.record.sequence < later.record.sequence
         return bool(self._ancestors[own] >> other & 1)

@@ -71,7 +71,8 @@ def builder_of(
         ]
     )
     if issuer is None:
-        issuer_name, issuer_key_id = subject, bytes(plan.key_id)
+        issuer_name = subject
+        issuer_key_id = bytes(plan.key_id)
     else:
         issuer_name = x509.load_der_x509_certificate(issuer.der).subject
         issuer_key_id = issuer.subject_key_id or b""

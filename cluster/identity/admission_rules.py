@@ -61,7 +61,8 @@ class AdmissionResults:
         """
         keys: dict[NodeName, list[NodeId]] = {}
         for admission in sorted(self.standing, key=rank):
-            name, node_id = admission.record.name, admission.record.node_id
+            name = admission.record.name
+            node_id = admission.record.node_id
             ids = keys.setdefault(name, [])
             if node_id not in ids and (name, node_id) not in forgotten:
                 ids.append(node_id)

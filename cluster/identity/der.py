@@ -58,7 +58,9 @@ def read_element(data: bytes, offset: int) -> tuple[int, int, int]:
     """Return an element's tag and its content's start and end offsets, or raise `Malformed`."""
     if offset + 2 > len(data):
         raise Malformed("DER element is truncated")
-    tag, length, start = data[offset], data[offset + 1], offset + 2
+    tag = data[offset]
+    length = data[offset + 1]
+    start = offset + 2
     if length >= 0x80:
         count = length - 0x80
         length_bytes = data[start : start + count]

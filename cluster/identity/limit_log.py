@@ -55,7 +55,8 @@ def read_limit_log(
     limits: dict[bytes, TemporaryLimit] = {}
     cancellations: dict[bytes, LimitCancelled] = {}
     for signed in records:
-        key, record = signed.hash, signed.record
+        key = signed.hash
+        record = signed.record
         if key in valid:
             continue
         result = _check(signed, signers.get(record.signed_by), authority, verifier)
@@ -75,7 +76,8 @@ def read_limit_log(
                 written_unix_seconds=record.written_unix_seconds,
             )
     for key, cancellation in cancellations.items():
-        signer, limit = signers[valid[key].record.signed_by], limits.get(cancellation.limit_hash)
+        signer = signers[valid[key].record.signed_by]
+        limit = limits.get(cancellation.limit_hash)
         if limit is not None and (failure := check_permission(signer, limit)):
             del valid[key]
             refused[key] = failure

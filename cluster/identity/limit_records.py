@@ -28,7 +28,8 @@ from cluster.identity.operator_records import (
 DAY_SECONDS = 86_400
 LIMITS_PER_KEY_MAX = 64
 RAMP_SECONDS_MAX = 6 * 3600
-_LIMIT, _CANCEL = "limit-add", "limit-cancel"
+_LIMIT = "limit-add"
+_CANCEL = "limit-cancel"
 _RACKS_MAX = 1000
 _PERIODS_MAX = 64
 _DOMAIN_CHARACTERS_MAX = 40

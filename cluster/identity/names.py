@@ -42,7 +42,8 @@ def is_in_subtree(name: str, domain: str) -> bool:
 
     A leading dot in `domain` is treated as OpenSSL treats it.
     """
-    name, domain = name.lower(), domain.lower()
+    name = name.lower()
+    domain = domain.lower()
     if not domain or name == domain:
         return True
     return name.endswith(domain if domain.startswith(".") else f".{domain}")

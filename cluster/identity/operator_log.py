@@ -167,7 +167,8 @@ def _extend_log(
     """Append valid commands in order, as `read_log` would; None if all must be evaluated again."""
     if not log.records or log.waiting or any(one.hash not in log.merged for one in log.heads[:-1]):
         return None
-    reading, last = _LogEvaluation((), authority, verifier), log.records[-1]
+    reading = _LogEvaluation((), authority, verifier)
+    last = log.records[-1]
     reading._operators.update(log.operators)
     for signed in new:
         record = signed.record
@@ -243,7 +244,8 @@ class _LogEvaluation:
         """Reject operator revocations not signed by the CA (rule 2)."""
         serials = {operator.serial for operator in self._operators.values()}
         for signed in self._signed.values():
-            record, statement = signed.record, signed.record.statement
+            record = signed.record
+            statement = signed.record.statement
             is_about_operator = (
                 isinstance(statement, CertificateRevoked) and statement.serial in serials
             )
@@ -333,7 +335,8 @@ class _LogEvaluation:
             public_key = self._authority.certificate.public_key or b""
             window = self._authority.certificate.window
         elif operator := self._operators.get(record.signed_by):
-            public_key, window = operator.public_key, operator.window
+            public_key = operator.public_key
+            window = operator.window
             if not operator.permissions.allows(record.statement):
                 line = (
                     f"operator {operator.name} cannot sign this command: the key has "
@@ -369,7 +372,8 @@ class _LogEvaluation:
         Only the CA's merges count: a stolen key could merge a record that it publishes later.
         While an ancestor is missing, any earlier record may be one, and may hold a bound.
         """
-        hashes, waiting = set[bytes](), [signed.record.previous]
+        hashes = set[bytes]()
+        waiting = [signed.record.previous]
         while waiting:
             at = self._signed.get(key := waiting.pop())
             if at is None and key != log_root(self._authority.cluster_id):

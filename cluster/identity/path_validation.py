@@ -128,7 +128,8 @@ def _check_names(
     certificate: ParsedCertificate, issuer: ParsedCertificate, *, is_leaf: bool
 ) -> ValidationFailure | None:
     """Check a certificate against an issuer's name constraints."""
-    permitted, excluded = issuer.permitted_names, issuer.excluded_names
+    permitted = issuer.permitted_names
+    excluded = issuer.excluded_names
     for constraint in (*(permitted or ()), *(excluded or ())):
         if constraint.form != DNS:
             line = f"has an unsupported name constraint of type {constraint.form}"

@@ -66,7 +66,8 @@ class AdmissionStore:
 
     def take_waiting(self) -> list[SignedAdmission]:
         """Retry buffered admissions and return those now stored."""
-        waiting, self._waiting = self._waiting, {}
+        waiting = self._waiting
+        self._waiting = {}
         return [
             admission
             for encoded, admission in waiting.items()

@@ -59,7 +59,8 @@ class CertificateStore:
             return None
         if isinstance(identity, ValidationFailure):
             return None
-        serial, held = identity.rights.serial, self.by_node.get(identity.node_id)
+        serial = identity.rights.serial
+        held = self.by_node.get(identity.node_id)
         if held is None and self._strangers[serial] >= UNADMITTED_MAX and not is_vouched(identity):
             return None
         if (

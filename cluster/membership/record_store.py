@@ -93,10 +93,8 @@ class RecordStore:
 
     def keep_record(self, encoded: bytes, sequence: int = 0) -> None:
         """Store an operator record."""
-        mark, number = (
-            fingerprint_of(encoded),
-            sequence // _BLOCK_RECORDS if sequence else _DETACHED,
-        )
+        mark = fingerprint_of(encoded)
+        number = sequence // _BLOCK_RECORDS if sequence else _DETACHED
         self._encoded_records[mark] = encoded
         self._blocks.setdefault(number, {})[mark] = next(self._arrivals)
         self._digests.pop(number, None)
@@ -110,7 +108,8 @@ class RecordStore:
         self, marks: Iterable[bytes] = (), digests: Sequence[bytes] = ()
     ) -> tuple[bytes, ...]:
         """Return the operator records that a peer with this `summary` may lack, oldest first."""
-        has, theirs = frozenset(marks), dict(enumerate(digests))
+        has = frozenset(marks)
+        theirs = dict(enumerate(digests))
         lacking = sorted(
             (block[mark], mark)
             for number, block in self._blocks.items()

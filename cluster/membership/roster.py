@@ -418,8 +418,10 @@ class Roster:
         tuple[MemberIdentity, ...], tuple[MemberIdentity, ...], tuple[tuple[NodeId, str], ...]
     ]:
         changed = self._changed_nodes()
-        before, was_out = self._standing, self._out
-        self._standing, self._out = {}, {}
+        before = self._standing
+        was_out = self._out
+        self._standing = {}
+        self._out = {}
         introduced: list[MemberIdentity] = []
         readmitted: list[MemberIdentity] = []
         excluded: list[tuple[NodeId, str]] = []
@@ -432,7 +434,8 @@ class Roster:
             if not valid and reason is None and was_in and node_id != self._own.node_id:
                 reason = _LOST
             if valid:
-                self._standing[node_id], (_, identity) = valid, valid[0]
+                self._standing[node_id] = valid
+                (_, identity) = valid[0]
                 if node_id in was_out:
                     readmitted.append(to_member_identity(identity))
                 elif node_id not in before or before[node_id][0][1] != identity:
@@ -450,8 +453,10 @@ class Roster:
 
     def _changed_nodes(self) -> Collection[NodeId]:
         """Return the nodes whose valid chains may have changed since the last call."""
-        (old, revocations), new = self._compared, self.settlement
-        changed, self._new_chains = self._new_chains, set()
+        (old, revocations) = self._compared
+        new = self.settlement
+        changed = self._new_chains
+        self._new_chains = set()
         self._compared = new, self.log.revocations
         if revocations != self.log.revocations:
             return self._chains

@@ -39,7 +39,8 @@ def make_peer(
     rng: random.Random,
 ) -> Peer:
     """Build a peer that is ready to start."""
-    identity, verifier = keys.identity, Ed25519Verifier()
+    identity = keys.identity
+    verifier = Ed25519Verifier()
     roster = make_roster(keys, remembered.papers)
     swim = Swim(
         identity=LocalIdentity(
@@ -77,7 +78,8 @@ def make_roster(keys: NodeKeys, papers: Iterable[MembershipRecord]) -> Roster:
 
 def make_chain_validator(keys: NodeKeys) -> ChainValidator:
     """Return a caching chain validator for the node's cluster."""
-    authority, verifier = keys.authority, Ed25519Verifier()
+    authority = keys.authority
+    verifier = Ed25519Verifier()
     # Many nodes share an invite, so parse and validate it once.
     read_issuer = lru_cache(maxsize=64)(keyring.read_certificate)
     known = IssuerCache(authority)
@@ -85,7 +87,8 @@ def make_chain_validator(keys: NodeKeys) -> ChainValidator:
 
     @lru_cache(maxsize=_NEWCOMERS_MAX)
     def validate_chain(chain: Chain) -> NodeIdentity | ValidationFailure:
-        node, issuer = keyring.read_certificate(chain.node_der), read_issuer(chain.issuer_der)
+        node = keyring.read_certificate(chain.node_der)
+        issuer = read_issuer(chain.issuer_der)
         return validate_node((node, issuer), authority, verifier, known=known)
 
     return validate_chain

@@ -386,7 +386,8 @@ class ClusterHost:
         return narrow_sync(request, self.peer, self.keys.identity.node_id)
 
     async def _fetch_pages(self, exchange: StartSync) -> RpcResponse:
-        request, parts = replace(self.peer.request_for(exchange), offset=0), list[bytes]()
+        request = replace(self.peer.request_for(exchange), offset=0)
+        parts = list[bytes]()
         for _ in range(PAGES_MAX):
             answer = await self.stream_client.ask(exchange.ask, SYNC_RPC, encode_request(request))
             parts += answer.parts
@@ -411,7 +412,8 @@ class ClusterHost:
         end = 0
         while end < len(parts):
             known_count = len(self.peer.roster.member_ids)
-            begin, end = end, end + min(SYNC_BATCH_MAX, max(SYNC_BATCH_MIN, known_count))
+            begin = end
+            end = end + min(SYNC_BATCH_MAX, max(SYNC_BATCH_MIN, known_count))
             source = exchange.ask if end >= len(parts) else None
             effects = self.peer.merge_records(
                 parts[begin:end], source, self._clock(), are_news=bool(exchange.node_ids)

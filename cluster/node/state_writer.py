@@ -107,7 +107,8 @@ class ClusterStateWriter:
         self._is_urgent.set()
 
     def _notify_attempted(self) -> None:
-        tried, self._has_tried = self._has_tried, trio.Event()
+        tried = self._has_tried
+        self._has_tried = trio.Event()
         tried.set()
 
     def _write(self) -> None:

@@ -20,12 +20,14 @@ START_SECONDS = 10.0
 _INTERVALS_MAX = 3
 _GOSSIP_SECONDS = 3.0
 """A reading waits for its reader's tick, for gossip, and for the receiver's tick."""
-_WEAK_RATIO, _DEAD_RATIO = 0.25, 0.05
+_WEAK_RATIO = 0.25
+_DEAD_RATIO = 0.05
 """Of a feed's equal part of the load."""
 _SKEW_SECONDS = 5.0
 """Two meters may show a change of the load this far apart."""
 _STUCK_SECONDS = 10.0
-_MOVED_RATIO, _MOVED_WATTS = 0.15, 200.0
+_MOVED_RATIO = 0.15
+_MOVED_WATTS = 200.0
 _SHARE_SAMPLES = 11
 _REFRESH_SECONDS_MAX = 35.0
 """A value that lasts longer shows a steady load, not a slow meter."""
@@ -161,7 +163,8 @@ class FeedWatch:
             self._balanced_seconds = now
             self.proven_seconds = now - max(readings[name].age_seconds for name in watts)
         if problem:
-            self._failed_seconds, self._failure = now, problem
+            self._failed_seconds = now
+            self._failure = problem
         elif now - self._failed_seconds <= HOLD_SECONDS:
             return f"waiting for {HOLD_SECONDS:.0f} s of good readings after: {self._failure}"
         return problem

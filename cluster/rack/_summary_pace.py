@@ -31,7 +31,8 @@ class SummaryPace:
 
     def take_turn(self, rack: RackState, racks_count: int, now: float) -> bool:
         """Return whether to send this summary, and note that it is sent."""
-        power, clear = rack.power, rack.all_clear
+        power = rack.power
+        clear = rack.all_clear
         bound_watts = power.peak_watts or power.budget_watts or inf
         totals = rack.power_draw_watts, rack.power_cap_watts
         verdict = (

@@ -116,13 +116,15 @@ class Actuator:
     @property
     def needs_probe(self) -> bool:
         """Whether a reduction was rejected and is no longer wanted, so that nothing retries it."""
-        in_force, target = self._in_force_watts, self._target_watts
+        in_force = self._in_force_watts
+        target = self._target_watts
         is_met = in_force is not None and target is not None and in_force <= target
         return self._takes_no_cap and is_met
 
     def probe_succeeded(self) -> None:
         """Record that the hardware accepts reductions again."""
-        self._failures_count, self._takes_no_cap = 0, False
+        self._failures_count = 0
+        self._takes_no_cap = False
         self._retry_seconds = RETRY_SECONDS
 
     def expect_poll_delay(self, seconds: float, *, is_slow: bool = False) -> None:
@@ -137,7 +139,8 @@ class Actuator:
     def set_driver_busy(self, *, is_busy: bool) -> None:
         """Record whether all driver calls time out. The hardware keeps its limits meanwhile."""
         if self._is_driver_busy and not is_busy:
-            self._due_seconds, self._retry_seconds = None, RETRY_SECONDS
+            self._due_seconds = None
+            self._retry_seconds = RETRY_SECONDS
             self._failures_count = 0
         self._is_driver_busy = is_busy
 
@@ -157,7 +160,8 @@ class Actuator:
         Settling counts from `taken_seconds`, when the hardware accepted the cap, unless compliance
         took longer than one settle time; then it counts from now.
         """
-        requested_watts, before_watts = self._writing_watts, self._in_force_watts
+        requested_watts = self._writing_watts
+        before_watts = self._in_force_watts
         self._writing_watts = None
         if (
             requested_watts is not None
@@ -275,7 +279,8 @@ class Actuator:
     def _wait(self, now: float, *, is_failed: bool) -> None:
         """Schedule the next write, with exponential backoff after failures."""
         if not is_failed:
-            self._due_seconds, self._retry_seconds = now, RETRY_SECONDS
+            self._due_seconds = now
+            self._retry_seconds = RETRY_SECONDS
             return
         self._due_seconds = now + self._retry_seconds
         self._retry_seconds = min(RETRY_SECONDS_MAX, 2 * self._retry_seconds)
@@ -343,9 +348,11 @@ class Actuator:
 
     def _watch_draw(self, now: float) -> list[Effect]:
         """Detect a draw that stays above the cap."""
-        drawn, target_watts = self._drawn_watts, self._target_watts
+        drawn = self._drawn_watts
+        target_watts = self._target_watts
         if drawn is None or target_watts is None or drawn <= target_watts:
-            self._drawn_since_seconds, self._is_cap_ignored = None, False
+            self._drawn_since_seconds = None
+            self._is_cap_ignored = False
             return []
         if self._drawn_since_seconds is None:
             self._drawn_since_seconds = now
@@ -355,7 +362,8 @@ class Actuator:
         return [HardwareRefused(wanted_watts=target_watts, in_force_watts=drawn)]
 
     def _update_gate(self, now: float) -> list[Effect]:
-        bound, target_watts = self.bound_watts(now), self._target_watts
+        bound = self.bound_watts(now)
+        target_watts = self._target_watts
         if target_watts is None:
             return []
         is_low = bound is not None and bound <= target_watts
@@ -376,7 +384,8 @@ class Actuator:
             return "the hardware rejects a lower power cap"
         if self._is_cap_ignored:
             return "the hardware draws more than the power cap it reports"
-        in_force, confirmed = self._in_force_watts, self._confirmed_watts
+        in_force = self._in_force_watts
+        confirmed = self._confirmed_watts
         late = [watts for until, watts in self._past if until > self._polled_seconds]
         known = None if confirmed is None else max([confirmed, *late])  # own increases may lag
         if in_force is not None and known is not None and in_force > known:

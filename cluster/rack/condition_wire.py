@@ -25,7 +25,8 @@ def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room:
     Notices are frequent and lasting, so their messages are never sent.
     """
     ordered = sorted(conditions, key=lambda condition: condition.rank)
-    total, room = len(ordered) + omitted_count, min(room, _BYTES_MAX)
+    total = len(ordered) + omitted_count
+    room = min(room, _BYTES_MAX)
     entries = [_entry(condition, "") for condition in ordered[:_COUNT_MAX]]
 
     def fits() -> bool:

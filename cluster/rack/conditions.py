@@ -94,7 +94,8 @@ class KindTraits(NamedTuple):
     """Set if the timeline shows the start and the end as a fault."""
 
 
-_K, (_CRITICAL, _WARNING, _INFO) = ConditionKind, Severity
+_K = ConditionKind
+(_CRITICAL, _WARNING, _INFO) = Severity
 KIND_TRAITS: dict[str, KindTraits] = {
     _K.GPU_FAULT: KindTraits(
         _CRITICAL,

@@ -27,7 +27,8 @@ def allowance_ratio(
     config: DomainConfig, regulating: Mapping[NodeId, int], mean_limit_watts: int | None = None
 ) -> float:
     """Return allowance divided by highest cap, given the shares of the nodes that regulate."""
-    layout, mean_watts = config.layout, config.budget_watts
+    layout = config.layout
+    mean_watts = config.budget_watts
     if mean_limit_watts is not None:  # feedback needs a margin, which a strict budget may lack
         missing_ppm = max(0, _MARGIN_PPM_MIN - layout.charged_margin_ppm)
         mean_watts = min(mean_watts, mean_limit_watts * (MILLION - missing_ppm) // MILLION)

@@ -108,7 +108,9 @@ def leaves_of(
     domain_id: PowerDomainId, divided: dict[PowerDomainId, Declaration]
 ) -> list[PowerDomainId]:
     """Return the domains with a ledger that make up a domain."""
-    seen, waiting, leaves = {domain_id}, [domain_id], []
+    seen = {domain_id}
+    waiting = [domain_id]
+    leaves = []
     while waiting:
         one = waiting.pop()
         if one not in divided:

@@ -37,8 +37,10 @@ CUT_ALONE_PARTS_MAX = 500_000
 """Maximum cut by a single witness."""
 WITNESS_SECONDS = 5.0
 """Reports within this window corroborate each other."""
-HOLD_SECONDS_MIN, HOLD_SECONDS_MAX = 60.0, 80.0
-RELEASE_SECONDS_MIN, RELEASE_SECONDS_MAX = 5.0, 10.0
+HOLD_SECONDS_MIN = 60.0
+HOLD_SECONDS_MAX = 80.0
+RELEASE_SECONDS_MIN = 5.0
+RELEASE_SECONDS_MAX = 10.0
 RELEASE_FACTOR = 0.7
 CUT_PARTS_MIN = 10_000
 """A smaller cut is released in one step."""
@@ -172,7 +174,8 @@ class EmergencyThrottle:
         self._metered_until = inf
         if draw is None:
             return []
-        excess, reason = -inf, f"a {self._noun} meter failed"
+        excess = -inf
+        reason = f"a {self._noun} meter failed"
         if draw.watts is not None:
             self._metered_until = now - draw.age_seconds - draw.repeated_seconds - lag_seconds
             excess = draw.watts - MEASURED_RATIO_MAX * budget_total_watts
@@ -225,7 +228,9 @@ class EmergencyThrottle:
         if self._released_at > self._metered_until:  # the last step does not show yet
             self._release_at = now + REPEAT_SECONDS
             return []
-        self._cut_parts, self._released_at, self._release_at = self._released_cut(), now, None
+        self._cut_parts = self._released_cut()
+        self._released_at = now
+        self._release_at = None
         if self._cut_parts:
             self._release_at = now + self._uniform(RELEASE_SECONDS_MIN, RELEASE_SECONDS_MAX)
         return [self._changed("no further overload was measured")]
@@ -272,7 +277,8 @@ class EmergencyThrottle:
         agreed = self._corroborated_cut(now)
         if agreed <= self._cut_parts:
             return []
-        self._cut_parts, self._raised_at = agreed, now
+        self._cut_parts = agreed
+        self._raised_at = now
         return [self._changed(reason, None if message.witness == self._own_id else message.witness)]
 
     def _should_honour(
@@ -282,9 +288,11 @@ class EmergencyThrottle:
 
         The limit does not apply to the only live reader.
         """
-        before, self._alone_at = self._alone_at, now
+        before = self._alone_at
+        self._alone_at = now
         if is_only_reader or len(self._recent(now)) > 1:
-            self._alone_seconds, self._is_alone_over = 0.0, False
+            self._alone_seconds = 0.0
+            self._is_alone_over = False
             return True, []
         since = 0.0 if before is None else now - before
         held = 0.0 if self._is_alone_over else min(since, HOLD_SECONDS_MAX)

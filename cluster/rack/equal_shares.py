@@ -30,7 +30,8 @@ def imbalance(
     Frozen nodes first divide their own shares, because an older agent may never give any. They
     then draw on the other nodes, and last give what they cannot use to nodes in need.
     """
-    equal, holders = equal_shares(config), [node for node in config.holders if node in rows]
+    equal = equal_shares(config)
+    holders = [node for node in config.holders if node in rows]
     fixed = [node for node in holders if rows[node].demand.is_fixed]
 
     def above(level: int, nodes: list[NodeId]) -> dict[NodeId, int]:

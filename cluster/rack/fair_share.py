@@ -67,17 +67,21 @@ def water_fill(total: int, claims: Sequence[ShareClaim]) -> tuple[int, ...]:
     if sum(claim.high for claim in claims) <= total:
         return tuple(claim.high for claim in claims)
     parts = [claim.low for claim in claims]
-    fixed, slope, rising = lows, 0, dict[int, None]()
+    fixed = lows
+    slope = 0
+    rising = dict[int, None]()
     for level, weight, index, is_end in _turning_points(claims):
         if fixed * weight + slope * level >= total * weight:
             break
         claim = claims[index]
         if is_end:
             parts[index] = claim.high
-            fixed, slope = fixed + claim.high, slope - claim.weight
+            fixed = fixed + claim.high
+            slope = slope - claim.weight
             del rising[index]
         else:
-            fixed, slope = fixed - claim.low, slope + claim.weight
+            fixed = fixed - claim.low
+            slope = slope + claim.weight
             rising[index] = None
     among = sorted(rising)
     for index, part in zip(

@@ -105,7 +105,8 @@ def active_freezes(log: OperatorLog) -> tuple[Freeze, ...]:
             lifted_from[record_hash].add(command.rack)
     freezes = []
     for signed, command in commands:
-        lifted, signer = lifted_from[signed.hash], log.operators.get(signed.record.signed_by)
+        lifted = lifted_from[signed.hash]
+        signer = log.operators.get(signed.record.signed_by)
         if isinstance(command, FreezeCommand) and lifted.isdisjoint({None, command.rack}):
             freezes.append(
                 Freeze(

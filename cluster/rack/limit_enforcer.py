@@ -88,14 +88,16 @@ class LimitEnforcer:
     def set_limits(self, limits: Sequence[RackLimit], unix_seconds: float, now: float) -> None:
         """Replace the limits and the reading of the wall clock."""
         if limits != self._limits:
-            self._limits, self._received_seconds = limits, now
+            self._limits = limits
+            self._received_seconds = now
         self._unix_offset = unix_seconds - now
 
     def update(
         self, config: DomainConfig, state: LedgerState, own: AccountReport | None, now: float
     ) -> None:
         """Recompute the levels. Without `own`, peers have had no time to report."""
-        time, cover_lead = now + self._unix_offset, self._settle_seconds + _EARLY_SECONDS
+        time = now + self._unix_offset
+        cover_lead = self._settle_seconds + _EARLY_SECONDS
         lead = cover_lead + self._settle_seconds + _REPORT_SECONDS
         coming = levels(self._limits, config.budget_watts, time, time + lead)
         required = levels(
@@ -103,13 +105,17 @@ class LimitEnforcer:
         )
         self.mean_watts = None
         if is_held_as_mean(self._limits, config.budget_watts, time, time + lead):
-            self.mean_watts, coming, required = min(coming.values(), default=None), {}, {}
+            self.mean_watts = min(coming.values(), default=None)
+            coming = {}
+            required = {}
         if coming:
             self.is_fallback = coming.get(FALLBACK_ID) == min(coming.values())
         if required != self._required:
-            self._required, self._required_seconds = required, now
+            self._required = required
+            self._required_seconds = now
         self.is_covering = False
-        level, required_watts = _shared_watts(config, coming), _shared_watts(config, required)
+        level = _shared_watts(config, coming)
+        required_watts = _shared_watts(config, required)
         if level is not None and required_watts is not None and own is not None:
             level = min(level, self._cover(config, state, own, required_watts, now))
         self.announced_watts, recent = level, self._recent
@@ -126,15 +132,19 @@ class LimitEnforcer:
         self, config: DomainConfig, state: LedgerState, own: AccountReport, watts: int, now: float
     ) -> int:
         """Update `compliance`, and return the level at which the rack stays within `watts`."""
-        rows, live, worst = {own.node_id: own}, {own.node_id: own.version}, watts
+        rows = {own.node_id: own}
+        live = {own.node_id: own.version}
+        worst = watts
         for node_id in state.members:
             if node_id == own.node_id:
                 continue
-            row, age = self._rebalancer.row(node_id), self._rebalancer.age_seconds(node_id, now)
+            row = self._rebalancer.row(node_id)
+            age = self._rebalancer.age_seconds(node_id, now)
             if row is None or age is None or row.epoch != own.epoch or not row.version.sequence:
                 worst = max(worst, self._rebalancer.highest_budget_watts(node_id, config.budgets))
             elif age < _REPORT_SECONDS:
-                rows[node_id], live[node_id] = row, row.version
+                rows[node_id] = row
+                live[node_id] = row.version
             elif row.version.watts <= watts and now - age >= self._required_seconds:
                 rows[node_id] = row  # silent, but it confirmed these limits
             else:
@@ -160,7 +170,8 @@ class LimitEnforcer:
         if not held or (worst == watts and confirmed.issuperset(rows.keys() - covering)):
             return watts
         fixed = unaccounted + sum(shares[node] * values[node] for node in rows.keys() - covering)
-        level, step = (watts * SHARES_TOTAL - fixed) // held, max(1, watts // _COVER_STEPS)
+        level = (watts * SHARES_TOTAL - fixed) // held
+        step = max(1, watts // _COVER_STEPS)
         return max(0, level - level % step)
 
     def _moving_shares(

@@ -30,7 +30,8 @@ class RackLimit:
 
     def is_over(self, unix_seconds: float) -> bool:
         """Whether the limit has ended or was cancelled, and its ramp has passed."""
-        terms, cancelled = self.limit.terms, self.limit.cancelled_unix_seconds
+        terms = self.limit.terms
+        cancelled = self.limit.cancelled_unix_seconds
         return unix_seconds > min(terms.end_unix_seconds, cancelled or inf) + terms.ramp_seconds
 
     def level_watts(self, budget_watts: int, since: float, until: float) -> int | None:
@@ -43,7 +44,8 @@ class RackLimit:
 
     def _depth(self, since: float, until: float) -> float:
         """Return the largest fraction of the reduction that applies in a time span."""
-        limit, ramp = self.limit, self.limit.terms.ramp_seconds
+        limit = self.limit
+        ramp = self.limit.terms.ramp_seconds
         cancelled = inf if limit.cancelled_unix_seconds is None else limit.cancelled_unix_seconds
         if since > cancelled:
             return self._depth(cancelled, cancelled) - (since - cancelled) / ramp if ramp else 0.0
@@ -69,7 +71,8 @@ def current_window(limit: TemporaryLimit, time: float) -> Window | None:
 
     A cancellation ends the occurrence under way, and removes those that have not started.
     """
-    cancelled, windows = limit.cancelled_unix_seconds, []
+    cancelled = limit.cancelled_unix_seconds
+    windows = []
     for start, end in _windows_near(limit, time if cancelled is None else min(time, cancelled)):
         if cancelled is None or start <= cancelled:
             windows.append(Window(start, end if cancelled is None else min(end, cancelled)))

@@ -61,7 +61,9 @@ class Loans:
         """
         if (elapsed := now - self._settled_seconds) <= 0:
             return 0
-        received, self._received_joules, self._settled_seconds = self._received_joules, 0.0, now
+        received = self._received_joules
+        self._received_joules = 0.0
+        self._settled_seconds = now
         if elapsed > _STEP_SECONDS_MAX:
             self.suspend()
             return 0

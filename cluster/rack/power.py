@@ -443,7 +443,8 @@ class RackPower:
 
         The node is parked until it is a member of each of its `circuits`, which need not exist yet.
         """
-        was_outside, self._awaits_configs = self._is_outside, False
+        was_outside = self._is_outside
+        self._awaits_configs = False
         self._circuits = circuits
         rack = domain_argument(self._rack_domain_id)
         self._required = [
@@ -585,7 +586,8 @@ class RackPower:
         `reserve_watts` is the unused part of what a cap reserves for uncapped components.
         """
         self._regulator.reserve_watts = reserve_watts
-        allowance, in_force = self._allowance_watts(), self._actuator.view(now).in_force_watts
+        allowance = self._allowance_watts()
+        in_force = self._actuator.view(now).in_force_watts
         if draw_watts is None or allowance is None or in_force is None:
             self._regulator.lose_meter()
             self._borrowing.suspend()
@@ -732,7 +734,8 @@ class RackPower:
             if target_watts is not None:
                 self._queue_hardware_effects(self._actuator.want(target_watts, now))
             bound = self._actuator.bound_watts(now)
-            is_refused, self._is_refused = self._is_refused, False
+            is_refused = self._is_refused
+            self._is_refused = False
             is_moved = is_refused
             for domain in self._domains.values():
                 if is_refused:

@@ -114,7 +114,8 @@ class PowerDomain:
         """This node's minimum, while not all minima fit. Whatever it holds beyond that is already
         being drawn by a parked node."""
         self._started_seconds = now
-        self._reported, self._metered = OverloadWindow(), OverloadWindow()
+        self._reported = OverloadWindow()
+        self._metered = OverloadWindow()
         own = ledger.state
         self.emergency = EmergencyThrottle(
             own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng, noun=domain_kind(currency)
@@ -213,7 +214,8 @@ class PowerDomain:
 
     def enforce_limits(self, now: float) -> None:
         """Apply the temporary limits that are due."""
-        ledger, limits = self.ledger, self.limits
+        ledger = self.ledger
+        limits = self.limits
         if self.config is None or limits.is_idle:
             return
         limits.update(self.config, ledger.state, None if ledger.is_asking else ledger.row(now), now)
@@ -244,7 +246,8 @@ class PowerDomain:
     @property
     def _shared_watts(self) -> int:
         """The value of all shares on this node."""
-        watts, limit_watts = self.ledger.state.version.watts, self.limits.enforced_watts
+        watts = self.ledger.state.version.watts
+        limit_watts = self.limits.enforced_watts
         return watts if limit_watts is None else min(watts, limit_watts)
 
     def _note_planned_cut(self, config: DomainConfig, now: float) -> None:
@@ -427,7 +430,8 @@ class PowerDomain:
 
     def accepts_loan(self, lender: NodeId, now: float) -> bool:
         """Whether a node's allowance is a part of the same budget as this node's."""
-        state, row = self.ledger.state, self.rebalancer.row(lender)
+        state = self.ledger.state
+        row = self.rebalancer.row(lender)
         return (
             self._may_lend_or_borrow
             and row is not None
@@ -461,7 +465,8 @@ class PowerDomain:
 
     def trade(self, now: float, *, settle_seconds: float, is_leaving: bool = False) -> None:
         """Start the transfers that rebalancing proposes, given the hardware's settle time."""
-        ledger, state = self.ledger, self.ledger.state
+        ledger = self.ledger
+        state = self.ledger.state
         if now < self._trade_due_seconds:
             return
         self._trade_due_seconds = now + len(state.members) // _TRADED_MEMBERS_PER_SECOND
@@ -552,7 +557,8 @@ class PowerDomain:
 
     def find_short(self, now: float) -> None:
         """Update whether any member has unmet demand."""
-        state, row = self.ledger.state, self.ledger.row(now)
+        state = self.ledger.state
+        row = self.ledger.row(now)
         if row is not None:
             short = self.rebalancer.short_watts(
                 row, state.members, self._shared_watts, now, last_in=state.last_in
@@ -589,7 +595,8 @@ class PowerDomain:
     def _coverage(
         self, known_for_seconds: float, now: float, awaited: Container[NodeId] = ()
     ) -> int:
-        row, state = self.ledger.row(now), self.ledger.state
+        row = self.ledger.row(now)
+        state = self.ledger.state
         if self.config is None or row is None or self.limits.is_covering:
             return 0
         return self.rebalancer.coverage(
@@ -620,10 +627,13 @@ class PowerDomain:
 
     def divide_budget(self, older_peers: Container[NodeId], now: float) -> None:
         """Update `allowance_ratio`. Silent, refusing and older nodes count at their caps."""
-        config, state, own = self.config, self.ledger.state, self.ledger.row(now)
+        config = self.config
+        state = self.ledger.state
+        own = self.ledger.row(now)
         mean_watts = self.limits.mean_watts
         if config is None or (config.peak_watts is None and mean_watts is None) or own is None:
-            self.allowance_ratio, self._lowest_watts = 1.0, None
+            self.allowance_ratio = 1.0
+            self._lowest_watts = None
             return
         rows = self.rebalancer.partners(own, state.members, now)
         regulating = holdings(rows, own.node_id, state.last_in)

@@ -37,7 +37,8 @@ class RackExchange:
     """One node's part in the exchange."""
 
     def __init__(self, own: NodeId, rebalancer: Rebalancer) -> None:
-        self._own, self._rebalancer = own, rebalancer
+        self._own = own
+        self._rebalancer = rebalancer
         self.racks: Mapping[NodeId, str] = {}
         """Each node's rack. A node that is not listed counts as a rack peer."""
         self._is_capable: dict[NodeId, bool] = {}
@@ -84,7 +85,8 @@ class RackExchange:
             node_bytes = len(encode_document(encode_reported_node(node)))
             if nodes and size + node_bytes > _NODES_BYTES_MAX:
                 yield to, replace(report, nodes=tuple(nodes))
-                nodes, size = [], 0
+                nodes = []
+                size = 0
             nodes.append(node)
             size += node_bytes
         yield to, replace(report, nodes=tuple(nodes))
@@ -135,7 +137,8 @@ class RackExchange:
 
     def record(self, node: ReportedNode, now: float) -> AccountReport | None:
         """Store or refresh a remote node's account report; return it if it is current."""
-        rebalancer, node_id = self._rebalancer, node.node_id
+        rebalancer = self._rebalancer
+        node_id = node.node_id
         self._is_capable[node_id] = node.load.supports_nested_domains
         heard_seconds = now - node.row_age_seconds
         if node.row is not None:

@@ -49,7 +49,8 @@ def pair(donors: Mapping[NodeId, int], takers: Mapping[NodeId, int]) -> tuple[Tr
     """
     transfers: list[Transfer] = []
     waiting = iter(sorted(takers))
-    to, missing = next(waiting, None), 0
+    to = next(waiting, None)
+    missing = 0
     if to is not None:
         missing = takers[to]
     for donor in sorted(donors):
@@ -58,7 +59,8 @@ def pair(donors: Mapping[NodeId, int], takers: Mapping[NodeId, int]) -> tuple[Tr
             moved = min(spare, missing)
             if moved > 0:
                 transfers.append(Transfer(donor, to, moved))
-            spare, missing = spare - moved, missing - moved
+            spare = spare - moved
+            missing = missing - moved
             if missing <= 0:
                 to = next(waiting, None)
                 missing = 0 if to is None else takers[to]
@@ -119,7 +121,8 @@ class Rebalancer:
         known = self._rows.get(row.node_id)
         if known is not None and known.stamp >= row.stamp:
             return False
-        self._rows[row.node_id], self._surveyed = row, None
+        self._rows[row.node_id] = row
+        self._surveyed = None
         self._observers.pop(row.node_id, None)
         self._received_at[row.node_id] = now
         return True
@@ -233,7 +236,8 @@ class Rebalancer:
             one.to in fixed and one.to not in rows for one in own_row.promises
         ):
             return False  # demand does not decide what a frozen node gives or gets
-        me, aim = own_row.node_id, aims[own_row.node_id]
+        me = own_row.node_id
+        aim = aims[own_row.node_id]
         lacking = min(watts_of(aim, budget_watts), own_row.demand.demand_watts) - watts_of(
             balances[me], budget_watts
         )
@@ -281,7 +285,8 @@ class Rebalancer:
     ) -> _Survey:
         question = (own_row, members, budget_watts, now, dict(last_in))
         if self._surveyed is None or self._surveyed[0] != question:
-            rows, with_fixed = self.partners(own_row, members, now), {}
+            rows = self.partners(own_row, members, now)
+            with_fixed = {}
             if any(row.demand.is_fixed for row in rows.values()):
                 with_fixed = rows
                 rows = {n: r for n, r in rows.items() if r is own_row or not r.demand.is_fixed}
@@ -506,7 +511,8 @@ def _small_donors(
 
     Each is rounded up to the smallest transfer, which is too little to make its donor a recipient.
     """
-    least, donors = shares_of(TRANSFER_WATTS_MIN, budget_watts), {}
+    least = shares_of(TRANSFER_WATTS_MIN, budget_watts)
+    donors = {}
     for node_id in sorted(rows, key=lambda node_id: (aims[node_id] - balances[node_id], node_id)):
         surplus = balances[node_id] - aims[node_id]
         if lacking <= 0 or surplus <= 0:

@@ -29,9 +29,11 @@ _REPAY_SECONDS = 15.0
 _MEAN_SECONDS = 3.0
 _RESPONSE_SECONDS = 2.5
 """Time for a new cap to show in the meter."""
-_ROOM_RATIO_MIN, _BUSY_ROOM_RATIO_MIN = 0.012, 0.005
+_ROOM_RATIO_MIN = 0.012
+_BUSY_ROOM_RATIO_MIN = 0.005
 """Less unused allowance is not worth a write."""
-_PAUSE_SECONDS, _PAUSE_RATIO = 30.0, 0.15
+_PAUSE_SECONDS = 30.0
+_PAUSE_RATIO = 0.15
 """A draw this part of the cap below the highest of this period is a pause."""
 _BUSY_READINGS = 4
 _BUSY_EXCESS_RATIO = 0.015
@@ -112,11 +114,15 @@ class MeanRegulator:
         the devices' draw plus the whole reserve; an estimate also falls as it becomes certain.
         """
         self._record_gap(draw_watts, bound_watts or draw_watts, cap_watts, now)
-        elapsed, error = now - self._read_seconds, draw_watts - allowance_watts
+        elapsed = now - self._read_seconds
+        error = draw_watts - allowance_watts
         if elapsed > _READING_SECONDS_MAX:
-            elapsed, self._slack_watts, self._error_watts = 0.0, 0.0, error
+            elapsed = 0.0
+            self._slack_watts = 0.0
+            self._error_watts = error
             self._changed_seconds = now
-        self._read_seconds, self._allowance_watts = now, allowance_watts
+        self._read_seconds = now
+        self._allowance_watts = allowance_watts
         debt = max(0.0, self._debt_joules + error * elapsed)
         self.unused_watts = max(0.0, -error - self._debt_joules / elapsed) if elapsed > 0 else 0.0
         self._debt_joules = debt = min(debt, _DEBT_SECONDS_MAX * allowance_watts)
@@ -124,7 +130,8 @@ class MeanRegulator:
         is_pulsed = is_busy and self._has_pauses()
         if is_pulsed:
             debt = max(0.0, debt - _BUSY_DEBT_SECONDS * allowance_watts)
-        slack, repay_watts = self.slack_watts(allowance_watts, now), debt / _REPAY_SECONDS
+        slack = self.slack_watts(allowance_watts, now)
+        repay_watts = debt / _REPAY_SECONDS
         if debt > _DEBT_SECONDS * allowance_watts:
             lower = cap_watts - draw_watts - repay_watts
             is_repaying = error < -repay_watts / 2
@@ -146,14 +153,16 @@ class MeanRegulator:
                 room_watts
                 > (_BUSY_ROOM_RATIO_MIN if is_busy else _ROOM_RATIO_MIN) * allowance_watts
             ):
-                self._slack_watts, self._changed_seconds = slack + _RAISE_GAIN * room_watts, now
+                self._slack_watts = slack + _RAISE_GAIN * room_watts
+                self._changed_seconds = now
 
     def _record_gap(
         self, draw_watts: float, bound_watts: float, cap_watts: int, now: float
     ) -> None:
         if cap_watts < self._cap_watts:
             self._cap_fell_seconds = now
-        is_unchanged, self._cap_watts = cap_watts == self._cap_watts, cap_watts
+        is_unchanged = cap_watts == self._cap_watts
+        self._cap_watts = cap_watts
         if is_unchanged and now - self._cap_fell_seconds >= _RESPONSE_SECONDS:
             self._gaps.append((now, cap_watts - draw_watts, cap_watts - bound_watts))
         while self._gaps and now - self._gaps[0][0] > _PAUSE_SECONDS:

@@ -122,7 +122,8 @@ def encode_node_state(state: NodeState) -> bytes:
 def decode_node_state(data: bytes) -> NodeState:
     """Decode a node state, or raise `Malformed`."""
     document = _document(data)
-    fields, later = _Fields(document, start=1), _Fields(document, start=_WAITING_AT + 1)
+    fields = _Fields(document, start=1)
+    later = _Fields(document, start=_WAITING_AT + 1)
     state = NodeState(
         agent_version=fields.text(),
         power_draw_watts=fields.scaled(_TENTHS),
@@ -219,7 +220,8 @@ def decode_rack_state(data: bytes) -> RackState:
         versions=fields.array(_read_count, _COUNTS_MAX),
     )
     # Older versions omit these fields.
-    stranded_watts, grade = fields.scaled(_TENTHS), fields.text()
+    stranded_watts = fields.scaled(_TENTHS)
+    grade = fields.text()
     jobs = _decode_jobs(fields.count(), fields.next())
     power = replace(
         state.power,
@@ -420,7 +422,9 @@ def _decode_meters(value: Value) -> tuple[MeterReport, ...]:
 
 
 def _decode_meter(fields: _Fields) -> MeterReport:
-    name, fingerprint, word = fields.text(), fields.count(), fields.text()
+    name = fields.text()
+    fingerprint = fields.count()
+    word = fields.text()
     state = next((state for state in MeterState if state == word), MeterState.INVALID)
     watts = fields.scaled(_TENTHS)
     if state is MeterState.OK and (watts is None or watts < 0):

@@ -57,7 +57,8 @@ def one_host(host: str) -> str | None:
 
 def read_socket_address(where: SocketAddress) -> Address:
     """Format a socket address, keeping any IPv6 scope ID."""
-    host, port = where[0], where[1]
+    host = where[0]
+    port = where[1]
     if len(where) == 4 and where[3] and "%" not in host:
         host = f"{host}%{where[3]}"
     return join_address(host, port)

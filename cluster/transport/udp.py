@@ -117,7 +117,8 @@ class UdpDriver(Generic[_EffectT]):
 
     def take_lag_max_seconds(self) -> float:
         """Return and reset the maximum loop lag."""
-        worst, self._lag_max_seconds = self._lag_max_seconds, 0.0
+        worst = self._lag_max_seconds
+        self._lag_max_seconds = 0.0
         return worst
 
     def submit(self, effects: Iterable[_EffectT]) -> None:

@@ -88,7 +88,8 @@ class Account:
 
     def drain(self) -> list[Effect]:
         """Remove and return the queued effects, in order."""
-        effects, self._effects = self._effects, []
+        effects = self._effects
+        self._effects = []
         return effects
 
     def persist(self, entry: LedgerEntry) -> None:

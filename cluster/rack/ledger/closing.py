@@ -198,7 +198,8 @@ class EpochCloser:
         """Sign, resend or complete the closing as far as possible."""
         account = self._account
         state = account.state
-        restate_seconds, self._restate_seconds = self._restate_seconds, None
+        restate_seconds = self._restate_seconds
+        self._restate_seconds = None
         if not self._records or state.epoch is None or not account.is_believed:
             return
         if account.pending_state.epoch != state.epoch:
@@ -344,7 +345,8 @@ class EpochCloser:
     def kept_switch(self) -> None:
         """Notify all signers once the switch is durable, retaining statements for slow peers."""
         state = self._account.state
-        records, self._records = self._records, ()
+        records = self._records
+        self._records = ()
         self._restate_seconds = None
         self._stated.clear()
         if state.epoch is None or state.last_statement is None:

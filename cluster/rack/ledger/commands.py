@@ -31,7 +31,8 @@ MARGIN_PPM_MAX = 500_000
 SLOTS_MAX = 200
 _NESTED_SLOTS_MAX = 256
 """Of a domain above racks. Agents before 0.4.0 skip a genesis with more than `SLOTS_MAX`."""
-_GENESIS_BYTES, _GENESIS_SLOT_BYTES = 128, 52
+_GENESIS_BYTES = 128
+_GENESIS_SLOT_BYTES = 52
 """The most that a genesis needs, and that each slot and its shares add besides the name."""
 TEXT_CHARACTERS_MAX = 200
 NAME_CHARACTERS_MAX = 40

@@ -220,7 +220,8 @@ def _after_append(
         return None
     key = command.domain_id
     if isinstance(command, GenesisCommand):
-        name, earlier = key.encode(), (one.record.statement for one in log.records[:-1])
+        name = key.encode()
+        earlier = (one.record.statement for one in log.records[:-1])
         if any(name in getattr(one, "body", b"") for one in earlier) or _has_fixed(command.slots):
             return None
         return dict(sorted({**configs, **read_domain_configs([signed])}.items()))
@@ -272,7 +273,9 @@ def read_domain_configs(
             continue
         decreed.setdefault(command.domain_id, []).append((signed, command))
     branches = _Branches((*standing, *links))
-    configs, meters, divided = {}, declared_meters(declarations), divided_domains(declarations)
+    configs = {}
+    meters = declared_meters(declarations)
+    divided = divided_domains(declarations)
     divisions = [{whole, *leaves_of(whole, divided)} for whole in divided]
     fallbacks = read_fallbacks(declarations, branches.history)
     for domain_id, several in sorted(decreed.items()):
@@ -291,7 +294,8 @@ def _charge_fixed_racks(
     """Apply rule 8. The version keeps its sequence, at which a ledger accepts only lower watts."""
     raised = []
     for slot in () if is_rack_domain(config.domain_id) else config.layout.slots:
-        rack_id, highest = PowerDomainId(slot.name), 0
+        rack_id = PowerDomainId(slot.name)
+        highest = 0
         is_fixed = slot.is_static and is_rack_domain(rack_id)
         for signed, command in reversed(commands.get(rack_id, []) if is_fixed else []):
             if isinstance(command, BudgetSet) and command.budget_watts != WATTS_MAX:
@@ -503,7 +507,8 @@ class _Budgets:
         self._branches, self._commands = branches, dict[bytes, BudgetSet]()
         self._records: list[SignedRecord] = []
         self._layout_changes: dict[bytes, int] = {}
-        versions, watts = list[tuple[SignedRecord, int]](), genesis.budget_watts
+        versions = list[tuple[SignedRecord, int]]()
+        watts = genesis.budget_watts
         for signed, command in decreed:
             if isinstance(budget := first if signed is founding else command, BudgetSet):
                 self._commands[signed.hash] = budget
@@ -561,7 +566,8 @@ class _Budgets:
         self, limits: list[tuple[SignedRecord, int]], layouts: Mapping[bytes, Layout]
     ) -> list[BudgetVersion]:
         """Keep the list short, because every node reads it on each tick."""
-        old, recent = limits[:-_VERSIONS_MAX], limits[-_VERSIONS_MAX:]
+        old = limits[:-_VERSIONS_MAX]
+        recent = limits[-_VERSIONS_MAX:]
         shared = [(signed, layouts[signed.hash].shared_watts(watts)) for signed, watts in recent]
         if old:
             ascending = sorted(old, key=itemgetter(1))
@@ -596,7 +602,8 @@ class _Branches:
 
     def standing(self, void: Iterable[bytes]) -> list[bytes]:
         """Return the heads not overridden, or all heads if none would remain."""
-        ends, followed = set(void), {signed.record.previous for signed in self._by_hash.values()}
+        ends = set(void)
+        followed = {signed.record.previous for signed in self._by_hash.values()}
         heads = [hash_ for hash_ in self._by_hash if hash_ not in followed]
         return [head for head in heads if head not in ends] or heads
 

@@ -183,7 +183,8 @@ class Ledger:
 
     def view(self) -> LedgerView:
         """Return a snapshot of the account."""
-        account, state = self._account, self._account.state
+        account = self._account
+        state = self._account.state
         return LedgerView(
             currency=state.domain_id,
             epoch=state.epoch,
@@ -216,7 +217,8 @@ class Ledger:
     @property
     def may_trade(self) -> bool:
         """Whether transfers may start: the account is open, trusted and not closing."""
-        account, state = self._account, self._account.pending_state
+        account = self._account
+        state = self._account.pending_state
         is_busy = self._epoch_closer.is_open or self._rollback_detector.is_asking
         return state.is_open and state.frozen is None and account.is_believed and not is_busy
 
@@ -261,7 +263,8 @@ class Ledger:
 
         Once the hardware has settled, reports carry `announced_watts` in place of the budget.
         """
-        self._account.limit_watts, self._announced_limit_watts = watts, announced_watts
+        self._account.limit_watts = watts
+        self._announced_limit_watts = announced_watts
         confirmed = self._confirmed_limit_watts
         self._confirmed_limit_watts = (
             None if watts is None or confirmed is None else max(watts, confirmed)
@@ -272,7 +275,8 @@ class Ledger:
     def reported_version(self) -> BudgetVersion:
         """The budget that the hardware enforces, lowered by a confirmed temporary limit."""
         complied = self._account.state.complied
-        confirmed, announced = self._confirmed_limit_watts, self._announced_limit_watts
+        confirmed = self._confirmed_limit_watts
+        announced = self._announced_limit_watts
         if confirmed is None or announced is None:
             return complied
         return replace(complied, watts=min(complied.watts, max(confirmed, announced)))
@@ -308,7 +312,8 @@ class Ledger:
         `is_kept` means that its records are durable. No retirement is signed before that, because
         after a crash the node would not know what it had signed.
         """
-        self._config, self._is_config_persisted = charter, is_kept
+        self._config = charter
+        self._is_config_persisted = is_kept
         self._apply_membership_and_budget()
         return self._run_enabled_steps(now)
 
@@ -372,7 +377,8 @@ class Ledger:
 
     def _acknowledge_changes(self) -> None:
         """Acknowledge pending layout changes. Called only while the hardware is low enough."""
-        config, state = self._config, self._account.state
+        config = self._config
+        state = self._account.state
         if config is None or config.changed_layout is None or not self._is_config_persisted:
             return
         has_room = state.complied == state.version or self._is_within_pending_floor
@@ -382,7 +388,8 @@ class Ledger:
 
     def _apply_membership_and_budget(self) -> None:
         """Apply configured membership, budget and retirements."""
-        config, account = self._config, self._account
+        config = self._config
+        account = self._account
         if config is None:
             return
         if account.pending_state.is_blank and not config.is_contested:
@@ -390,7 +397,8 @@ class Ledger:
         if not account.pending_state.is_open:
             return
         self._check_genesis(config)
-        reset, epoch = config.last_reset, account.pending_state.epoch
+        reset = config.last_reset
+        epoch = account.pending_state.epoch
         if reset and epoch and epoch.number <= reset.epoch.number:
             account.quarantine("this ledger was ended by `esnode power reset`")
         account.has_slot = config.has_slot(account.state.node_id)
@@ -438,7 +446,8 @@ class Ledger:
         account.persist(found)
 
     def _row(self, now: float) -> AccountReport:
-        account, state = self._account, self._account.state
+        account = self._account
+        state = self._account.state
         self._count += 1
         return AccountReport(
             node_id=state.node_id,

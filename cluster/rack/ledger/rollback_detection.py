@@ -76,7 +76,8 @@ class RollbackDetector:
         self._evaluate()
         self.restart(now)
         if not was_frozen:
-            self._is_fresh, self._began_seconds = True, None
+            self._is_fresh = True
+            self._began_seconds = None
 
     def restart(self, now: float) -> None:
         """Discard all confirmations and query every member."""
@@ -140,7 +141,9 @@ class RollbackDetector:
         )
 
     def _missing(self) -> tuple[NodeId, ...]:
-        state, confirmed, gone = self._account.state, self._confirmed, self._gone
+        state = self._account.state
+        confirmed = self._confirmed
+        gone = self._gone
         if len(confirmed) + 1 == len(state.members):
             return ()  # only members can confirm, so all have
         return tuple(
@@ -211,7 +214,8 @@ class RollbackDetector:
         """
         state = self._account.state
         # While the switch is being written, only the durable state is still frozen.
-        own, frozen = state.epoch, self._account.pending_state.frozen or state.frozen
+        own = state.epoch
+        frozen = self._account.pending_state.frozen or state.frozen
         ahead = 0 if own is None else recalled.epoch.number - own.number
         return ahead > 1 or (ahead == 1 and (frozen is None or recalled.sequence > 0))
 
@@ -263,7 +267,8 @@ class RollbackDetector:
         }
 
     def _evaluate(self) -> None:
-        account, claims = self._account, self.claims
+        account = self._account
+        claims = self.claims
         names = " and ".join(sorted(node_id.short for node_id in claims))
         if not claims:
             account.release(_HOLD)

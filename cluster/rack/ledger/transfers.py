@@ -150,8 +150,10 @@ class Transfers:
         The grant must appear in the report, where peers can audit it, and fit in the total with the
         local balance. A stale report may count shares twice; the grant then waits for a resend.
         """
-        account, own = self._account, self._account.pending_state.own_shares
-        to, row = account.state.node_id, grant.row
+        account = self._account
+        own = self._account.pending_state.own_shares
+        to = account.state.node_id
+        row = grant.row
         promise = PendingTransfer(to=to, sequence=grant.sequence, shares=grant.shares)
         if promise not in row.promises or grant.shares + own > SHARES_TOTAL:
             account.alarm(

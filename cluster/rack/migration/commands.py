@@ -80,7 +80,8 @@ def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
             case Reclaim(job=job, epoch=epoch):
                 known = reclaimed.get(job)
                 if known is None or epoch > known.epoch:
-                    reclaimed[job], powered_off[job] = command, frozenset()
+                    reclaimed[job] = command
+                    powered_off[job] = frozenset()
                 if epoch == reclaimed[job].epoch:
                     powered_off[job] |= {command.from_node}
     return WorkloadCommands(

@@ -200,7 +200,8 @@ class MigrationSource:
             self.reason = _LATE[self.step]
         if after is MigrationStep.SETTLING and self.step is MigrationStep.RETAKING:
             self._ends_as = MigrationStep.REOWNED
-        before, self.step = self.step, after
+        before = self.step
+        self.step = after
         if self.step is MigrationStep.STAGING and self.checkpoint is None:
             self.step = MigrationStep.HANDING
         if self.step is MigrationStep.RELEASED:
@@ -214,7 +215,8 @@ class MigrationSource:
 
     def _enter(self, now: float) -> None:
         """Run the current step's entry actions."""
-        self._wait_seconds, self._late_at = RETRY_SECONDS, None
+        self._wait_seconds = RETRY_SECONDS
+        self._late_at = None
         self._resend_at = now + RETRY_SECONDS
         match self.step:
             case MigrationStep.RESERVING:
@@ -316,7 +318,8 @@ class MigrationSource:
         self._effects.append(SendRequest(to=self.plan.to, message=message))
 
     def _drain(self) -> list[Effect]:
-        effects, self._effects = self._effects, []
+        effects = self._effects
+        self._effects = []
         return effects
 
 
