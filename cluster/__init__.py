@@ -2,4 +2,6 @@
 
 from cluster import _aliases, _compat
 
-_compat.register(_aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS)
+_compat.register(
+    _aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS, _aliases.PARAMETERS, _aliases.FIELDS
+)

@@ -1,26 +1,34 @@
 """Keeps released import paths and names working, from each root package's `_aliases`.
 
-The project itself never uses the old names in those tables. Job supervisors load this module under
-`python -I -S`, so it imports only the standard library.
+The project itself never uses the old names in those tables; docs/compatibility.md has the rules.
+An import hook adds old modules, names, members and parameters when their module is loaded. Fields
+are different: their names are stored keys, so the dataclass decorators of `cluster.base` build each
+class with its released fields, and add the names that the source declares.
+
+Job supervisors load this module under `python -I -S`, so it imports only the standard library.
 """
 
 import importlib
 import sys
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial, wraps
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 _T = TypeVar("_T")
+_Renames = Mapping[str, Mapping[str, str]]
+"""Per class or function of one module: old name to new name."""
 
 _modules: dict[str, str] = {}
 _names: dict[str, Mapping[str, str]] = {}
-_members: dict[str, Mapping[str, Mapping[str, str]]] = {}
+_members: dict[str, _Renames] = {}
+_parameters: dict[str, _Renames] = {}
+_fields: dict[str, _Renames] = {}
 
 
 class FieldAlias(property, Generic[_T]):
-    """The standard name of a field that keeps its old name as a keyword or a stored key."""
+    """A second name for a field that has no slot of its own to share."""
 
     def __init__(self, field: str) -> None:
         # Not `attrgetter`: from Python 3.14, `dataclass(slots=True)` reads the getter's code.
@@ -37,7 +45,9 @@ class FieldAlias(property, Generic[_T]):
 def register(
     modules: Mapping[str, str],
     names: Mapping[str, Mapping[str, str]],
-    members: Mapping[str, Mapping[str, Mapping[str, str]]] | None = None,
+    members: Mapping[str, _Renames] | None = None,
+    parameters: Mapping[str, _Renames] | None = None,
+    fields: Mapping[str, _Renames] | None = None,
 ) -> None:
     """Add aliases.
 
@@ -45,12 +55,22 @@ def register(
         modules: old module to new module.
         names: per new module, old name to `[module:]name`.
         members: per new module and class, old method or attribute to new one.
+        parameters: per new module and `[Class.]function`, old parameter to new one.
+        fields: per new module and dataclass, old field to new one.
     """
     if not _modules:
         sys.meta_path.insert(0, _Finder())
     _modules.update(modules)
     _names.update(names)
     _members.update(members or {})
+    _parameters.update(parameters or {})
+    _fields.update(fields or {})
+
+
+def _released_fields(module: str, class_name: str) -> dict[str, str]:
+    """Return the released name of each renamed field, by the name that the source declares."""
+    renames = _fields.get(module, {}).get(class_name, {})
+    return {new: old for old, new in renames.items()}
 
 
 class _Finder:
@@ -59,7 +79,9 @@ class _Finder:
     ) -> ModuleSpec | None:
         if name in _modules:
             return ModuleSpec(name, _MovedModuleLoader(name, _modules[name]))
-        spec = PathFinder.find_spec(name, path) if name in _names or name in _members else None
+        if name not in _names and name not in _members and name not in _parameters:
+            return None
+        spec = PathFinder.find_spec(name, path)
         if spec is not None and isinstance(spec.loader, SourceFileLoader):
             spec.loader = _RenamedNamesLoader(name, spec.loader.path)
         return spec
@@ -80,8 +102,48 @@ class _RenamedNamesLoader(SourceFileLoader):
         if self.name in _names:
             vars(module)["__getattr__"] = partial(_renamed_attribute, self.name)
         super().exec_module(module)
+        # Parameters come first, so that the old name of a method leads to the wrapped method.
+        for path, renames in _parameters.get(self.name, {}).items():
+            class_name, _, function_name = path.rpartition(".")
+            owner = getattr(module, class_name) if class_name else module
+            setattr(owner, function_name, _accept_old_keywords(vars(owner)[function_name], renames))
         for class_name, renames in _members.get(self.name, {}).items():
             _alias_members(getattr(module, class_name), renames)
+
+
+def _accept_old_keywords(function: Any, renames: Mapping[str, str]) -> Any:
+    """Wrap a function or method, so that it takes each renamed keyword under both names."""
+    import inspect  # slow to import, and supervisors start without it
+
+    if isinstance(function, classmethod | staticmethod):
+        return type(function)(_accept_old_keywords(function.__func__, renames))
+
+    def translate(keywords: dict[str, Any]) -> None:
+        for old, new in renames.items():
+            if old not in keywords:
+                continue
+            if new in keywords:
+                raise TypeError(f"{function.__qualname__}() got both {old!r} and {new!r}")
+            keywords[new] = keywords.pop(old)
+
+    def call(*arguments: Any, **keywords: Any) -> Any:
+        if keywords:
+            translate(keywords)
+        return function(*arguments, **keywords)
+
+    async def call_async(*arguments: Any, **keywords: Any) -> Any:
+        translate(keywords)
+        return await function(*arguments, **keywords)
+
+    wrapper: Callable[..., Any] = call_async if inspect.iscoroutinefunction(function) else call
+    old_names = {new: old for old, new in renames.items()}
+    signature = inspect.signature(function)
+    released_parameters = [
+        parameter.replace(name=old_names.get(name, name))
+        for name, parameter in signature.parameters.items()
+    ]
+    vars(wrapper)["__signature__"] = signature.replace(parameters=released_parameters)
+    return wraps(function)(wrapper)
 
 
 class _OldMember:

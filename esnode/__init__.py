@@ -9,4 +9,6 @@ from cluster import _compat  # noqa: E402  # after the check
 __version__ = "0.7.0"
 
 
-_compat.register(_aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS)
+_compat.register(
+    _aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS, _aliases.PARAMETERS, _aliases.FIELDS
+)

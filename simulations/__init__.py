@@ -3,4 +3,6 @@
 from cluster import _compat
 from simulations import _aliases
 
-_compat.register(_aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS)
+_compat.register(
+    _aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS, _aliases.PARAMETERS, _aliases.FIELDS
+)

@@ -3,6 +3,9 @@
 The standard decorator's code generation would double agent startup time. Type checkers,
 `dataclasses.fields` and `asdict` still work. Use the standard decorator for fields with
 `init=False` or `compare=False`, and `base_dataclass` for base classes.
+
+A field with a row in `_aliases/fields.py` is built under its released name, because that name is a
+keyword of other programs and a key of stored records. The declared name shares its slot.
 """
 
 import dataclasses
@@ -18,6 +21,8 @@ else:
     from typing import Any
 
     import msgspec
+
+    from cluster._compat import _released_fields
 
     def dataclass(
         *,
@@ -62,6 +67,8 @@ else:
 
     def replace(instance: Any, /, **changes: Any) -> Any:
         """As `dataclasses.replace`."""
+        if isinstance(type(instance), _Renamed):
+            _use_released_names(type(instance), changes)
         if isinstance(instance, msgspec.Struct):
             return msgspec.structs.replace(instance, **changes)
         return dataclasses.replace(instance, **changes)
@@ -72,7 +79,56 @@ else:
         """Build a struct from a class's field declarations."""
         bases = (msgspec.Struct, *(base for base in plain.__bases__ if base is not object))
         own = {name: value for name, value in vars(plain).items() if name not in _OF_INSTANCES}
-        return metaclass(plain.__name__, bases, _translate(plain.__name__, own), **options)
+        return _build(metaclass, plain.__name__, bases, own, options)
+
+    def _build(
+        metaclass: type,
+        name: str,
+        bases: tuple[type, ...],
+        own: dict[str, Any],
+        options: Mapping[str, bool],
+    ) -> type:
+        """Build a struct from a class's namespace, with the released names of its fields."""
+        released = _released_fields(own.get("__module__", ""), name)
+        if released:
+            own = _with_released_fields(own, released)
+            metaclass = _RenamedBase if issubclass(metaclass, _Base) else _Renamed
+        struct = msgspec.StructMeta.__new__(
+            metaclass, name, bases, _translate(name, own), **options
+        )
+        if released:
+            struct.__released_names__ = (
+                *getattr(struct, "__released_names__", ()),
+                *released.items(),
+            )
+        for new, old in released.items():
+            setattr(struct, new, getattr(struct, old))
+        return struct
+
+    def _with_released_fields(own: dict[str, Any], released: Mapping[str, str]) -> dict[str, Any]:
+        """Rename the annotations and defaults in a class's namespace."""
+        own = {released.get(key, key): value for key, value in own.items()}
+        # From Python 3.14, a function computes the annotations. Format 1 asks it for their values.
+        annotate = own.pop("__annotate_func__", None)
+        hints = annotate(1) if annotate else own["__annotations__"]
+        own["__annotations__"] = {released.get(key, key): hint for key, hint in hints.items()}
+        return own
+
+    def _use_released_names(struct: Any, keywords: dict[str, Any]) -> None:
+        """Translate keywords. A declared name wins: `dataclasses.replace` adds all the others."""
+        for new, old in struct.__released_names__:
+            if new in keywords:
+                keywords[old] = keywords.pop(new)
+
+    class _Renamed(msgspec.StructMeta):
+        """Metaclass whose classes also take the declared names of their fields as keywords."""
+
+        def __call__(self, /, *arguments: Any, **keywords: Any) -> Any:
+            if keywords:
+                _use_released_names(self, keywords)
+            return _construct(self, *arguments, **keywords)
+
+    _construct = msgspec.StructMeta.__call__
 
     def _check_heir(heir: Any, options: Mapping[str, bool], *, kw_only: bool) -> type:
         config = heir.__struct_config__
@@ -86,9 +142,10 @@ else:
         def __new__(
             cls, name: str, bases: tuple[type, ...], own: dict[str, Any], **options: bool
         ) -> type:
-            if "__dataclass_fields__" not in own:
-                own = _translate(name, own)
-            return super().__new__(cls, name, bases, own, **{"kw_only": True, **options})
+            return _build(cls, name, bases, own, {"kw_only": True, **options})
+
+    class _RenamedBase(_Renamed, _Base):
+        """Metaclass of a base class or subclass with renamed fields."""
 
     def _translate(name: str, own: dict[str, Any]) -> dict[str, Any]:
         """Translate dataclass field declarations to msgspec."""

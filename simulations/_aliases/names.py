@@ -1,31 +1,4 @@
-"""Released import paths and names, and their replacements; see `cluster._compat`."""
-
-MODULES = {
-    "simulations.exploring": "simulations.model_checker",
-    "simulations.hardware": "simulations.fleet",
-    "simulations.hooks": "simulations.fleet",
-    "simulations.keys": "simulations.fleet",
-    "simulations.migration.mistakes": "simulations.migration.mutants",
-    "simulations.migration.small_world": "simulations.migration.bounded_model",
-    "simulations.migration.storm": "simulations.migration.chaos",
-    "simulations.migration.witness": "simulations.migration.checker",
-    "simulations.migration.words": "simulations.migration.types",
-    "simulations.office": "simulations.authority",
-    "simulations.power.contrasts": "simulations.power.comparisons",
-    "simulations.power.desk": "simulations.power.operator",
-    "simulations.power.gangs": "simulations.power.scenarios",
-    "simulations.power.mistakes": "simulations.power.mutants",
-    "simulations.power.parted": "simulations.power.partition",
-    "simulations.power.rivals": "simulations.power.baselines",
-    "simulations.power.setbacks": "simulations.power.rollbacks",
-    "simulations.power.small_state": "simulations.power.bounded_state",
-    "simulations.power.small_world": "simulations.power.bounded_model",
-    "simulations.power.storm": "simulations.power.chaos",
-    "simulations.scenarios.lives": "simulations.scenarios.lifecycle",
-    "simulations.sightings": "simulations.observations",
-    "simulations.stage": "simulations.harness",
-    "simulations.witness": "simulations.signature_log",
-}
+"""Per module: released module-level names, and the `[module:]name` that replaces each."""
 
 NAMES: dict[str, dict[str, str]] = {
     "simulations.authority": {
@@ -142,48 +115,5 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "simulations.signature_log": {
         "Witness": "SignatureLog",
-    },
-}
-
-MEMBERS: dict[str, dict[str, dict[str, str]]] = {
-    "simulations.authority": {
-        "SimulatedAuthority": {"judge": "validate_chain", "old_papers": "old_records"},
-    },
-    "simulations.migration.chaos": {
-        "MigrationChaos": {
-            "decrees": "reclaims",
-            "places": "hosts",
-            "weather": "fault_rates",
-            "witness": "checker",
-        },
-    },
-    "simulations.migration.checker": {
-        "MigrationChecker": {
-            "judge_end": "check_final_state",
-            "look": "check_processes",
-            "look_at_disks": "check_journals",
-        },
-    },
-    "simulations.migration.node": {
-        "MigrationNode": {"look": "advance"},
-    },
-    "simulations.power.bounded_model": {
-        "PowerModel": {"desk": "operator"},
-    },
-    "simulations.power.node": {
-        "PowerNode": {
-            "hear_all_branches": "receive_withheld_record",
-            "hear_records": "receive_records",
-            "records_kept_count": "records_persisted_count",
-        },
-    },
-    "simulations.power.operator": {
-        "SimulatedOperator": {"charter": "rack_config", "charter_of": "domain_config"},
-    },
-    "simulations.power.site": {
-        "Site": {"desk": "operator"},
-    },
-    "simulations.signature_log": {
-        "SignatureLog": {"hear": "record"},
     },
 }

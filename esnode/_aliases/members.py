@@ -1,0 +1,222 @@
+"""Per module and class: released methods and attributes, and their names today."""
+
+MEMBERS: dict[str, dict[str, dict[str, str]]] = {
+    "esnode.cli.cluster.admission": {
+        "OperatorSession": {"say": "submit"},
+    },
+    "esnode.cli.demo.budget_checker": {
+        "BudgetChecker": {"look": "poll"},
+    },
+    "esnode.cli.demo.cluster": {
+        "DemoNode": {"door": "endpoint"},
+    },
+    "esnode.cli.demo.power": {
+        "DemoRacks": {"look": "states"},
+    },
+    "esnode.control.capabilities": {
+        "CapabilityProber": {"look": "probe"},
+    },
+    "esnode.control.claimed_limits": {
+        "ClaimedLimits": {
+            "befores": "original_watts",
+            "follow": "update_target",
+            "look": "poll",
+            "why_none": "node_error",
+            "why_not": "gpu_error",
+        },
+    },
+    "esnode.control.conditions": {
+        "ConditionMonitor": {"look": "poll"},
+    },
+    "esnode.control.cooling.controller": {
+        "CoolingController": {"next_look": "next_poll", "trouble": "error"},
+    },
+    "esnode.control.cooling.limits": {
+        "ThermalLimits": {"dress": "with_applied_limits"},
+    },
+    "esnode.control.cooling.monitor": {
+        "ThermalMonitor": {"cares": "decisions"},
+    },
+    "esnode.control.executor": {
+        "ActionExecutor": {"judge": "authorize", "look": "reload_pauses", "trouble": "error"},
+    },
+    "esnode.control.guardrails.rules": {
+        "Guardrails": {"judge": "evaluate"},
+    },
+    "esnode.control.priority_throttling": {
+        "PriorityThrottler": {"look": "reconcile"},
+    },
+    "esnode.daemon.node": {
+        "Node": {
+            "acting": "executor",
+            "heat": "thermal_monitor",
+            "moves": "migration",
+            "own_acts": "local_controllers",
+            "peering": "cluster_service",
+        },
+    },
+    "esnode.drivers.drm.fields": {
+        "SysfsFieldReader": {"leave_out": "mark_absent"},
+    },
+    "esnode.drivers.nvml.fields": {
+        "NvmlFieldReader": {"leave_out": "mark_absent"},
+    },
+    "esnode.federation.events": {
+        "ClusterEvents": {"hear": "record_effect"},
+    },
+    "esnode.federation.service": {
+        "ClusterService": {
+            "hear_operator": "submit_operator_record",
+            "renewing": "renewer",
+            "trouble": "error",
+        },
+    },
+    "esnode.migration._transfer.admission": {
+        "JobAdmission": {
+            "look_for_files": "check_files",
+            "look_for_room": "check_disk_space",
+            "look_up": "resolve_user",
+        },
+    },
+    "esnode.migration._placement.cluster_scheduler": {
+        "ClusterScheduler": {"look": "rank_nodes"},
+    },
+    "esnode.migration._queries.listing": {
+        "JobLister": {"look": "list_jobs"},
+    },
+    "esnode.migration._transfer.outbound_manager": {
+        "OutboundManager": {"why_not": "refusal_reason"},
+    },
+    "esnode.migration._transfer.replicas": {
+        "ReplacementJobs": {"why_not": "refusal_reason"},
+    },
+    "esnode.migration.service": {
+        "MigrationService": {
+            "hear": "handle_job_event",
+            "look": "rank_nodes",
+            "trips": "migrations",
+        },
+    },
+    "esnode.power.admin.inventory": {
+        "InventoryNode": {"is_heard": "is_reporting"},
+    },
+    "esnode.power.enforce.cap_writer": {
+        "CapWriter": {"look": "poll", "trouble": "error"},
+    },
+    "esnode.power.controller": {
+        "PowerController": {
+            "dress": "with_power_state",
+            "governed": "governor",
+            "hear": "handle_effect",
+            "host_trouble": "host_error",
+            "means": "deps",
+            "trouble": "error",
+        },
+    },
+    "esnode.power.plan._device_states": {
+        "DeviceStates": {"foreign": "external_writers", "may_show": "upper_bound_watts"},
+    },
+    "esnode.power.measure.device_draws": {
+        "DrawTracker": {
+            "has_news": "has_changed",
+            "obedience": "compliance",
+            "told": "snapshot_loads",
+            "told_watts": "total_watts",
+        },
+    },
+    "esnode.power.governor": {
+        "PowerGovernor": {
+            "end_life": "request_restart",
+            "hear_message": "handle_message",
+            "hear_operators": "handle_operator_log_change",
+            "hear_set_back": "handle_newer_incarnation",
+        },
+    },
+    "esnode.power.rack.ledger_store": {
+        "LedgerStore": {"trouble": "error"},
+    },
+    "esnode.power.measure.compliance": {
+        "ComplianceMonitor": {"told": "alarms"},
+    },
+    "esnode.power.plan.external_writers": {
+        "ExternalWriters": {"judge": "detect"},
+    },
+    "esnode.power.rack.rack_state": {
+        "RackStateCache": {
+            "hear_own": "record_local_state",
+            "hear_row": "handle_report",
+            "hear_states": "record_peer_states",
+            "mates": "peer_reports",
+            "read_charters": "read_domain_configs",
+        },
+    },
+    "esnode.readings.gpu": {
+        "GpuInventory": {"told_by": "inventory_of"},
+    },
+    "esnode.telemetry.derive.app": {
+        "AppDeriver": {"fold": "derive"},
+    },
+    "esnode.telemetry.derive.clock": {
+        "ClockDeriver": {"fold": "derive"},
+    },
+    "esnode.telemetry.derive.counters": {
+        "Integral": {"fold": "add"},
+        "SpanTracker": {"fold": "update"},
+        "WrappingEnergy": {"fold": "add"},
+    },
+    "esnode.telemetry.derive.gpu": {
+        "GpuDeriver": {"fold": "derive"},
+    },
+    "esnode.telemetry.derive.gpu_detail": {
+        "GpuDetailDeriver": {"fold": "derive"},
+    },
+    "esnode.telemetry.derive.host": {
+        "HostDeriver": {"fold_cpu": "derive_cpu", "fold_rates": "derive_rates"},
+    },
+    "esnode.telemetry.derive.power": {
+        "PowerDeriver": {"fold": "derive"},
+    },
+    "esnode.telemetry.derive.work": {
+        "CgroupDeriver": {"fold": "derive"},
+    },
+    "esnode.telemetry.event_watch.watch": {
+        "EventWatch": {"dress": "with_events", "trouble": "error"},
+    },
+    "esnode.telemetry.worker": {
+        "Call": {"begun_at_seconds": "started_at_seconds"},
+    },
+    "esnode.workloads._placement.decisions": {
+        "PreemptionRequest": {"told": "pending_reason"},
+    },
+    "esnode.workloads._model.journal": {
+        "JobJournal": {"book": "table"},
+    },
+    "esnode.workloads.manager": {
+        "WorkloadManager": {
+            "begun": "started",
+            "book": "job_table",
+            "means": "deps",
+            "tenders": "runners",
+            "trouble": "error",
+        },
+    },
+    "esnode.workloads._process.runner": {
+        "JobRunner": {"trouble": "error"},
+    },
+    "esnode.workloads.scheduler.reservations": {
+        "NodeReservations": {"yielding": "being_preempted"},
+    },
+    "esnode.workloads.supervisor.loop": {
+        "JobSupervisor": {
+            "asked": "stop_reason",
+            "begun": "started",
+            "hear": "handle_signal",
+            "keep": "persist",
+            "keep_at": "persist_at",
+            "told": "exec_error_fd",
+        },
+    },
+    "esnode.workloads.supervisor.output": {
+        "RotatingLog": {"trouble": "error"},
+    },
+}
