@@ -1,6 +1,6 @@
 /* What NVML's callers pass and get: the layouts and codes of nvml.h that this library needs.
  *
- * Written from NVIDIA's public Python binding; tests/unit/test_nvml_library.py compares the sizes. */
+ * Written from NVIDIA's public Python binding; tests/unit/esnode/drivers/nvml/test_nvml_library.py compares the sizes. */
 #pragma once
 
 #include <stdint.h>

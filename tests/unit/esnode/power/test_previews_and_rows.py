@@ -15,7 +15,7 @@ from esnode.sdk._predictions import _effect
 from esnode.sdk._slowdown import predict_setting, slowdown_ratio
 from esnode.workloads.scheduler._job_curve import job_curve
 from tests.support.builders.cluster_known import node_id
-from tests.unit.esnode.power.test_capacity import layout, node
+from tests.unit.esnode.power.capacity.test_capacity import layout, node
 
 OWN = node_id(1)
 OTHER = node_id(2)

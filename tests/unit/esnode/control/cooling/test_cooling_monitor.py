@@ -1,0 +1,98 @@
+"""What the agent does about hot GPUs: nothing where it may not, no new work where it may."""
+
+import pytest
+
+from cluster.base.structs import replace
+from esnode.control.cooling.monitor import ThermalMonitor
+from tests.unit.esnode.telemetry.derive.test_node_meters import bmc
+from tests.unit.esnode.workloads.placement.test_job_local_scheduler import gpu, machine
+
+
+def watched(rules: str, *, margin: float) -> tuple[ThermalMonitor, list[str]]:
+    told: list[str] = []
+    watch = ThermalMonitor(lambda feature: rules, told.append)
+    for second in range(12):
+        hot = machine(
+            gpu(0, temperature_margin_celsius=margin), gpu(1, temperature_margin_celsius=40.0)
+        )
+        watch.tick(hot, 100.0 + second)
+    return watch, told
+
+
+def test_a_hot_gpu_gets_no_new_work_and_the_others_do():
+    watch, told = watched("", margin=3.0)
+
+    refusals = watch.refusals()
+
+    assert list(refusals) == ["GPU-0"]
+    assert "hot" in refusals["GPU-0"]
+    assert any("GPU-0 is hot" in line for line in told)
+
+
+def test_observe_mode_reports_a_hot_gpu_without_acting():
+    watch, told = watched("control_thermal is observe", margin=3.0)
+
+    assert watch.refusals() == {}
+    assert any("no action taken: control_thermal is observe" in line for line in told)
+
+
+def test_cool_gpus_produce_no_messages():
+    watch, told = watched("", margin=40.0)
+
+    assert (watch.refusals(), told) == ({}, [])
+
+
+def migration_only():
+    return ThermalMonitor(
+        lambda feature: "" if feature == "migration" else "observe", lambda line: None
+    )
+
+
+def run(watch, seconds, margin):
+    """GPU 0 has the given margin; GPU 1 is warm, which is no reason to evacuate it."""
+    gpus = gpu(0, temperature_margin_celsius=margin), gpu(1, temperature_margin_celsius=6.0)
+    for _ in range(seconds):
+        watch.tick(machine(*gpus), (watch.now or 0.0) + 1)
+
+
+def test_an_evacuated_gpu_stays_excluded_after_it_cools_and_across_a_restart():
+    watch = migration_only()
+    run(watch, 5, margin=-2.0)
+    assert list(watch.refusals()) == ["GPU-0"]
+
+    watch.exclude(["GPU-0", "GPU-1"])
+    run(watch, 400, margin=40.0)
+    assert list(watch.refusals()) == ["GPU-0"]
+
+    restarted = migration_only()
+    restarted.begin(watch.keep())
+    run(restarted, 490, margin=40.0)
+    assert "GPU-0" in restarted.refusals()
+    run(restarted, 20, margin=40.0)
+    assert "GPU-0" not in restarted.refusals()
+
+
+@pytest.mark.parametrize(
+    ("sensors", "is_blocked"),
+    [
+        ({"Inlet Temp": 43, "Exhaust Temp": 30}, True),
+        ({"01-Inlet Ambient": 43}, True),
+        ({"Front Panel Temp": 43, "TEMP_AMBIENT": 0}, True),
+        ({"INLET_TEMP_L": 24, "INLET_TEMP_R": 43}, False),
+        ({"PSU1 Inlet Temp": 43, "Coolant Inlet": 45, "System Temp": 50}, False),
+        ({"Inlet Temp": 255}, False),
+    ],
+)
+def test_hot_inlet_air_blocks_new_jobs_until_it_cools(sensors, is_blocked):
+    watch = ThermalMonitor(lambda feature: "", lambda line: None)
+    cool = machine(gpu(0, temperature_margin_celsius=40.0))
+    ipmi = bmc(";".join(f"{name}|7.1|{value} degrees C" for name, value in sensors.items()))
+    for second in range(30):
+        watch.tick(replace(cool, ipmi=ipmi), second)
+    assert ["inlet" in reason for reason in watch.refusals().values()] == [True] * is_blocked
+    assert not watch.decisions[0].must_drain
+
+    cooled = replace(cool, ipmi=bmc("Inlet Temp|7.1|37 degrees C"))
+    for second in range(30, 900):
+        watch.tick(cooled, second)
+    assert not watch.refusals()

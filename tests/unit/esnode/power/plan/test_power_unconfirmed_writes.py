@@ -1,0 +1,121 @@
+"""Limits that a device takes late, or without anybody hearing of it: whose they are, since when."""
+
+import pytest
+
+from esnode.power.plan.external_writers import ExternallyLowered
+from esnode.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWritten
+from tests.unit.esnode.power.plan.test_power_devices import BUSY, IDLE, Machine
+
+
+def test_delayed_limit_settles_from_the_write_reply() -> None:
+    machine = Machine()
+    machine.devices.cap_watts = 900
+    plan = machine.devices.plan(10.0)
+    machine.devices.asked(plan, 10.0)
+    late = [
+        LimitWritten(device=one.device, asked_watts=one.watts, before_watts=700, enforced_watts=700)
+        for one in plan
+    ]
+    machine.devices.answered(late, 10.1)
+    machine.in_force = {one.device: one.watts for one in plan}
+    machine.see(11.0)
+
+    assert machine.devices.lowered_seconds == 10.1
+
+
+def test_slow_decrease_settles_from_the_drivers_reply() -> None:
+    machine = Machine()
+    machine.devices.cap_watts = 1000
+    machine.write(10.0)
+    machine.devices.loaded({"gpu0": BUSY, "gpu1": IDLE}, 15.0)
+    (lowering,) = machine.devices.plan(20.0)
+    machine.devices.asked([lowering], 20.0)
+    taken = LimitWritten(device="gpu1", asked_watts=200, before_watts=450, enforced_watts=200)
+    machine.devices.answered([taken], 23.0)  # it may have been taken just now
+
+    assert machine.devices.plan(24.9) == ()
+    assert machine.devices.plan(25.1) == (Limit(device="gpu0", watts=700),)
+
+
+@pytest.mark.parametrize("is_refusal_heard", [False, True])
+def test_unacknowledged_write_is_recognized_as_own(is_refusal_heard: bool) -> None:
+    """The driver hung for longer than anybody waits, or whoever waited was cancelled."""
+    machine = Machine()
+    machine.devices.cap_watts = 1300
+    machine.write(10.0)
+    machine.devices.cap_watts = 700
+    lowerings = machine.devices.plan(20.0)
+    machine.devices.asked(lowerings, 20.0)
+    if is_refusal_heard:
+        silent = [
+            LimitRefused(
+                device=one.device, asked_watts=one.watts, enforced_watts=None, reason="hangs"
+            )
+            for one in lowerings
+        ]
+        machine.devices.answered(silent, 22.0)
+    machine.in_force |= {one.device: one.watts for one in lowerings}
+
+    assert machine.see(30.0) == ()
+    assert machine.devices.lowered_seconds == 30.0  # it settles from then on
+    machine.devices.cap_watts = 1300
+
+    assert machine.write(40.0) == {"gpu0": 600, "gpu1": 600}
+    assert {one.set_by for one in machine.devices.views()} == {"esnode"}
+
+
+def test_refused_limit_later_set_externally_is_external() -> None:
+    machine = Machine()
+    machine.devices.cap_watts = 1300
+    machine.write(10.0)
+    machine.devices.cap_watts = 700
+    lowerings = machine.devices.plan(20.0)
+    machine.devices.asked(lowerings, 20.0)
+    refused = [
+        LimitRefused(device=one.device, asked_watts=one.watts, enforced_watts=600, reason="no")
+        for one in lowerings
+    ]
+    machine.devices.answered(refused, 20.0)
+    machine.in_force["gpu0"] = lowerings[0].watts
+
+    assert [type(one) for one in machine.see(30.0)] == [ExternallyLowered]
+
+
+def test_unreadable_device_is_not_raised_before_others_settle() -> None:
+    """It may have had its most, so a raise adds nothing to that: but the others may show theirs."""
+    machine = Machine()
+    machine.devices.cap_watts = 1000
+    machine.write(0.0)
+    unknown = EnforcedLimit(device="gpu1", enforced_watts=None, requested_watts=None)
+    machine.devices.seen([unknown], 20.0)
+    machine.see(20.5)
+    machine.devices.loaded({"gpu0": IDLE, "gpu1": BUSY}, 21.0)
+
+    assert machine.write(21.0) == {"gpu0": 200}
+    assert machine.devices.is_raise_waiting
+    assert machine.write(23.1) == {"gpu1": 700}
+
+
+def test_unreadable_device_is_not_raised_after_a_reduction_that_timed_out() -> None:
+    machine = Machine()
+    machine.devices.cap_watts = 1000
+    machine.write(0.0)
+    timed_out = LimitRefused(device="gpu1", asked_watts=300, enforced_watts=None, reason="timeout")
+    machine.devices.answered([timed_out], 10.0)
+    machine.devices.cap_watts = 800
+    machine.devices.loaded({"gpu0": IDLE, "gpu1": BUSY}, 20.0)
+
+    assert machine.write(20.0) == {"gpu0": 200, "gpu1": 300}
+
+
+def test_unreadable_device_is_set_no_higher_than_its_own_last_limit() -> None:
+    """Whatever it has: more for it has to wait until the other has come down, as ever."""
+    machine = Machine()
+    machine.devices.cap_watts = 1000
+    machine.write(0.0)
+    machine.devices.loaded({"gpu0": IDLE, "gpu1": BUSY}, 20.0)
+    unknown = EnforcedLimit(device="gpu1", enforced_watts=None, requested_watts=None)
+    machine.devices.seen([unknown], 20.0)
+
+    assert machine.write(20.0) == {"gpu0": 200, "gpu1": 450}
+    assert machine.write(22.1) == {"gpu1": 700}
