@@ -87,7 +87,8 @@ class ClaimedLimits:
 
     def limited_by(self, gpu: str) -> str | None:
         """Return the source of the enforced limit, or None if the limit is unknown."""
-        writer, is_known = self._manager.writer, self.in_force_watts(gpu) is not None
+        writer = self._manager.writer
+        is_known = self.in_force_watts(gpu) is not None
         return writer.devices.limit_source(gpu) if writer and is_known else None
 
     async def poll(self, gpu: str) -> int | None:
@@ -150,7 +151,8 @@ class ClaimedLimits:
         """
         if hold.resumed_watts is not None:
             return min(hold.watts, hold.resumed_watts)
-        device, row = self._manager.device(gpu), self._table.gpus.get(gpu)
+        device = self._manager.device(gpu)
+        row = self._table.gpus.get(gpu)
         if device is None or not self._manager.is_uncapped:
             return hold.watts
         is_external = row is not None and device.upper_watts == row.external_watts

@@ -93,7 +93,8 @@ class ConditionMonitor:
         Adds the monitor's own conditions. If `reported` raises, what it has yielded is kept.
         """
         since = {(old.kind, old.subject): old.since_unix_seconds for old in self.conditions}
-        now, current = int(unix_seconds()), {}
+        now = int(unix_seconds())
+        current = {}
         try:
             for new in chain(reported, self._triggers()):
                 key = new.kind, new.subject
@@ -216,7 +217,9 @@ class ConditionMonitor:
 
     def _triggers(self) -> Iterator[Condition]:
         """Yield the conditions that move jobs or drain the node."""
-        snapshot, gate, now = self.work.snapshot, self.power.deps.gate, self.clock()
+        snapshot = self.work.snapshot
+        gate = self.power.deps.gate
+        now = self.clock()
         # Use indices, because schedulers show only the start of a reason.
         names = {} if snapshot is None else gpu_names(snapshot)
         for problem in self.gpu_problems():

@@ -19,7 +19,9 @@ class LocalControllers:
         abilities: CapabilityProber,
     ) -> None:
         self._executor = acting
-        self.cooling, self.throttler, self.prober = cooling, sharing, abilities
+        self.cooling = cooling
+        self.throttler = sharing
+        self.prober = abilities
         self.thermal_limits = cooling.limits
         acting.status_sections |= {
             "held_limits": cooling.describe,

@@ -105,7 +105,8 @@ class ActionExecutor:
         """`tell` receives each alarm. `freeze` returns the freeze of the node's rack."""
         self._freeze = freeze
         self.folder = state_folder / FOLDER
-        self._features, self._modes = features, modes
+        self._features = features
+        self._modes = modes
         self._clocks = clocks
         self._settling_seconds = settling_seconds
         self.rules = self._rules(GuardrailState())
@@ -191,7 +192,8 @@ class ActionExecutor:
 
     def _read_memory(self) -> tuple[GuardrailState, tuple[Lease, ...], str]:
         path = self.folder / STATE_FILE
-        now, unix = self.now, self._clocks.unix()
+        now = self.now
+        unix = self._clocks.unix()
         try:
             document = read_document(path, SCHEMA, InvalidGuardrailState)
             if document is None:
@@ -243,7 +245,8 @@ class ActionExecutor:
         except TimeoutError as silent:
             found = pause_unread(self.folder, silent)
         pauses = {**self._held, **found}
-        before, self.rules.memory.pauses = self.rules.memory.pauses, pauses
+        before = self.rules.memory.pauses
+        self.rules.memory.pauses = pauses
         for name in pauses.keys() - before.keys():
             pause = pauses[name]
             await self.note(f"paused: {name or 'everything'}", by=pause.by, reason=pause.reason)

@@ -50,7 +50,8 @@ class FreezeMonitor:
 
     def conditions(self) -> Iterator[Condition]:
         """Yield whether the node is frozen, and whether its limits still have to move."""
-        freeze, governor = self.freeze, self._power.governor
+        freeze = self.freeze
+        governor = self._power.governor
         if freeze is None:
             self._goal = None
             return
@@ -68,11 +69,15 @@ class FreezeMonitor:
 
     def _has_reached(self, governor: PowerGovernor) -> bool:
         """Whether the fixed limits were reached, and the cap has not been above them since."""
-        deps, writer = self._power.deps, self._power.hardware
-        now, configs = deps.clock(), deps.rack_state.domain_configs.values()
+        deps = self._power.deps
+        writer = self._power.hardware
+        now = deps.clock()
+        configs = deps.rack_state.domain_configs.values()
         goal = governor, [static_watts(config) for config in configs]
         if goal != self._goal:
-            self._goal, self._goal_seconds, self._is_reached = goal, now, False
+            self._goal = goal
+            self._goal_seconds = now
+            self._is_reached = False
         cap = governor.actuator.view(now)
         if cap.in_force_watts is None or cap.in_force_watts > min(goal[1]):
             self._is_reached = False

@@ -82,7 +82,9 @@ def end_pause(folder: Path, feature: str) -> str:
 
 def _read(path: Path) -> Pause:
     """Parse a pause file, falling back to its owner and modification time."""
-    by, at, text = "somebody", 0.0, ""
+    by = "somebody"
+    at = 0.0
+    text = ""
     try:
         status = path.lstat()
         at = status.st_mtime

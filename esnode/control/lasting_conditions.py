@@ -23,7 +23,8 @@ class LastingConditions:
     """Reports the power conditions that have held without a break."""
 
     def __init__(self, power: PowerController, clock: Callable[[], float]) -> None:
-        self._power, self._clock = power, clock
+        self._power = power
+        self._clock = clock
         self._since: dict[str, float] = {}
         self._draws: deque[tuple[float, float]] = deque()
         """(time, rack watts) under `_continuous_watts`. Only the first is older than a minute."""
@@ -31,7 +32,8 @@ class LastingConditions:
 
     def update(self, snapshot: Snapshot) -> list[Condition]:
         """Return the lasting conditions, each dated from its first observation."""
-        now, present = self._clock(), [*self._overload(), *_power_brake(snapshot)]
+        now = self._clock()
+        present = [*self._overload(), *_power_brake(snapshot)]
         self._since = {one.kind: self._since.get(one.kind, now) for one in present}
         return [
             replace(one, since_unix_seconds=int(unix_seconds() - age))
@@ -40,7 +42,8 @@ class LastingConditions:
         ]
 
     def _overload(self) -> Iterator[Condition]:
-        deps, governor = self._power.deps, self._power.governor
+        deps = self._power.deps
+        governor = self._power.governor
         if (config := deps.rack_state.rack_config) is None:
             return
         if governor is not None and governor.power.is_throttled:
@@ -48,15 +51,19 @@ class LastingConditions:
         draw = deps.rack_state.reported_draw_watts(deps.clock() - FRESH_SECONDS)
         if deps.meters.rack is not None:
             draw = max(draw, deps.meters.rack.watts or 0.0)
-        bound, limit = "budget", config.budget_watts
+        bound = "budget"
+        limit = config.budget_watts
         if config.peak_watts:
-            bound, limit = "peak", config.peak_watts
+            bound = "peak"
+            limit = config.peak_watts
         means = self._means(draw, config.budget_watts if config.peak_watts else None)
-        text, is_ongoing = f"The rack draws {draw:,.0f} W of a {bound} of {limit:,} W", True
+        text = f"The rack draws {draw:,.0f} W of a {bound} of {limit:,} W"
+        is_ongoing = True
         if draw <= limit:
             if means is None or means[0] <= config.budget_watts:
                 return
-            bound, is_ongoing = "budget", means[1] > config.budget_watts
+            bound = "budget"
+            is_ongoing = means[1] > config.budget_watts
             text = (
                 f"The rack drew {means[0]:,.0f} W over the last minute, of a budget of "
                 f"{config.budget_watts:,} W"
@@ -78,7 +85,8 @@ class LastingConditions:
 
         None until one budget has applied for a minute.
         """
-        now, draws = self._power.deps.clock(), self._draws
+        now = self._power.deps.clock()
+        draws = self._draws
         if continuous_watts is None or continuous_watts != self._continuous_watts:
             draws.clear()
         self._continuous_watts = continuous_watts

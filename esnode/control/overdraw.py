@@ -72,7 +72,8 @@ class OverdrawController:
         return False
 
     async def _stop(self, job: Job, purpose: StopPurpose, cause: Condition, ticket: Ticket) -> None:
-        work, spec = self.monitor.work, job.spec
+        work = self.monitor.work
+        spec = job.spec
         assert spec is not None
         try:
             await work.stop(job.id, purpose, by=OVERDRAW.name, reason=f"{cause.text} ({ticket.id})")
@@ -100,7 +101,9 @@ class OverdrawController:
         return False
 
     async def _migrate(self, backend: MigrationBackend, job_id: str, cause: Condition) -> bool:
-        ticket, is_done, outcome = None, False, "the migration did not start"
+        ticket = None
+        is_done = False
+        outcome = "the migration did not start"
 
         async def authorize() -> None:
             nonlocal ticket

@@ -58,7 +58,8 @@ def _pause(pause: Pause | None) -> Document | None:
 
 
 def _decision(standing: RecentVerdict, now: float) -> Document:
-    proposal, verdict = standing.proposal, standing.verdict
+    proposal = standing.proposal
+    verdict = standing.verdict
     return {
         "word": standing.word,
         "is_over": standing.result is not None,

@@ -28,7 +28,8 @@ class Handover:
 
     def observers(self, host: ClusterHost | OfflineHost) -> set[NodeId]:
         """Return the other members that were last seen in shadow mode."""
-        rack, now = self._deps.rack_state, self._deps.clock()
+        rack = self._deps.rack_state
+        now = self._deps.clock()
         if not (candidates := rack.unreported_holders()):
             return set()
         remote = rack.remote_reports(now)
@@ -46,7 +47,8 @@ class Handover:
         """Whether the site's limits must stay. A member that stays unheard counts as off."""
         if not self._deps.settings.may_raise_limits:
             return False
-        rack, now = self._deps.rack_state, self._deps.clock()
+        rack = self._deps.rack_state
+        now = self._deps.clock()
         configs = [one for one in rack.domain_configs.values() if rack.own_id in one.holders]
         others = {node for one in configs for node in one.holders} - {rack.own_id}
         reports = {**rack.remote_reports(now), **rack.peer_reports(now)}

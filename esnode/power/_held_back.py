@@ -71,7 +71,8 @@ def recent_limit_source(power: PowerController, now_unix_seconds: float) -> str:
 
 def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:
     """Whether the site's limit throttles a GPU, while every budget holds with power to spare."""
-    governor, writer = power.governor, power.limits.writer
+    governor = power.governor
+    writer = power.limits.writer
     if governor is None or writer is None or governor.freeze:
         return False
     held = {one.range.device for one in writer.devices.views() if one.held_by == "site"}

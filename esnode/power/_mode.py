@@ -94,16 +94,20 @@ class NodeMode:
 def node_mode(facts: NodeFacts) -> NodeMode:
     """Return the mode for these facts."""
     held = facts.ledger_error or facts.hold_reason
-    alarm, fault = held, governed_fault(facts)
+    alarm = held
+    fault = governed_fault(facts)
     if not held and facts.static_reason and _owes_cap(facts):
         alarm = CAP_NOT_ENFORCED.format(reason=facts.static_reason)
     is_governed = facts.budget in (Budget.EXPECTED, Budget.GOVERNED) or _owes_cap(facts)
     if facts.is_observing or facts.static_reason:
-        mode, reason = Mode.OBSERVING if facts.is_observing else Mode.UNABLE, facts.static_reason
+        mode = Mode.OBSERVING if facts.is_observing else Mode.UNABLE
+        reason = facts.static_reason
     elif held:
-        mode, reason = Mode.HELD_LOWEST, held
+        mode = Mode.HELD_LOWEST
+        reason = held
     else:
-        mode, reason = Mode.GOVERNED if is_governed else Mode.UNBUDGETED, fault
+        mode = Mode.GOVERNED if is_governed else Mode.UNBUDGETED
+        reason = fault
     return NodeMode(
         mode=mode,
         reason=reason,

@@ -93,7 +93,8 @@ class PowerDependencies:
 
     def record(self, **facts: Any) -> None:
         """Change fields of `facts`. Nothing else opens or closes the agent's gate."""
-        before, self.facts = self.mode, replace(self.facts, **facts)
+        before = self.mode
+        self.facts = replace(self.facts, **facts)
         mode = self.mode
         if (mode.gate_reason, mode.is_governed) != (before.gate_reason, before.is_governed):
             self.gate.update(mode.gate_reason, is_governed=mode.is_governed)

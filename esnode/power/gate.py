@@ -66,7 +66,8 @@ class PowerGate:
     def update(self, reason: str, *, is_governed: bool) -> None:
         """Replace the gate's state. An empty reason opens it."""
         before = self.reason, self.is_governed
-        self._reason, self.is_governed = reason, is_governed
+        self._reason = reason
+        self.is_governed = is_governed
         self._notify(before)
 
     def open(self, *, is_governed: bool = False) -> None:
@@ -83,16 +84,19 @@ class PowerGate:
 
     def set_fault(self, fault: str) -> None:
         """Keep the gate closed for this reason, even after `open`, until the fault is empty."""
-        before, self._fault = (self.reason, self.is_governed), fault
+        before = (self.reason, self.is_governed)
+        self._fault = fault
         self._notify(before)
 
     def _notify(self, before: tuple[str, bool]) -> None:
         if (self.reason, self.is_governed) == before:
             return
-        changed, self._changed = self._changed, trio.Event()
+        changed = self._changed
+        self._changed = trio.Event()
         changed.set()
         if not self.reason:
-            opened, self._opened = self._opened, trio.Event()
+            opened = self._opened
+            self._opened = trio.Event()
             opened.set()
 
 

@@ -96,7 +96,8 @@ class PowerGovernor:
         self._node_id: NodeId = self.identity.node_id
         devices = hardware.devices
         floor = floor_of(deps.rack_state.domain_configs.values(), self._node_id)
-        self._slot_floor, self._weights = floor, weights
+        self._slot_floor = floor
+        self._weights = weights
         self.freeze: Freeze | None = None
         self._handover = Handover(deps, devices)
         devices.set_policy(self._policy())  # the node's range depends on its floor
@@ -157,7 +158,8 @@ class PowerGovernor:
 
     async def run(self) -> None:
         """Run until cancelled or a restart is needed."""
-        deps, now = self._deps, self._deps.clock()
+        deps = self._deps
+        now = self._deps.clock()
         deps.record(budget=Budget.GOVERNED, cap_problem=NOT_SET, floor_watts=self._slot_floor or 0)
         if place := slot_of(deps.rack_state.rack_config, self._node_id):
             rack, slot, _ = place
@@ -330,7 +332,8 @@ class PowerGovernor:
     def _apply_limits(self) -> None:
         time = unix_seconds()
         for domain_id, known in self._deps.rack_state.domain_limits.items():
-            limits, now = [one for one in known if not one.is_over(time)], self._deps.clock()
+            limits = [one for one in known if not one.is_over(time)]
+            now = self._deps.clock()
             self._execute_all(self.power.apply_limits(limits, time, now, domain_id=domain_id))
 
     async def _apply_persisted_records(self) -> None:
@@ -348,7 +351,8 @@ class PowerGovernor:
         except Malformed:
             self._deps.counts["malformed"] += 1
             return
-        row, now = row_of(message), self._deps.clock()
+        row = row_of(message)
+        now = self._deps.clock()
         with self._guarded(delivered.sender.short):
             if row is not None and row.node_id == delivered.sender:
                 self._deps.rack_state.handle_report(domain_id, row, now)
@@ -360,12 +364,14 @@ class PowerGovernor:
         self, sender: NodeId, domain_id: PowerDomainId, report: RackReport, now: float
     ) -> None:
         """Keep what the status and the measurement need from another rack's report."""
-        rack_state, roster = self._deps.rack_state, self._host.peer.roster
+        rack_state = self._deps.rack_state
+        roster = self._host.peer.roster
         nodes = self.power.reported_nodes(sender, domain_id, report)
         if nodes:
             rack_state.record_remote_meter(rack_state.racks[sender], report, now)
         for node in nodes:
-            node_id, identity = node.node_id, roster.identity_of(node.node_id)
+            node_id = node.node_id
+            identity = roster.identity_of(node.node_id)
             name = node_id.short if identity is None else identity.name
             row = self.power.row_of(domain_id, node_id)
             rows = [] if row is None else [(domain_id, row)]
@@ -387,7 +393,8 @@ class PowerGovernor:
 
     def tick(self, snapshot: Snapshot, rows: Rows) -> None:
         """Process the latest snapshot and peer ledger rows. Called every second."""
-        deps, now = self._deps, self._deps.clock()
+        deps = self._deps
+        now = self._deps.clock()
         self._link.apply(self._policy())
         for line in self._link.observe(snapshot):
             deps.alarm(line, is_standing=True)
@@ -423,7 +430,8 @@ class PowerGovernor:
     def feedback_problem(self) -> str:
         """Which meter cannot be used under a peak, and why; otherwise empty."""
         problems = [f"the node meter {self.meter_problem}"] if self.meter_problem else []
-        total, tracker = self._deps.meters.rack, self._deps.demand_estimator.tracker
+        total = self._deps.meters.rack
+        tracker = self._deps.demand_estimator.tracker
         # A rack meter in any other state has its own alarm.
         if self._has_peak and total and total.state.is_up and tracker.rack_meter_problem:
             problems.append(f"the rack meter {tracker.rack_meter_problem}")

@@ -90,7 +90,8 @@ class LimitManager:
 
     async def sync(self, source: ClaimSource, reason: str) -> dict[str, str]:
         """Commit a source's claims and apply the table; describe each claim that ended, by GPU."""
-        writer, table = self.writer, self.table
+        writer = self.writer
+        table = self.table
         if writer is None or not (
             table.claims_of(source) or source in writer.devices.claim_sources
         ):
@@ -144,7 +145,8 @@ class LimitManager:
         if (originals := writer.devices.originals) is None:
             return
         for gpu, row in self.table.gpus.items():
-            watts, found = originals.watts(gpu), row.found_watts
+            watts = originals.watts(gpu)
+            found = row.found_watts
             if watts is None or (found is None and originals.is_assumed(gpu)):
                 continue
             resumed = [c.resumed_watts for c in row.claims.values() if c.resumed_watts is not None]
@@ -180,7 +182,8 @@ class LimitManager:
             return []
         unknown = []
         for view in self.writer.devices.views():
-            limits, row = view.range, self.table.gpus.get(view.range.device)
+            limits = view.range
+            row = self.table.gpus.get(view.range.device)
             watts = row.original_watts if row else view.enforced_watts
             default_watts = limits.default_watts or limits.maximum_watts
             if limits.kind == "gpu" and watts is not None and watts < default_watts:

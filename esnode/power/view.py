@@ -57,7 +57,9 @@ def _is_peak_binding(controller: PowerController) -> bool:
 def power_status_of(powering: PowerController) -> PowerStatus:
     """Return a snapshot of the controller's state."""
     controller = powering
-    deps, governor, host = controller.deps, controller.governor, controller.host
+    deps = controller.deps
+    governor = controller.governor
+    host = controller.host
     now = deps.clock()
     view = None if governor is None else governor.power.view(now)
     state, detail = _state(controller, view)
@@ -151,7 +153,8 @@ def _name_of(controller: PowerController, node_id: NodeId) -> str:
 
 
 def _shadow_rack(controller: PowerController) -> ShadowRack | None:
-    deps, config = controller.deps, controller.deps.rack_state.rack_config
+    deps = controller.deps
+    config = controller.deps.rack_state.rack_config
     if not (deps.settings.is_observing and config and (writer := controller.limits.writer)):
         return None
     if not (gpu := next((v.range for v in writer.devices.views() if v.range.kind == "gpu"), None)):
@@ -160,9 +163,12 @@ def _shadow_rack(controller: PowerController) -> ShadowRack | None:
     states = {key: one.state for key, one in nodes if one.age_seconds <= FRESH_SECONDS}
     if not (demands := gossiped_demands(config.layout, states, gpu, deps.settings.speed_curve)):
         return None
-    now, watts, peak = unix_seconds(), config.budget_watts, config.peak_watts
+    now = unix_seconds()
+    watts = config.budget_watts
+    peak = config.peak_watts
     if limits := levels(deps.rack_state.limits, watts, now, now):
-        watts, peak = min(watts, *limits.values()), None
+        watts = min(watts, *limits.values())
+        peak = None
     return ShadowRack(config.layout, watts, peak, demands, gpu.default_watts or gpu.maximum_watts)
 
 
@@ -252,7 +258,8 @@ def _state(controller: PowerController, view: PowerView | None) -> tuple[str, st
     is_begun = [ledger.epoch is not None and ledger.complied.sequence for ledger in view.ledgers]
     if not (is_begun and all(is_begun)):
         return "starting", mode.reason or "the cap is not set and settled yet"
-    governor, hardware = controller.governor, controller.hardware
+    governor = controller.governor
+    hardware = controller.hardware
     if governor is not None and not isinstance(hardware, NoPowerHardware):
         lowest = hardware.devices.lowest_watts
         reason = parked_reason(view.actuator, floor_watts=governor.floor_watts, lowest_watts=lowest)

@@ -79,7 +79,8 @@ class AuditJournal:
     def _find_end(self) -> None:
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         files = files_in(self.folder)
-        self._number, self._previous = 0, FIRST
+        self._number = 0
+        self._previous = FIRST
         if not files:
             self._file_number = 1
             return

@@ -80,7 +80,10 @@ def verify(folder: Path) -> AuditVerification:
         OSError: a file cannot be read.
     """
     files = files_in(folder)
-    count, number, first, broken = 0, 0, None, ""
+    count = 0
+    number = 0
+    first = None
+    broken = ""
     previous: str | None = None
     for file_number, path in files:
         data = path.read_bytes()

@@ -126,7 +126,8 @@ def _settling(readings: Readings, result: Result | None) -> Finding:
     up = []
     for before, phase in pairwise(readings.named("curve")):
         for gpu, samples in enumerate(phase.gpus):
-            draw, limit = phase.draw_watts(gpu), phase.limit_watts(gpu)
+            draw = phase.draw_watts(gpu)
+            limit = phase.limit_watts(gpu)
             allowed = limit * (1 + ERROR_RATIO)
             if phase.level_ratio == 0 and phase.mode == "memory":
                 if not _is_near_minimum(limit, draw):
@@ -182,7 +183,8 @@ def _is_excess_proven(samples: Sequence[Reading]) -> bool:
 def _throttling(readings: Readings, result: Result | None) -> Finding:
     if not (curve := readings.named("curve", "steady")):
         return STOPPED
-    top, shown = curve[0], []
+    top = curve[0]
+    shown = []
     slowed = [p for p in readings.named("pulse") if p.step > 1.2 * top.step > 0]
     for phase in (*curve[1:], *slowed):
         for gpu in range(len(phase.gpus)):
@@ -200,7 +202,8 @@ def _points(phases: Sequence[Phase]) -> Points:
     """Return the speeds at the limits below the draw of the first phase."""
     if len(phases) < 3 or phases[0].level_ratio < 1 or not all(phase.step for phase in phases):
         return ()
-    top, points = phases[0], {}
+    top = phases[0]
+    points = {}
     for phase in phases[1:]:
         power = min(phase.limit_watts(n) / max(1, top.draw_watts(n)) for n in range(len(top.gpus)))
         points[round(power, 2)] = round(min(1.0, top.step / phase.step), 2)
@@ -278,7 +281,8 @@ def _module(readings: Readings, result: Result | None) -> Finding:
         return STOPPED
     (high, low), falls = phases, []
     for gpu in range(len(high.gpus)):
-        top, bottom = high.gpus[gpu][-1], low.gpus[gpu][-1]
+        top = high.gpus[gpu][-1]
+        bottom = low.gpus[gpu][-1]
         is_fresh = len({s.module_draw_watts for s in low.gpus[gpu]}) > 1
         if not (top.module_draw_watts and bottom.module_draw_watts and is_fresh):
             return None, "a module gave no new reading; gpu_detail_interval must be at most 10 s"

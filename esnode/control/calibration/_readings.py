@@ -5,7 +5,8 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-DISK, EXIT = "disk", "exit"
+DISK = "disk"
+EXIT = "exit"
 """The modes that the command carries out itself: write a large file, and stop the load."""
 
 

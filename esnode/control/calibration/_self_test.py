@@ -57,7 +57,8 @@ class SelfTest(Experiment):
         """What the load should do now."""
         self._sync = sync
         self._seconds = min(self._hold_seconds, HOLD_SECONDS_MAX)
-        self._load_mode, self._has_steps = "", False
+        self._load_mode = ""
+        self._has_steps = False
         self._steps: list[float] = []
         self._top: dict[str, int] = {}
         self._unanswered_since: float | None = None
@@ -106,7 +107,8 @@ class SelfTest(Experiment):
     async def _read_each_gpu(self) -> None:
         self.progress = "self-test: timing each GPU"
         for gpu in self._lowest:
-            load, seconds = self._writer.devices.draws.snapshot_loads.get(gpu), []
+            load = self._writer.devices.draws.snapshot_loads.get(gpu)
+            seconds = []
             hertz = load.clock_max_hertz if load else None
             self.readings.clock_max_megahertz.append(hertz and hertz / 1e6)
             for _ in range(GPU_POLLS):
@@ -123,7 +125,8 @@ class SelfTest(Experiment):
         return dict(detail.scope_power_watts).get("module") if detail else None
 
     async def _switch(self, mode: str) -> bool:
-        self.mode, self.progress = mode, f"self-test: switching the load to {mode}"
+        self.mode = mode
+        self.progress = f"self-test: switching the load to {mode}"
         deadline = self._clock() + MODE_SECONDS
         while self._load_mode != mode and self._clock() < deadline:
             await self._read()
@@ -166,7 +169,8 @@ class SelfTest(Experiment):
         for one in await self._read():
             if (draw := self._draw(one)) is None or one.enforced_watts is None:
                 continue
-            flag, load = one.is_held_back, self._writer.devices.draws.snapshot_loads.get(one.device)
+            flag = one.is_held_back
+            load = self._writer.devices.draws.snapshot_loads.get(one.device)
             if flag is None and load:
                 flag = load.is_capped
             at = round(self._clock() - started, 3)
@@ -185,7 +189,8 @@ class SelfTest(Experiment):
         known = {one.device: one.enforced_watts for one in limits if one.enforced_watts}
         self._unanswered_since = None if len(known) == len(self._lowest) else since
         self._top |= {gpu: max(watts, self._top.get(gpu, 0)) for gpu, watts in known.items()}
-        polls, seconds = self.readings.polls.setdefault(self.mode, []), self._clock() - since
+        polls = self.readings.polls.setdefault(self.mode, [])
+        seconds = self._clock() - since
         if len(polls) < SAMPLES_MAX or seconds > POLL_SECONDS:
             polls.append(round(seconds, 4))
         self.readings.has_modules |= any(one.module for one in limits)

@@ -25,7 +25,8 @@ class Load:
     """Matrix products or memory copies on every device, in lockstep."""
 
     def __init__(self, torch: Any, devices: list[str], size: int) -> None:
-        self._torch, self._size = torch, size
+        self._torch = torch
+        self._size = size
         self._gpus = [device for device in devices if device != "cpu"]
         dtype = torch.float16 if self._gpus else torch.float32
 
@@ -62,7 +63,8 @@ class Load:
             count = min(PINNED_BYTES_MAX, free // 4)
             self._pinned = self._torch.empty(count, dtype=self._torch.uint8, pin_memory=True)
         pulse = int(mode.removeprefix("pulse-")) / 1000 if mode.startswith("pulse-") else 0.0
-        steps, end = list[float](), time.perf_counter() + REPORT_SECONDS
+        steps = list[float]()
+        end = time.perf_counter() + REPORT_SECONDS
         while not steps or time.perf_counter() < end:
             # A fixed period would alias with the GPU's sensor, which samples every 100 ms.
             pause_at = time.perf_counter() + pulse * random.uniform(0.5, 1.5)
@@ -84,7 +86,8 @@ def main() -> None:
     devices = ["cpu"] if options.cpu else [f"cuda:{n}" for n in range(torch.cuda.device_count())]
     if not devices:
         sys.exit("PyTorch sees no GPU; install its CUDA or ROCm build, or give a load after --")
-    load, mode = Load(torch, devices, 128 if options.cpu else 8192), options.mode
+    load = Load(torch, devices, 128 if options.cpu else 8192)
+    mode = options.mode
     while True:
         if path := os.environ.get("ESNODE_LOAD_MODE_FILE"):
             wanted = Path(path).read_text(encoding="utf-8")

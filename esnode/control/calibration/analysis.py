@@ -249,7 +249,8 @@ def _settled_watts(step: Step, gpu: str) -> list[float]:
 
 
 def _settle_seconds(step: Step, gpu: str, limit_watts: float) -> float | None:
-    allowed, samples = limit_watts * (1.0 + ERROR_RATIO), step.samples[gpu]
+    allowed = limit_watts * (1.0 + ERROR_RATIO)
+    samples = step.samples[gpu]
     for index, sample in enumerate(samples):
         if sample.limit_watts > limit_watts or sample.draw_watts > allowed:
             continue
@@ -266,7 +267,8 @@ def _worst(values: Sequence[float | None]) -> float | None:
 
 def _cap_warnings(steps: Sequence[Step], parts: Sequence[NodePart]) -> Iterator[str]:
     for part in parts:
-        gpu, default = part.range.device, part.range.default_watts or part.range.maximum_watts
+        gpu = part.range.device
+        default = part.range.default_watts or part.range.maximum_watts
         if not (high := [step for step in steps if not step.is_low and step.steady_watts(gpu)]):
             continue
         limit = max(step.samples[gpu][-1].limit_watts for step in high)

@@ -67,7 +67,8 @@ class Experiment:
             for part in self.parts
             if part.range.device in self._lowest
         }
-        self._total_limit_watts, self._changed_seconds = 0, 0.0
+        self._total_limit_watts = 0
+        self._changed_seconds = 0.0
         self._steady: dict[str, tuple[float, int]] = {}
         """The sum and count of each GPU's steady readings since the limits last changed."""
         self.progress = "waiting for the load to reach every GPU"
@@ -138,7 +139,8 @@ class Experiment:
 
     def allow_for_meter_delay(self, steps: list[Step], tracker: NodeDrawTracker) -> NodeMeterStatus:
         """Describe the meter. If it is too slow for the steps, use the line fitted to it."""
-        devices, now = self._writer.devices, self._clock()
+        devices = self._writer.devices
+        now = self._clock()
         meter = tracker.describe_meter(devices, now)
         delay = meter["delay_seconds"]
         if meter["problem"] or delay is None:
@@ -175,7 +177,8 @@ class Experiment:
         """Yield the cause for each GPU that draws too little to test its lowest limit."""
         by_gpu = {limit.device: limit for limit in limits}
         for gpu, lowest_watts in self._lowest.items():
-            limit, needed = by_gpu.get(gpu), LOADED_RATIO * lowest_watts
+            limit = by_gpu.get(gpu)
+            needed = LOADED_RATIO * lowest_watts
             if limit is None or (draw := self._draw(limit)) is None:
                 yield f"{gpu} does not report its draw; see `esnode diagnostics`"
             elif draw < needed:
@@ -207,11 +210,13 @@ class Experiment:
 
     async def _sample(self, step: Step) -> None:
         started_at = self._clock()
-        limits, now = await self._read(), self._clock()
+        limits = await self._read()
+        now = self._clock()
         if not step.is_low:
             self._watch_limits(limits, now)
         for limit in limits:
-            gpu, draw = limit.device, self._draw(limit)
+            gpu = limit.device
+            draw = self._draw(limit)
             if limit.shows_watts is None:
                 continue
             if (limit.requested_watts or limit.shows_watts) <= self._lowest[gpu]:
@@ -228,7 +233,8 @@ class Experiment:
         """Record when the limits move, as they do while the node regains power from its peers."""
         total = sum(limit.shows_watts or 0 for limit in limits)
         if abs(total - self._total_limit_watts) > CHANGE_RATIO * total:
-            self._total_limit_watts, self._changed_seconds = total, now
+            self._total_limit_watts = total
+            self._changed_seconds = now
             self._steady = {}
 
     def _sample_meter(self, step: Step, snapshot: Snapshot) -> None:

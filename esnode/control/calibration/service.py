@@ -66,7 +66,10 @@ class Calibrator:
         executor: ActionExecutor,
         state_folder: Path,
     ) -> None:
-        self._power, self._work, self._peers, self._executor = power, work, peers, executor
+        self._power = power
+        self._work = work
+        self._peers = peers
+        self._executor = executor
         self._clock = power.deps.clock
         self._limits = ClaimedLimits(power, ClaimSource.CALIBRATION, "power calibration")
         self._file = StateFile(state_folder / "calibration.json", dict[str, int])
@@ -243,7 +246,8 @@ class Calibrator:
 
     def _stop_reasons(self) -> Iterator[str]:
         """Yield the reasons why a calibration may neither start nor continue."""
-        power, local_node = self._power, self._peers.own()
+        power = self._power
+        local_node = self._peers.own()
         if (reason := self._limits.node_error()) or not isinstance(power.hardware, CapWriter):
             if power.deps.settings.is_observing:
                 reason += '; set power_control = "enforce" and restart the agent'
@@ -279,7 +283,8 @@ class Calibrator:
         from esnode.control.calibration.analysis import lowest_limits
         from esnode.control.calibration.experiment import LOADED_RATIO
 
-        writer, snapshot = self._power.hardware, self._work.snapshot
+        writer = self._power.hardware
+        snapshot = self._work.snapshot
         if not (snapshot and isinstance(writer, CapWriter)) or writer.devices.cap_watts is not None:
             return
         lowest = lowest_limits(writer.devices.parts())

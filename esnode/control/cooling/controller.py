@@ -132,7 +132,8 @@ class CoolingController:
                 await self._persist()
                 for gpu, line in await self.limits.write():
                     await self._executor.note(f"GPU {gpu} thermal limit lifted: {line}", target=gpu)
-                looked, self.next_poll = self.next_poll, trio.Event()
+                looked = self.next_poll
+                self.next_poll = trio.Event()
                 looked.set()
 
     async def _begin(self) -> None:
@@ -222,7 +223,8 @@ class CoolingController:
     async def _apply_power_limit(
         self, decision: ThermalDecision, episode: _Episode, facts: tuple[Evidence, ...]
     ) -> None:
-        gpu, wished = decision.gpu, decision.ceiling_watts
+        gpu = decision.gpu
+        wished = decision.ceiling_watts
         if self._is_frozen and self.limits.freeze(gpu):
             episode.rules[orders.LESS_POWER] = None
         limit_watts = self.limits.watts(gpu)
@@ -256,7 +258,8 @@ class CoolingController:
     async def _lower(
         self, decision: ThermalDecision, before_watts: int | None, ticket: Ticket
     ) -> None:
-        gpu, wished = decision.gpu, decision.ceiling_watts
+        gpu = decision.gpu
+        wished = decision.ceiling_watts
         assert wished is not None
         assert before_watts is not None  # the guardrails reject unknown evidence
         self.limits.hold(gpu, wished, before_watts)
@@ -391,7 +394,8 @@ class CoolingController:
                 if self._has_gone(job):
                     break
                 await trio.sleep(POLL_SECONDS)
-        now, is_gone = self._work.job_table.get(job.id), self._has_gone(job)
+        now = self._work.job_table.get(job.id)
+        is_gone = self._has_gone(job)
         again = now is not None and now.is_live and is_gone
         where = "" if now is None or not again else f" again, on {', '.join(now.gpus) or 'no GPU'}"
         await self._executor.done(
@@ -411,12 +415,14 @@ class CoolingController:
         """Persist the thermal state if needed; return False on failure."""
         if self._is_file_newer:
             return False
-        gpu_states, original_watts = self._monitor.keep(), self.limits.original_watts
+        gpu_states = self._monitor.keep()
+        original_watts = self.limits.original_watts
         gpu_states = self.limits.with_applied_limits(gpu_states)
         summary = [
             (state.gpu, state.level, state.ceiling_watts, state.flap_count) for state in gpu_states
         ]
-        fact, now = (summary, dict(original_watts)), self._executor.now
+        fact = (summary, dict(original_watts))
+        now = self._executor.now
         is_due = bool(gpu_states) and now - self._persisted_at >= PERSIST_SECONDS
         if fact == self._persisted and not is_due and not is_urgent:
             return True
@@ -436,7 +442,8 @@ class CoolingController:
             self.error = str(error)
             return False
         self.error = ""
-        self._persisted, self._persisted_at = fact, now
+        self._persisted = fact
+        self._persisted_at = now
         return True
 
     def _warn(self, line: str) -> None:

@@ -173,7 +173,8 @@ class ThermalPolicy:
 
     def exclude(self, gpu: str, now: float) -> None:
         """Keep new jobs off an evacuated GPU, even if it cools down."""
-        state, until = self._gpus[gpu], now + self._settings.evacuated_seconds
+        state = self._gpus[gpu]
+        until = now + self._settings.evacuated_seconds
         state.penalty_until_seconds = max(state.penalty_until_seconds, until)
 
     def settle(self, gpu: str, ceiling_watts: int | None) -> None:
@@ -300,7 +301,8 @@ class ThermalPolicy:
 
     def _lower(self, gpu: _GpuState, sample: ThermalSample, ratio: float, now: float) -> None:
         gpu.lowered_at_seconds = now
-        most, least = sample.maximum_watts, sample.minimum_watts
+        most = sample.maximum_watts
+        least = sample.minimum_watts
         if most is None or least is None:
             return
         present = most if gpu.ceiling_watts is None else gpu.ceiling_watts
@@ -345,11 +347,13 @@ class ThermalPolicy:
 
     def _is_beyond_help(self, gpu: _GpuState, now: float) -> bool:
         """Whether the GPU has long been severe, is still hot, and its limit can go no lower."""
-        since, sample = gpu.severe_since, gpu.sample
+        since = gpu.severe_since
+        sample = gpu.sample
         if since is None or sample is None or gpu.newest < ThermalLevel.HOT:
             return False
         is_fresh = now - sample.at_seconds <= self._settings.stale_seconds
-        least, ceiling = sample.minimum_watts, gpu.ceiling_watts
+        least = sample.minimum_watts
+        ceiling = gpu.ceiling_watts
         is_at_least = ceiling is None or least is None or ceiling <= least
         if least is not None and gpu.draws and max(gpu.draws) < least:
             is_at_least = True  # draw is already below the minimum limit

@@ -42,7 +42,8 @@ def evidence_of(
     sample = care.sample
     if sample is None:
         return ()
-    age, source = max(0.0, now - sample.at_seconds), f"gpu {care.gpu}"
+    age = max(0.0, now - sample.at_seconds)
+    source = f"gpu {care.gpu}"
     evidence = [
         Evidence(
             what=f"{warmth.sensor} temperature" if warmth.sensor != "margin" else "margin to limit",
@@ -157,7 +158,8 @@ def limit_evidence(
 
 def effect_line(before: ThermalDecision, after: ThermalDecision | None) -> str:
     """Format draw and temperatures before and after, with a dash for unknown values."""
-    then, now = _figures(before.sample), _figures(None if after is None else after.sample)
+    then = _figures(before.sample)
+    now = _figures(None if after is None else after.sample)
     named = zip(("draw", "core", "margin"), then, now, ("W", "C", "C"), strict=True)
     return ", ".join(
         f"{what} {_whole(was)} -> {_whole(is_now)} {unit}" for what, was, is_now, unit in named

@@ -270,7 +270,8 @@ class Guardrails:
         return Skip(reason="paused", line=f"paused by {pause.by}: {pause.reason or 'no reason'}")
 
     def _owner_limit(self, proposal: Proposal, now: float) -> Skip | None:
-        owner, since = self.memory.owner, self.memory.owner_at_seconds
+        owner = self.memory.owner
+        since = self.memory.owner_at_seconds
         if len(proposal.gpu_owners) > 1:
             line = f"would take GPUs from {' and '.join(proposal.gpu_owners)} at once"
             return Skip(reason="owner", line=line)
@@ -302,7 +303,8 @@ class Guardrails:
         condition.acted_at_seconds = now
         self.memory.spent.setdefault(proposal.feature, []).append(now)
         for owner in proposal.gpu_owners:
-            self.memory.owner, self.memory.owner_at_seconds = owner, now
+            self.memory.owner = owner
+            self.memory.owner_at_seconds = now
         self._tickets[ticket.id] = ticket
         return Execute(ticket=ticket)
 

@@ -150,7 +150,8 @@ def _findings(node: RackNodeFacts) -> Iterator[Finding]:
         yield Finding(UnmetKind.OLDER_AGENT)
     if not node.has_slot:
         yield Finding(UnmetKind.NO_SLOT)
-    floor, needed = node.slot_floor_watts, node.needed_floor_watts
+    floor = node.slot_floor_watts
+    needed = node.needed_floor_watts
     if floor is not None and needed is not None and needed > floor:
         yield Finding(UnmetKind.FLOOR_TOO_LOW, f"{floor:,} W, but it needs {needed:,.0f} W")
 

@@ -88,7 +88,8 @@ def _unstated_phases(facts: WiringFacts) -> Iterator[UnmetCondition]:
 
 def _budgets_above_rating(facts: WiringFacts) -> Iterator[UnmetCondition]:
     """`esnode power budget set` may raise a budget without naming the breaker."""
-    wiring, details = facts.signed.wiring, list[str]()
+    wiring = facts.signed.wiring
+    details = list[str]()
     if wiring.breaker is not None:
         rating = rating_of(wiring.breaker)
         details += _excess(facts.rack, facts.budget_watts, facts.peak_watts, rating)
@@ -113,7 +114,9 @@ def _excess(name: str, budget_watts: int, peak_watts: int | None, rating: Rating
 
 
 def _nodes_outside(facts: WiringFacts) -> Iterator[UnmetCondition]:
-    signed, names, details = facts.signed, list[str](), list[str]()
+    signed = facts.signed
+    names = list[str]()
+    details = list[str]()
     members = {circuit: set(config.holders) for circuit, config in signed.configs.items()}
     for node_id, node in facts.nodes.items():
         for circuit in signed.wiring.circuits_counting([node.name]) if node.is_enforcing else ():

@@ -54,7 +54,8 @@ class Breaker:
                 " line to neutral x 3" if self.is_line_to_neutral else " line to line x 1.732"
             )
         factor = self.power_factor or "1 (assumed; see --power-factor)"
-        volt_amps, rating = f"{int(self._volt_amps):,} VA", watts_text(self.rating_watts)
+        volt_amps = f"{int(self._volt_amps):,} VA"
+        rating = watts_text(self.rating_watts)
         percent = ((self.continuous_factor or _CONTINUOUS_RATIO) * 100).normalize()
         rule = "" if self.continuous_factor else " (North American rule; see --breaker-factor)"
         lines = [

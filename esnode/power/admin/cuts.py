@@ -43,7 +43,8 @@ def within_cut(
     budget = min(watts, _cut((budget, origin) for budget, _, origin in history)[0])
     limit = min(peak_watts or watts, _cut((limit, origin) for _, limit, origin in history)[0])
     if not config.version.is_unanimous:  # the order of the branches says nothing
-        budget, limit = min(budget, config.budget_watts), min(limit, config.limit_watts)
+        budget = min(budget, config.budget_watts)
+        limit = min(limit, config.limit_watts)
     return budget, limit if limit > budget else None
 
 
@@ -53,7 +54,8 @@ def budgets_before_cuts(log: OperatorLog) -> Mapping[PowerDomainId, int]:
 
 
 def _read_cuts(state: _Cuts, records: Iterable[SignedRecord]) -> _Cuts:
-    declared, cuts = dict(state[0]), dict(state[1])
+    declared = dict(state[0])
+    cuts = dict(state[1])
     for key, history in _histories(records, (), declared).items():
         budgets = ((budget, origin) for budget, _, origin in history)
         _, before_cut, last = _cut(budgets, *cuts.get(key, (0, 0)))

@@ -62,7 +62,8 @@ def _read_rack(name: str, table: object) -> DeclaredRack:
         raise BadValue("needs power and nodes, e.g. {power: 20kW, nodes: 3}")
     if unknown := [key for key in table if key not in _KEYS]:
         raise BadValue(f"unknown key {shortened(str(unknown[0]))!r}; use {', '.join(_KEYS)}")
-    nodes, loads = read_node_count(table["nodes"]), read_static_loads(table.get("static"))
+    nodes = read_node_count(table["nodes"])
+    loads = read_static_loads(table.get("static"))
     budget, peak = read_budget("power", table["power"], table.get("peak"))
     return DeclaredRack(
         rack=name,
@@ -98,7 +99,8 @@ def read_static_loads(value: object) -> dict[str, int]:
 
 def read_budget(key: str, budget: object, peak: object) -> tuple[int, int | None]:
     """Parse a budget, which `key` names, and its optional peak, or raise `BadValue`."""
-    watts, peak_watts = _watts(key, budget), None if peak is None else _watts("peak", peak)
+    watts = _watts(key, budget)
+    peak_watts = None if peak is None else _watts("peak", peak)
     if peak_watts is not None and peak_watts <= watts:
         raise BadValue(f"peak must be above {key}")
     return watts, peak_watts

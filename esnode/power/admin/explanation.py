@@ -63,8 +63,10 @@ def explain(document: Document, text: str) -> list[str]:
     Raises:
         PowerCommandError: the node is unknown.
     """
-    own, rack = str(document["node"]), str(document["rack"])
-    is_own, is_frozen = text == own, bool(document.get("freeze"))
+    own = str(document["node"])
+    rack = str(document["rack"])
+    is_own = text == own
+    is_frozen = bool(document.get("freeze"))
     sentences: list[str] = []
     for entry in document["currencies"]:
         slot = _find_slot(entry, text)
@@ -116,14 +118,17 @@ def _explain_domain(
     is_paused: bool | None,
 ) -> list[str]:
     """Explain the node's allocation in one power domain. `is_paused` is None for a peer."""
-    domain_id, state = domain["currency"], str(slot["state"])
-    floor, share = integer_of(slot, "floor_watts"), integer_of(slot, "share_watts")
+    domain_id = domain["currency"]
+    state = str(slot["state"])
+    floor = integer_of(slot, "floor_watts")
+    share = integer_of(slot, "share_watts")
     shared = integer_of(domain, "shared_watts")
     sentences = [_explain_allocation(name, slot["slot"], str(domain_id), floor, share, shared)]
     if state in STATE_SENTENCES:
         why = None if state == "silent" else slot.get("why")  # it would repeat the sentence
         sentences.append(STATE_SENTENCES[state] + (f" ({why})" if why else ""))
-    demand, priority = integer_of(slot, "demand_watts"), integer_of(slot, "priority")
+    demand = integer_of(slot, "demand_watts")
+    priority = integer_of(slot, "priority")
     if share is not None and demand is not None and state != "missing":
         is_trading = state != "silent" and not is_frozen  # otherwise it keeps its unused power
         if is_paused and demand > share:
@@ -192,8 +197,10 @@ def _explain_demand(share: int, demand: int, priority: int | None, *, is_peer: b
 
 def _explain_hardware(document: Document, name: str) -> list[str]:
     """Explain the queried node's hardware state."""
-    cap, state = document.get("cap") or {}, str(document["state"])
-    in_force, target_watts = integer_of(cap, "in_force_watts"), integer_of(cap, "wanted_watts")
+    cap = document.get("cap") or {}
+    state = str(document["state"])
+    in_force = integer_of(cap, "in_force_watts")
+    target_watts = integer_of(cap, "wanted_watts")
     sentences = []
     detail = document.get("detail")
     if detail and detail != cap.get("reason"):
@@ -264,7 +271,8 @@ def _explain_devices(document: Document) -> list[str]:
     is_raise_waiting = (document.get("cap") or {}).get("is_raise_waiting")
     has_reserves = any(device.get("serving_reserve") for device in document.get("devices") or ())
     for device in document.get("devices") or ():
-        watts, holder = integer_of(device, "limit_watts"), _HOLDERS.get(str(device.get("held_by")))
+        watts = integer_of(device, "limit_watts")
+        holder = _HOLDERS.get(str(device.get("held_by")))
         if is_raise_waiting and device.get("held_by") in ("site", "vendor"):
             holder = "the original limit, which stays until every node under the budget enforces"
         if document.get("freeze") and device.get("held_by") in ("site", "vendor"):
@@ -286,7 +294,8 @@ def _explain_devices(document: Document) -> list[str]:
 
 
 def _is_capped_gpu(device: Mapping[str, Any]) -> bool:
-    limit, draw = integer_of(device, "limit_watts") or 0, number_of(device, "draw_watts") or 0
+    limit = integer_of(device, "limit_watts") or 0
+    draw = number_of(device, "draw_watts") or 0
     is_lowered = 0 < limit < (integer_of(device, "maximum_watts") or 0)
     is_budgeted = (device["kind"], device.get("held_by")) == ("gpu", "budget")
     return is_budgeted and is_lowered and draw >= 0.95 * limit

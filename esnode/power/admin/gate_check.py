@@ -13,7 +13,8 @@ def evaluate_gate(document: Mapping[str, Any]) -> tuple[bool, str]:
     """Return whether a power document shows an open gate, and the reason."""
     from esnode.power.admin.inventory import is_outside
 
-    state, wall = str(document["state"]), document["gate"]
+    state = str(document["state"])
+    wall = document["gate"]
     if wall["is_open"] is not True:
         return False, str(wall["reason"] or document.get("detail") or f"this node is {state}")
     if is_outside(document):

@@ -77,7 +77,8 @@ class _SpecParser:
                 self.lines.append(f"{where}: unknown key {shortened(str(key))!r}; {hint}")
 
     def domain_id(self, document: Mapping[str, object]) -> str:
-        rack, domain_id = document.get("rack"), document.get("domain", document.get("currency"))
+        rack = document.get("rack")
+        domain_id = document.get("domain", document.get("currency"))
         if document.keys() >= {"domain", "currency"}:
             self.lines.append("currency is the older name of domain; remove it")
         if isinstance(domain_id, str) and domain_id.partition(":")[2]:
@@ -158,7 +159,8 @@ class _SpecParser:
 
     def charge(self, where: str, one: Mapping[str, object], *, is_static: bool) -> int:
         """Return the slot's floor or static load."""
-        floor, watts = one.get("floor"), one.get("watts")
+        floor = one.get("floor")
+        watts = one.get("watts")
         if is_static:
             if watts is None:
                 self.lines.append(

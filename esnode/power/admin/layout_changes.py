@@ -112,7 +112,8 @@ def _coverable(
 
     The others acknowledge only once they cover for such a node's shares, but not for its floor.
     """
-    by_id, support = {node.node_id: node for node in machines}, known.nesting_support or {}
+    by_id = {node.node_id: node for node in machines}
+    support = known.nesting_support or {}
     up = {node_id for node_id in config.holders if node_id in by_id and by_id[node_id].is_reporting}
     if not up or not all(map(support.get, up)):
         return {}

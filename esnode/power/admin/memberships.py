@@ -305,7 +305,8 @@ def _newcomer_problems(
     creates_slot: bool = False,
 ) -> list[str]:
     """Return the reasons why the node cannot take the slot."""
-    machine, node_id = newcomer.machine, newcomer.machine.node_id
+    machine = newcomer.machine
+    node_id = newcomer.machine.node_id
     racks = tuple(dict.fromkeys(node.rack for node in machines))
     lines = check_rack(machine, config.domain_id, racks)
     gone = config.retired_nodes

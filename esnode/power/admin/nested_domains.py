@@ -33,7 +33,8 @@ def racks_under(config: DomainConfig, machines: Iterable[InventoryNode]) -> froz
 
 def slots_by_rack(config: DomainConfig, machines: Iterable[InventoryNode]) -> dict[str, list[str]]:
     """Return the names of each rack's slots in a domain, also while the rack joins or leaves."""
-    racks, slots = {node.node_id: node.rack for node in machines}, dict[str, list[str]]()
+    racks = {node.node_id: node.rack for node in machines}
+    slots = dict[str, list[str]]()
     whole = contained_racks(config, racks)
     for slot in config.slots:
         own = racks.get(slot.node_id) if slot.node_id else None
@@ -119,7 +120,8 @@ def nested_change(
     above: DomainConfig, rack: DomainConfig, change: ChangePrepared
 ) -> ChangePrepared | None:
     """Return what a change to a rack's slots requires of a domain above; None if nothing."""
-    name, slots = domain_argument(rack.domain_id), []
+    name = domain_argument(rack.domain_id)
+    slots = []
     for slot in change.slots:
         nested = above.layout.slot(nested_slot_name(name, slot.name))
         is_new = nested is None and rack.layout.slot(slot.name) is None

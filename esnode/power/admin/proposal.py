@@ -149,7 +149,8 @@ def _floor(
             reported_watts
         ), "reported by the node: minimum device limits plus uncapped load"
     if is_alike and own.lowest_watts is not None and asked is not None:
-        beside, of_asked = _non_gpu_watts(machine), _non_gpu_watts(asked)
+        beside = _non_gpu_watts(machine)
+        of_asked = _non_gpu_watts(asked)
         if beside is not None and of_asked is not None and beside <= of_asked * ALIKE_RATIO:
             return _round_up(own.lowest_watts), f"copied from {asked.name}, which has the same GPUs"
     lowest = own.gpu_minimum_watts if machine.is_asked or is_alike else None

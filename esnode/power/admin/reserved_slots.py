@@ -178,7 +178,8 @@ def _layout_change(
 ) -> ChangePrepared | None:
     """Return the change that reserves the declared slots, at a floor that fits the next node."""
     floors = [slot.floor_watts for slot in config.slots if not slot.is_static]
-    missing, free = declared.nodes - len(floors), _free(config)
+    missing = declared.nodes - len(floors)
+    free = _free(config)
     names = _unused_names([*(slot.name for slot in config.slots), *declared.static_watts])
     slots = [Slot(name=next(names), floor_watts=max(floors)) for _ in range(missing)]
     removed = tuple(slot.name for slot in free[missing:]) if missing < 0 else ()

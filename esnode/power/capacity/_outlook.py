@@ -54,7 +54,8 @@ class Outlook(Comparison):
             while is_needed and lower and speed(lower[-1]) >= enough:
                 peak_watts = lower.pop()
         super().__init__(layout, budget_watts, peak_watts, demands, on_predict)
-        self.layout, self.demands = layout, demands
+        self.layout = layout
+        self.demands = demands
         self.peak_watts = peak_watts
         self._tuned = compare(WATTS_MAX, with_meters(demands))
 
@@ -70,7 +71,8 @@ class Outlook(Comparison):
 
     def gain(self, ours: Method, theirs: Method) -> Gain | None:
         """Return how much faster the present nodes run; None if either method cannot run them."""
-        first, second = self.predict(ours, 0), self.predict(theirs, 0)
+        first = self.predict(ours, 0)
+        second = self.predict(theirs, 0)
         if first.speed_ratio is None or second.speed_ratio is None:
             return None
         pairs = zip(first.curve_speed_ratios, second.curve_speed_ratios, strict=True)
@@ -128,7 +130,8 @@ def unused_reserve_watts(node: NodeDemand) -> int:
 
 def calibrated(layout: Layout, demands: Demands, uncalibrated: Demands) -> tuple[Layout, Demands]:
     """Return the rack after its `uncalibrated` nodes have given up their unused reserve."""
-    nodes, slots = dict(demands), list(layout.slots)
+    nodes = dict(demands)
+    slots = list(layout.slots)
     for at, slot in enumerate(slots):
         if slot.node_id is not None and slot.node_id in uncalibrated:
             watts = unused_reserve_watts(node := nodes[slot.node_id])
@@ -152,6 +155,7 @@ def with_meters(demands: Demands) -> Demands:
 
 def _typical_within_reserve(node: NodeDemand) -> MeterLine:
     """Return a typical meter, or the node's reserve if a busy typical node would exceed that."""
-    typical, reserve = typical_meter(len(node.gpus)), node.feedback_line
+    typical = typical_meter(len(node.gpus))
+    reserve = node.feedback_line
     busy_watts = sum(gpu.highest_watts for gpu in node.gpus)
     return min(typical, reserve, key=lambda line: line.base_watts + line.slope * busy_watts)

@@ -13,7 +13,9 @@ STEPS_MAX = 1 << 16
 """Eleven days of 15 s, or 45 days of one minute."""
 _STEP_MS_MIN = 15_000
 _CHUNK_STEPS = 256
-_WINDOWS_MIN, _WINDOWS_MAX, _GPU_WINDOWS_MAX = 48, 192, 192 * 64
+_WINDOWS_MIN = 48
+_WINDOWS_MAX = 192
+_GPU_WINDOWS_MAX = 192 * 64
 
 
 def step_ms_for(least_ms: float) -> int:
@@ -82,7 +84,8 @@ def windows_of(tracks: Sequence[Track], gpu_count: int, window_ms: int) -> list[
 
     They are quantiles of the rack's draw, so that busy and quiet times each get their true weight.
     """
-    count, step_ms = window_count_for(gpu_count), max(track.step_ms for track in tracks)
+    count = window_count_for(gpu_count)
+    step_ms = max(track.step_ms for track in tracks)
     totals: defaultdict[int, float] = defaultdict(float)
     for track in tracks:
         for number, watts in track.means(step_ms):
@@ -133,14 +136,18 @@ def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw
     shortest_ms = max(interval_ms, *(track.step_ms for track in tracks))
     step_ms = step_ms_for(max(shortest_ms, (max(times) - min(times)) / STEPS_MAX))
     steps = range(min(times) // step_ms, max(times) // step_ms + 1)
-    total, coverage, metered_count = _zeros(len(steps)), {}, 0
+    total = _zeros(len(steps))
+    coverage = {}
+    metered_count = 0
     for name, node in nodes.items():
-        meter, read_count = _merged(node.meters, steps, step_ms), 0.0
+        meter = _merged(node.meters, steps, step_ms)
+        read_count = 0.0
         parts = [_merged(part, steps, step_ms) for part in node.parts]
         for at, (metered, *draws) in enumerate(zip(meter, *parts, strict=True)):
             if metered:
                 total[at] += metered
-                metered_count, read_count = metered_count + 1, read_count + 1
+                metered_count = metered_count + 1
+                read_count = read_count + 1
             elif watts := sum(draws):
                 total[at] += node.line.base_watts + node.line.slope * watts
                 read_count += 1 - draws.count(0) / len(draws)

@@ -36,8 +36,10 @@ class Comparison:
         demands: Demands,
         on_predict: Callable[[int], None] = lambda nodes: None,
     ) -> None:
-        self._layout, self._demands = layout, demands
-        self._budget_watts, self._peak_watts = budget_watts, peak_watts
+        self._layout = layout
+        self._demands = demands
+        self._budget_watts = budget_watts
+        self._peak_watts = peak_watts
         self._on_predict = on_predict
         self._rough_demands = thinned(demands, _ROUGH_GPU_STEPS)
         self._nodes = len(node_slots(layout))

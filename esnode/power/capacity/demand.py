@@ -16,7 +16,9 @@ FOLLOWED_RATIO = 0.3
 _AT_LIMIT_RATIO = 0.97
 _ASSUMPTION_WEIGHT = 3
 """How many uncapped samples the assumption counts as."""
-_SLOPE_DEFAULT, _SLOPE_MIN, _SLOPE_MAX = 1.25, 1.0, 1.6
+_SLOPE_DEFAULT = 1.25
+_SLOPE_MIN = 1.0
+_SLOPE_MAX = 1.6
 """Inlet watts per GPU watt. The default fits the BMC readings of two air-cooled 8 x H100 nodes."""
 _BASE_WATTS_PER_GPU = 1450 / 8
 """The intercept of the same fit."""
@@ -47,10 +49,8 @@ def estimate_demand(
     Kaplan-Meier estimate for censored data. It starts from `assumed_watts`, if that is known.
     """
     demand = [sample.draw_watts for sample in samples]
-    mean, count = (
-        min(highest_watts, assumed_watts or BUSY_RATIO * highest_watts),
-        _ASSUMPTION_WEIGHT,
-    )
+    mean = min(highest_watts, assumed_watts or BUSY_RATIO * highest_watts)
+    count = _ASSUMPTION_WEIGHT
     for at in sorted(range(len(samples)), key=lambda at: -samples[at].draw_watts):
         if samples[at].is_capped(highest_watts):
             demand[at] = max(mean, demand[at])

@@ -134,7 +134,9 @@ def _predict_scaled(
         known = [_with_scaled_parts(node, part) for node in known]
     if part <= 1:
         return predict(known, part * shared_watts, part * metered_watts, is_static=is_static)
-    groups, rows, weights = min(len(known), max(_GROUPS_MIN, ceil(part))), [], []
+    groups = min(len(known), max(_GROUPS_MIN, ceil(part)))
+    rows = []
+    weights = []
     for number in range(groups):
         nodes = [*known, *known][number * len(known) // groups :][:count]
         one = predict(nodes, shared_watts, metered_watts, is_static=is_static)

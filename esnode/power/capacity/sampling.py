@@ -68,7 +68,8 @@ def resample(
 
     A gap is filled with samples from other times, so that it does not count as idle.
     """
-    times, resampled = sorted(samples), []
+    times = sorted(samples)
+    resampled = []
     for step, instant in enumerate(instants):
         at = nearest(times, instant)
         if abs(at - instant) > max(_MATCH_MS, interval_ms):

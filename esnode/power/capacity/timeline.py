@@ -37,7 +37,8 @@ def rack_timeline(
         for series in document["series"]:
             name = series["name"]
             if name == record.NODE_ESTIMATE:
-                name, is_estimated = record.NODE_DRAW, True
+                name = record.NODE_DRAW
+                is_estimated = True
             for at_ms, value in series["points"]:
                 steps[(at_ms - from_ms) // step_ms][name][node].append(value)
     timeline = RackTimeline(step_ms, [], [], [], [], is_estimated)
@@ -46,8 +47,10 @@ def rack_timeline(
             [fmean(values) for values in steps[step][name].values()]
             for name in (record.NODE_DRAW, record.BUDGET, record.OBSERVING)
         )
-        at, budget = (from_ms + step * step_ms) / 1000, min(budgets, default=None)
-        draw, is_whole = static_watts + sum(draws) if draws else None, len(draws) >= node_count
+        at = (from_ms + step * step_ms) / 1000
+        budget = min(budgets, default=None)
+        draw = static_watts + sum(draws) if draws else None
+        is_whole = len(draws) >= node_count
         timeline.draw.append((at, draw if is_whole else None))
         timeline.partial_draw.append((at, None if is_whole else draw))
         timeline.budget.append((at, None if any(observing) else budget))

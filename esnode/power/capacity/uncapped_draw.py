@@ -45,8 +45,10 @@ class UncappedDraws:
 
 def uncapped_draw_ratio(reading: GpuReading, known: float | None) -> float | None:
     """Update a workload's uncapped draw, as a part of the maximum limit; None if unknown."""
-    draw, limit = reading.power_watts, reading.power_limit_enforced_watts
-    highest, is_busy = reading.power_limit_max_watts, (reading.utilization_ratio or 0) >= BUSY_RATIO
+    draw = reading.power_watts
+    limit = reading.power_limit_enforced_watts
+    highest = reading.power_limit_max_watts
+    is_busy = (reading.utilization_ratio or 0) >= BUSY_RATIO
     if not (draw and limit and highest and is_busy) or reading.throttle_reasons is None:
         return known
     ratio = draw / highest

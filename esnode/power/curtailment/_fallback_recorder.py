@@ -27,12 +27,14 @@ class FallbackRecorder:
     """Follows the fallbacks of all this node's domains."""
 
     def __init__(self, power: PowerController, emit: Callable[[str], None]) -> None:
-        self._power, self._emit = power, emit
+        self._power = power
+        self._emit = emit
         self._episodes: dict[PowerDomainId, _Episode] = {}
 
     def conditions(self) -> Iterator[Condition]:
         """Yield the conditions, and announce changes. Call on every tick."""
-        fallbacks, now = self._power.deps.rack_state.fallbacks, self._power.deps.clock()
+        fallbacks = self._power.deps.rack_state.fallbacks
+        now = self._power.deps.clock()
         for key in sorted(self._episodes.keys() - fallbacks.active.keys()):
             seconds = now - self._episodes.pop(key).began_seconds
             text = f"the fallback of {key} ended after {seconds:,.0f} s"
@@ -68,4 +70,5 @@ class FallbackRecorder:
                 took += f", {now - episode.proven_seconds:.1f} s after the last good readings"
             text = f"the caps of {key} were confirmed within the fallback {took}"
             self._emit(EventMessage(text, EventCode.FALLBACK_MET, key))
-        episode.met_seconds, episode.is_timed = now, True
+        episode.met_seconds = now
+        episode.is_timed = True

@@ -74,7 +74,8 @@ class Occurrence(msgspec.Struct, kw_only=True):
 
         For a limit on the mean, `mean_watts` is judged instead of the draw, once it is known.
         """
-        start, previous = self.start_unix_seconds, self.sampled_unix_seconds
+        start = self.start_unix_seconds
+        previous = self.sampled_unix_seconds
         if now <= previous:
             return  # the clock was set back
         self.sampled_unix_seconds = now
@@ -116,13 +117,15 @@ class Occurrence(msgspec.Struct, kw_only=True):
             self._plot(point)
 
     def _plot(self, point: Point) -> None:
-        points, step = self.points, self.step_seconds
+        points = self.points
+        step = self.step_seconds
         if not points or points[-1].unix_seconds // step != point.unix_seconds // step:
             points.append(point)
         elif (point.draw_watts or 0) >= (points[-1].draw_watts or 0):
             points[-1] = point
         if len(points) > _POINTS_MAX:
-            self.points, self.step_seconds = [], 2 * step
+            self.points = []
+            self.step_seconds = 2 * step
             self.prepend(points)
 
 
@@ -171,7 +174,8 @@ def report_rack(
     }
     if record is None or record.sampled_unix_seconds < record.start_unix_seconds:
         return report
-    seconds, baseline = record.metered_seconds, record.baseline_watts
+    seconds = record.metered_seconds
+    baseline = record.baseline_watts
     if seconds:
         report["mean_watts"] = round(record.joules / seconds)
         if baseline is not None:

@@ -65,14 +65,16 @@ def plan_periods(
 def _daily_periods(
     begin: ZonedTime, end: ZonedTime | int, first_day: date, now: int
 ) -> tuple[Period, ...]:
-    daily_end, usual_day = _any_day(end), first_day
+    daily_end = _any_day(end)
+    usual_day = first_day
     zones = {begin.zone, begin.zone if isinstance(end, int) else end.zone}
     while any(_changes_near(zone, usual_day) for zone in zones):
         usual_day += _DAY
     usual_start, usual_end = _window(begin, daily_end, usual_day)
     if not _SECONDS_MIN <= usual_end - usual_start < DAY_SECONDS:
         raise _usage(f"a daily limit must last at least {_SECONDS_MIN} s and less than a day")
-    last_end, first_end = None, _window(begin, daily_end, first_day, usual_day)[1]
+    last_end = None
+    first_end = _window(begin, daily_end, first_day, usual_day)[1]
     if isinstance(end, ZonedTime) and end.day is not None:
         last_end = end.on(end.day, strict=False)
     periods: list[Period] = []

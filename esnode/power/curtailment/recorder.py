@@ -33,7 +33,8 @@ from esnode.runtime.times import utc_text
 if TYPE_CHECKING:
     from esnode.readings.schemas.limits import LimitInForce
 
-_BASELINE_STEP_SECONDS, _BASELINE_SAMPLES = 5, 60
+_BASELINE_STEP_SECONDS = 5
+_BASELINE_SAMPLES = 60
 _MARGIN_SECONDS = 30
 """The record begins before the caps are lowered, and ends after they have recovered."""
 _CONTEXT_SAMPLES = 6
@@ -68,7 +69,8 @@ class LimitRecorder:
 
     async def run(self) -> None:
         """Sample and persist until cancelled."""
-        clock, written = self._power.deps.clock, 0.0
+        clock = self._power.deps.clock
+        written = 0.0
         while True:
             await sleep_aligned(1.0)
             before = self._all_open()
@@ -111,7 +113,8 @@ class LimitRecorder:
 
     async def _sample(self, now: float) -> None:
         deps = self._power.deps
-        config, limits = deps.rack_state.rack_config, deps.rack_state.limits
+        config = deps.rack_state.rack_config
+        limits = deps.rack_state.limits
         if self._domain_id is not None:
             config = observable_configs(self._power).get(self._domain_id)
             limits = deps.rack_state.domain_limits.get(self._domain_id, ())
@@ -160,7 +163,8 @@ class LimitRecorder:
             return rack_draw(
                 config, status.peer_reports, metered_watts(status, config), status.fixed_racks
             )
-        reports, meter = deps.rack_state.peer_reports(deps.clock()), deps.meters.rack
+        reports = deps.rack_state.peer_reports(deps.clock())
+        meter = deps.meters.rack
         return rack_draw(config, reports, meter.watts if meter else None)
 
     async def _begin(
@@ -189,7 +193,8 @@ class LimitRecorder:
     def _announce(self, one: RackLimit, record: Occurrence, now: float) -> None:
         """Put the start and end of an occurrence on the timeline."""
         is_active = record.start_unix_seconds <= now <= record.end_unix_seconds
-        phase, before = "active" if is_active else "", self._phases.get(record.id)
+        phase = "active" if is_active else ""
+        before = self._phases.get(record.id)
         self._phases[record.id] = phase
         name = f"temporary limit {record.id} of {self._domain_id or f'rack {record.rack}'}"
         change = f"{record.id} {record.rack}"

@@ -125,11 +125,13 @@ class BudgetMarker:
 
     async def keep(self, current: Callable[[], MarkedBudget | None]) -> None:
         """Keep the marker up to date until cancelled."""
-        attempted, polls = None, 0
+        attempted = None
+        polls = 0
         while True:
             budget = current()
             if budget is not None and (budget != attempted or polls >= _VERIFY_POLLS):
-                attempted, polls = budget, 0
+                attempted = budget
+                polls = 0
                 await self._in_thread(partial(self._write, budget=budget))
             polls += 1
             await sleep_aligned(_POLL_SECONDS)
@@ -173,7 +175,9 @@ class BudgetMarker:
         except OSError as error:
             self._error = f"cannot write to {path.parent}: {error.strerror or error}"
         else:
-            self.exists, self.budget, self._error = True, budget, ""
+            self.exists = True
+            self.budget = budget
+            self._error = ""
 
     def _delete(self, path: Path) -> None:
         with contextlib.suppress(OSError):

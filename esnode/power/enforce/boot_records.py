@@ -77,7 +77,8 @@ def _mark(path: Path, is_set: bool) -> None:
 
 def check_gpu_count(folder: Path, count: int, has_budget: bool) -> str:
     """Return an error if the node once had more GPUs under a budget; otherwise record the count."""
-    path, recorded = folder / _COUNT_FILE, 0
+    path = folder / _COUNT_FILE
+    recorded = 0
     with contextlib.suppress(OSError, ValueError):
         recorded = int(path.read_bytes())
     if count < recorded:

@@ -27,7 +27,8 @@ _STEADY_DELAY_SECONDS = 0.8
 _LENDING_DELAY_SECONDS = 1.5
 """A shorter pause is part of a training step. Loans for it would make the ranks' caps unequal."""
 _BURST_WATTS = 100
-_STATIC_POLL_SECONDS, _RECOVERED_POLL_SECONDS = 0.7, 0.35
+_STATIC_POLL_SECONDS = 0.7
+_RECOVERED_POLL_SECONDS = 0.35
 """Typical poll durations at which the node falls back to equal limits, and returns."""
 _ONSET_SECONDS = 20.0
 """A newly slow node takes nothing from its peers, whose drivers may be slowing down too."""
@@ -107,7 +108,8 @@ class CapLink:
 
     async def step(self) -> None:
         """Write the pending cap, or else poll the devices."""
-        request, self.pending = self.pending, None
+        request = self.pending
+        self.pending = None
         self.poll_delay_seconds = 0.0
         if request is not None:
             await self._write(request)
@@ -174,7 +176,8 @@ class CapLink:
         )
 
     def _report_demand(self, estimator: NodeDemandEstimator) -> None:
-        devices, now = self.writer.devices, self.clock()
+        devices = self.writer.devices
+        now = self.clock()
         self._reported_revision = devices.draws.forecast_revision
         wants = estimator.wants(
             devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts(now)
@@ -206,7 +209,8 @@ class CapLink:
         in_force = await self.writer.poll()
         self._check_driver_speed(in_force)
         self._report(in_force, started_at)
-        devices, now = self.writer.devices, self.clock()
+        devices = self.writer.devices
+        now = self.clock()
         if in_force is not None:
             self.poll_delay_seconds = _STEADY_DELAY_SECONDS if self._is_steady(now) else 0.0
             # Until the next result, a slow driver must serve this poll, a write and another poll.
@@ -226,7 +230,8 @@ class CapLink:
         elif (
             is_due and self.pending is None and not (self._is_suspect and devices.is_within_bounds)
         ):
-            self._rebalanced_seconds, self._arranged_revision = now, revision
+            self._rebalanced_seconds = now
+            self._arranged_revision = revision
             await self.writer.arrange("rebalancing under the same cap")
 
     def _check_driver_speed(self, in_force_watts: int | None) -> None:
@@ -250,7 +255,8 @@ class CapLink:
 
     def _is_steady(self, now: float) -> bool:
         """Whether nothing changes or settles."""
-        devices, view = self.writer.devices, self.actuator.view(now)
+        devices = self.writer.devices
+        view = self.actuator.view(now)
         if devices.draws.forecast_revision != self._changed[0]:
             self._changed = devices.draws.forecast_revision, now
         return (
@@ -284,7 +290,8 @@ class CapLink:
                 self.floor_watts + request.watts, 0 if after else devices.lowest_watts
             )
         self.actuator.set_driver_busy(is_busy=self.writer.is_driver_busy)
-        taken, now = devices.lowered_seconds, self.clock()
+        taken = devices.lowered_seconds
+        now = self.clock()
         self.execute(self.power.written(self._above_floor(after), now, taken_seconds=taken))
 
     def _report_during_write(self, in_force_watts: int | None, started_at: float) -> None:
@@ -292,7 +299,8 @@ class CapLink:
             self._report(in_force_watts, started_at)
 
     def _report(self, in_force_watts: int | None, started_at: float) -> None:
-        in_force, now = self._above_floor(in_force_watts), self.clock()
+        in_force = self._above_floor(in_force_watts)
+        now = self.clock()
         self.actuator.set_driver_busy(is_busy=self.writer.is_driver_busy)
         drawn = self._above_floor(self.writer.devices.drawn_watts(now))
         self.execute(self.power.observed(in_force, now, begun=started_at, drawn_watts=drawn))

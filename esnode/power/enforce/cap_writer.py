@@ -255,7 +255,8 @@ class CapWriter:
     async def _order(self, reason: str, source: str = "rack") -> None:
         if self.is_driver_busy:
             return  # read the limits again before changing any
-        devices, now = self.devices, self._clock()
+        devices = self.devices
+        now = self._clock()
         limits = devices.plan(now, can_raise=self.journal_fault is None)
         is_retry = self.journal_fault and now - self._written_seconds >= _JOURNAL_RETRY_SECONDS
         if limits or is_retry:
@@ -277,7 +278,8 @@ class CapWriter:
         reply = await self._ask(request)
         if isinstance(reply, LimitsSet):
             self.devices.answered(reply.outcomes, self._clock())
-            was_fine, self.journal_fault = self.journal_fault is None, reply.journal_fault
+            was_fine = self.journal_fault is None
+            self.journal_fault = reply.journal_fault
             if was_fine and self._journal_line:
                 self._notify(DeviceNotice(line=self._journal_line, is_alarm=True))
 

@@ -21,7 +21,9 @@ class DeviceDiscovery:
         on_found: Callable[[bool, bool], None],
     ) -> None:
         """`on_found` learns whether there are new devices, and whether the first accepts limits."""
-        self._deps, self._hardware, self._on_found = deps, hardware, on_found
+        self._deps = deps
+        self._hardware = hardware
+        self._on_found = on_found
         self.unsettable_reason = ""
         """Why no device supports limits; otherwise empty."""
 
@@ -32,7 +34,8 @@ class DeviceDiscovery:
             self.unsettable_reason = writer.reason
             self._on_found(False, False)
             return
-        count, was_unsettable = len(writer.devices.names), bool(self.unsettable_reason)
+        count = len(writer.devices.names)
+        was_unsettable = bool(self.unsettable_reason)
         absent = await writer.discover()
         await self.check_gpu_count(writer)
         is_settable = writer.devices.is_any_settable
@@ -44,7 +47,8 @@ class DeviceDiscovery:
         """Count a GPU that has vanished from the bus as unbounded: it may return uncapped."""
         if writer.error is not None or writer.devices.unlisted:
             return
-        store, count = self._deps.ledger_store, len(writer.devices.gpu_names)
+        store = self._deps.ledger_store
+        count = len(writer.devices.gpu_names)
         has_budget = bool(self._deps.rack_state.domain_configs)
         if message := await store.in_thread(check_gpu_count, store.folder, count, has_budget):
             writer.report_missing(message)

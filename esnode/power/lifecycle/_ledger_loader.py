@@ -17,7 +17,8 @@ class LedgerLoader:
     """Reads the ledgers, and notices those that should exist but do not."""
 
     def __init__(self, deps: PowerDependencies, tokens: ResetTokens) -> None:
-        self._deps, self._tokens = deps, tokens
+        self._deps = deps
+        self._tokens = tokens
         self._founded: frozenset[PowerDomainId] = frozenset()
 
     def expect_founded(self, host: ClusterHost) -> None:
@@ -47,7 +48,8 @@ class LedgerLoader:
     async def _read_ledgers(
         self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId, is_folder_intact: bool
     ) -> tuple[Mapping[PowerDomainId, LedgerState], bool]:
-        store, founded = self._deps.ledger_store, self._founded
+        store = self._deps.ledger_store
+        founded = self._founded
         if is_folder_intact:
             # A node that only observed, or could set no limit, has yet to create these ledgers.
             # One that it did create has left a marker.
@@ -67,7 +69,8 @@ class LedgerLoader:
 
     async def _complete_resets(self, states: Mapping[PowerDomainId, LedgerState]) -> bool:
         """Replace the ledgers whose reset is complete, and return whether there were any."""
-        store, tokens = self._deps.ledger_store, self._tokens
+        store = self._deps.ledger_store
+        tokens = self._tokens
         due = list(filter(tokens.is_due, self._deps.rack_state.domain_configs.values()))
         for config in due:
             if state := tokens.redeem(config, states.get(config.domain_id)):

@@ -66,7 +66,8 @@ class NoBudgetHold:
 
     def forget(self) -> None:
         """Drop what a hold would restore, because a budget has taken over or was removed."""
-        self.was_held, self._limits_before_hold = False, ()
+        self.was_held = False
+        self._limits_before_hold = ()
 
     async def hold(self, reason: str) -> None:
         """Close the gate and keep every device that accepts a limit lowest, until cancelled."""
@@ -93,13 +94,17 @@ class NoBudgetHold:
 
     def why_budget_required(self, host: ClusterHost | OfflineHost | None) -> str:
         """Return why a node that knows no budget must start no work; empty if it may."""
-        deps, marker = self._deps, self._deps.budget_marker
-        racks, folder = deps.settings.budget_racks, deps.ledger_store.state_folder
+        deps = self._deps
+        marker = self._deps.budget_marker
+        racks = deps.settings.budget_racks
+        folder = deps.ledger_store.state_folder
         rack = None if host is None else host.keys.identity.rack
         if rack is None:
-            missing, command = "this node is in no cluster", "cluster join"
+            missing = "this node is in no cluster"
+            command = "cluster join"
         else:
-            missing, command = f"none is known for {rack}", "power budget set"
+            missing = f"none is known for {rack}"
+            command = "power budget set"
         if rack in racks and deps.rack_state.removed:
             return _REMOVED_BUDGET.format(rack=rack)
         if rack in racks or (racks and rack is None):
@@ -116,7 +121,8 @@ class NoBudgetHold:
 
     def is_marker_released(self, host: ClusterHost | OfflineHost) -> bool:
         """Whether the operator log has ended the marked budgets of a node that now has none."""
-        budget, identity = self._deps.budget_marker.budget, host.keys.identity
+        budget = self._deps.budget_marker.budget
+        identity = host.keys.identity
         if budget is None or budget.is_of(identity):
             return bool(self._deps.rack_state.removed)
         configs = domain_configs_of(host.peer.roster.log, include_removed=True)
@@ -129,7 +135,9 @@ class NoBudgetHold:
 
     async def lift_removed_budget(self, limits: LimitManager, is_static: bool) -> None:
         """Restore the original limits once, retrying until that succeeds, and open the gate."""
-        deps, store, reason = self._deps, self._deps.ledger_store, "the power budget was removed"
+        deps = self._deps
+        store = self._deps.ledger_store
+        reason = "the power budget was removed"
         writer = limits.writer
         self.forget()
         was_capped = await store.in_thread(has_budget_limits, store.folder)
@@ -153,7 +161,9 @@ class NoBudgetHold:
 
     async def release(self) -> None:
         """Open the gate, after undoing a hold that turned out to be unnecessary."""
-        store, writer, limits = self._deps.ledger_store, self._hardware, self._limits_before_hold
+        store = self._deps.ledger_store
+        writer = self._hardware
+        limits = self._limits_before_hold
         if isinstance(writer, CapWriter) and not self._deps.settings.static_reason:
             was_held = await store.in_thread(has_held_limits, store.folder)
             if was_held and not await store.in_thread(has_budget_limits, store.folder):

@@ -99,7 +99,8 @@ def sample_rack(
 
 def _member(node: RackNode) -> RackMember | None:
     state = node.state
-    gpu_watts, maximum_watts = state.gpu_draw_watts, state.gpu_limit_watts
+    gpu_watts = state.gpu_draw_watts
+    maximum_watts = state.gpu_limit_watts
     if not (state.gpu_count or gpu_watts):  # only its CPUs are capped
         gpu_watts = maximum_watts = 0.0
     highest_watts = state.power_highest_watts

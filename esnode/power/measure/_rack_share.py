@@ -44,7 +44,8 @@ class RackShare:
 
     def __init__(self) -> None:
         self._check = NodeMeterCheck(subject="rack", steady_ratio=_STEADY_RATIO)
-        self._distrusted_seconds, self._fault = -inf, ""
+        self._distrusted_seconds = -inf
+        self._fault = ""
         self.problem = _NO_METER
         """Completes "the rack meter ..."; empty while the meter can be used."""
 
@@ -59,7 +60,8 @@ class RackShare:
         if sample.is_implausible:
             self._distrusted_seconds, self._fault = now + _DISTRUST_SECONDS, sample.problem
         elif estimate is not None and estimate.watts < lowest_watts:
-            self._distrusted_seconds, self._fault = now + _DISTRUST_SECONDS, _TOO_LOW
+            self._distrusted_seconds = now + _DISTRUST_SECONDS
+            self._fault = _TOO_LOW
         is_distrusted = now < self._distrusted_seconds
         self.problem = sample.problem or (self._fault if is_distrusted else self._check.problem)
         if self.problem or estimate is None:

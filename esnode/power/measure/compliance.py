@@ -28,7 +28,8 @@ WAIT_SECONDS = 2.0
 """Two rounds of readings."""
 ALARM_READINGS = 2
 AVERAGE_SECONDS = 1.0
-_RIPPLE_READINGS_MIN, _RIPPLE_READINGS_MAX = 4, 100
+_RIPPLE_READINGS_MIN = 4
+_RIPPLE_READINGS_MAX = 100
 _NEW_RIPPLE_STEPS = 5
 _STANDARD_ERRORS = 3.5
 _DEVIATION_MAX = 0.12
@@ -79,7 +80,8 @@ class _DeviceState:
                 mean = average if is_settled else min(mean, average)
             if self.alarm_watts is None and self._is_ripple():
                 mean = min(mean, self.limit_watts)
-        self.draw_watts, self.read_seconds = mean if is_settled else watts, at
+        self.draw_watts = mean if is_settled else watts
+        self.read_seconds = at
         return mean
 
     def _is_ripple(self) -> bool:
@@ -103,7 +105,8 @@ class _DeviceState:
         self.earlier = [entry for entry in before if entry[1] > watts]
         if watts < self.limit_watts:
             self.lowered_seconds = now
-        self.limit_watts, self.since_seconds = watts, now
+        self.limit_watts = watts
+        self.since_seconds = now
 
     def forbidden_seconds(self) -> float | None:
         """Return when the latest draw was last allowed, or None if it was allowed when read."""
@@ -138,7 +141,8 @@ class ComplianceMonitor:
         """Record (watts, reading age) per device and return new alarms."""
         lines: list[str] = []
         for device, (watts, age_seconds) in draws.items():
-            watch, at = self._watches.get(device), now - age_seconds
+            watch = self._watches.get(device)
+            at = now - age_seconds
             if watch is None or at <= watch.read_seconds:
                 continue
             mean = watch.record(watts, at, self._settle_seconds)
@@ -158,7 +162,8 @@ class ComplianceMonitor:
                 watch.limit_watts, mean
             )
             if is_sustained and _is_near_minimum(watch.minimum_watts, mean):
-                watch.alarm_watts, watch.lowest_draw_seconds = None, at
+                watch.alarm_watts = None
+                watch.lowest_draw_seconds = at
                 if mean > (watch.lowest_draw_watts or 0):
                     watch.lowest_draw_watts = _counted_watts(mean)
             elif is_sustained and watch.alarm_watts is None:

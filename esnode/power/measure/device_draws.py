@@ -239,7 +239,8 @@ class DrawTracker:
 
     def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
         """Record draws from a snapshot and return new alarms for exceeded limits."""
-        self.snapshot_loads, self._now_seconds = loads, now
+        self.snapshot_loads = loads
+        self._now_seconds = now
         draws = {
             device: (load.draw_watts, load.age_seconds)
             for device, load in loads.items()
@@ -255,7 +256,8 @@ class DrawTracker:
                 read_seconds = now - (load.age_seconds or 0.0)
                 self._throttled_seconds = max(self._throttled_seconds, read_seconds)
         self._update_revision(now)
-        lines, self._lines = tuple(self._lines), []
+        lines = tuple(self._lines)
+        self._lines = []
         return lines
 
     def newest(self, device: str) -> DeviceLoad | None:

@@ -40,7 +40,8 @@ class NodeMeterCheck:
         """A meter that stayed below the devices, and so covers only part of the node."""
         self._devices: object = None
         self._plausible_seconds: float | None = None
-        self._mean_reserve, self._reserve = 0.0, 0
+        self._mean_reserve = 0.0
+        self._reserve = 0
         self._distrusted = (-inf, "")
         self.problem = ""
         """Completes "the node meter ..."; empty while the meter can be used."""
@@ -52,7 +53,8 @@ class NodeMeterCheck:
 
     def select(self, power: PowerState) -> NodePower | None:
         """Return the meter to follow. Telemetry rejects a meter that lags a rise; this does not."""
-        lagging, node = power.lagging, power.node
+        lagging = power.lagging
+        node = power.node
         has_other = node is not None and not node.is_estimated
         if lagging is None or (has_other and lagging.source == self._partial_source):
             return node
@@ -83,7 +85,8 @@ class NodeMeterCheck:
             if (source, names) != (self.source, self._devices):
                 history = self.estimator.history if names == self._devices else None
                 self.estimator = self._new_estimator(history)
-                self.source, self._devices = source, names
+                self.source = source
+                self._devices = names
             self.estimator.record_devices(devices, now)
         if meter is None:
             self.problem = "is missing or does not answer"

@@ -69,7 +69,8 @@ class SettleTimeTracker:
     def drew(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
         """Record (watts, reading age) per device."""
         for device, (watts, age_seconds) in draws.items():
-            lowered, at = self._open.get(device), now - age_seconds
+            lowered = self._open.get(device)
+            at = now - age_seconds
             if lowered is None or at <= lowered.since_seconds:
                 continue
             if watts > lowered.watts * (1.0 + ERROR_RATIO):

@@ -193,7 +193,8 @@ class DeviceStates:
     @property
     def floor_parts(self) -> FloorParts:
         """The floor that this node needs. A GPU that idles above its lowest limit raises it."""
-        parts, chassis = tuple(map(self._with_idle_draw, self.parts())), self.chassis
+        parts = tuple(map(self._with_idle_draw, self.parts()))
+        chassis = self.chassis
         lowest = {"gpu": 0, "cpu": 0}
         for part in parts:
             lowest[part.range.kind] += _lowest(part)
@@ -332,7 +333,8 @@ class DeviceStates:
     def answered(self, outcomes: Iterable[LimitOutcome], now: float) -> None:
         """Record the outcomes of a write."""
         for outcome in outcomes:
-            device, before = outcome.device, self._limits.get(outcome.device)
+            device = outcome.device
+            before = self._limits.get(outcome.device)
             shows = self.upper_bound_watts(device)
             self._note_current(device, now)  # the old limit may have applied until now
             is_raise = shows is not None and outcome.asked_watts > shows

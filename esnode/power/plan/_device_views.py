@@ -63,16 +63,19 @@ class DeviceViews(DeviceStates):
         return self._limited_by(device) or "rack"
 
     def _limited_by(self, device: str) -> str | None:
-        claim, enforced = arbitrate(self._claims_on(device)), self._enforced(device)
+        claim = arbitrate(self._claims_on(device))
+        enforced = self._enforced(device)
         return claim.source.text if claim and enforced and claim.watts <= enforced else None
 
     def _held_by(self, device: str) -> str | None:
-        limit, limits = self._limits.get(device), self._ranges[device]
+        limit = self._limits.get(device)
+        limits = self._ranges[device]
         if limit is None or limit.enforced_watts is None:
             return None
         if limits.minimum_watts == limits.maximum_watts:
             return "vendor"
-        enforced, writers = limit.enforced_watts, self.external_writers
+        enforced = limit.enforced_watts
+        writers = self.external_writers
         is_known = writers.ours_watts(device) is None or writers.ceiling_watts(device) == enforced
         if enforced < (limit.requested_watts or 0) and is_known:  # else a raise is on its way
             return "bmc"
@@ -87,7 +90,8 @@ class DeviceViews(DeviceStates):
         return "vendor" if enforced == (limits.default_watts or limits.maximum_watts) else "site"
 
     def _set_by(self, device: str) -> str:
-        limit, limits = self._limits.get(device), self._ranges[device]
+        limit = self._limits.get(device)
+        limits = self._ranges[device]
         if limit is None or limit.enforced_watts is None:
             return "unknown"
         if limits.is_set_by_firmware:

@@ -87,7 +87,8 @@ class LimitTable:
         """Add or change a claim. `found_watts` becomes the original if the GPU has no claim."""
         row = self.gpus.setdefault(gpu, GpuLimit(found_watts=found_watts))
         claim = row.claims.setdefault(source, Claim(watts=watts))
-        claim.watts, claim.is_released = watts, False
+        claim.watts = watts
+        claim.is_released = False
 
     def resume(
         self, source: ClaimSource, gpu: str, watts: int, original: int | None, *, lowest_watts: int
@@ -111,7 +112,9 @@ class LimitTable:
     def freeze(self, source: ClaimSource, gpu: str, watts: int) -> None:
         """Turn a released claim into an active one, with immediate effect."""
         claim = self.gpus[gpu].claims[source]
-        claim.watts, claim.is_released, claim.committed = watts, False, (watts, False)
+        claim.watts = watts
+        claim.is_released = False
+        claim.committed = (watts, False)
 
     def drop(self, source: ClaimSource, gpu: str) -> None:
         """Remove a claim without restoring anything."""
@@ -127,7 +130,8 @@ class LimitTable:
 
     def observe(self, gpu: str, device: DeviceState) -> None:
         """Adopt an external limit. Call only while no node cap can explain a low limit."""
-        row, found = self.gpus[gpu], device.upper_watts
+        row = self.gpus[gpu]
+        found = device.upper_watts
         row.is_observed = True
         row.external_watts = None if device.is_ceiling_out_of_band else device.ceiling_watts
         resumed = [c.resumed_watts for c in row.claims.values() if c.resumed_watts is not None]
@@ -135,7 +139,8 @@ class LimitTable:
             row.found_watts = min(found, row.found_watts or found)
         for claim in row.claims.values():
             if claim.resumed_watts is not None and claim.committed is not None:
-                claim.watts, claim.resumed_watts = min(claim.watts, found), None
+                claim.watts = min(claim.watts, found)
+                claim.resumed_watts = None
                 claim.committed = min(claim.committed[0], found), claim.committed[1]
 
     def is_unverified(self, gpu: str) -> bool:
@@ -155,7 +160,8 @@ class LimitTable:
     ) -> str:
         """End a released claim if rule 3 allows it, and describe the limit; else return ""."""
         row = self.gpus[gpu]
-        claim, target = row.claims[source], arbitrate(self.bounds(gpu, has_budget=has_budget))
+        claim = row.claims[source]
+        target = arbitrate(self.bounds(gpu, has_budget=has_budget))
         if target is None or not claim.is_released or claim.committed != (claim.watts, True):
             return ""
         if has_budget:

@@ -63,7 +63,8 @@ class PowerDevices(DeviceViews):
         if self.cap_watts is None:
             return self._claimed(now)
         cap_watts = min(self.cap_watts, self.lowest_watts) if self.unbounded else self.cap_watts
-        parts, chassis = self.parts(), self.chassis
+        parts = self.parts()
+        chassis = self.chassis
         if not can_raise and not self.is_within_bounds:  # lower no more than the cap needs
             parts = tuple(map(_without_raise, parts))
         settable = [part for part in parts if part.is_settable]
@@ -76,7 +77,8 @@ class PowerDevices(DeviceViews):
         targets: list[Limit] = []
         raises: list[Limit] = []
         for part, limit in zip(settable, self._split(cap_watts, parts), strict=True):
-            shows, limit = self.upper_bound_watts(limit.device), self._to_write(limit)
+            shows = self.upper_bound_watts(limit.device)
+            limit = self._to_write(limit)
             if shows is not None and limit.watts >= shows:
                 if self._raises.is_resting(limit.device, now):
                     continue
@@ -195,10 +197,8 @@ class PowerDevices(DeviceViews):
         """Return limits for claimed devices only, for use without a node cap."""
         targets: list[Limit] = []
         for device in dict.fromkeys(device for _, device in self._claims):
-            limits, claim = (
-                self._ranges.get(device),
-                arbitrate(self._claims_on(device, is_capped=False)),
-            )
+            limits = self._ranges.get(device)
+            claim = arbitrate(self._claims_on(device, is_capped=False))
             if limits is None or claim is None:
                 continue
             watts = min(max(claim.watts, limits.minimum_watts), limits.maximum_watts)

@@ -51,7 +51,8 @@ class NodeDrawTracker:
 
         `is_settled` means that the cap has been enforced for the settle time.
         """
-        loads, parts = devices.draws.snapshot_loads, devices.parts()
+        loads = devices.draws.snapshot_loads
+        parts = devices.parts()
         draws = {
             part.range.device: load.draw_watts
             for part in parts
@@ -123,7 +124,8 @@ class NodeDrawTracker:
     def _set_feedback(
         self, source: FeedbackSource, watts: float, total: DevicesDraw, chassis: Chassis
     ) -> None:
-        self.feedback_source, self.feedback_watts = source, watts
+        self.feedback_source = source
+        self.feedback_watts = watts
         self.unused_reserve_watts = self.meter.reserve_watts(
             watts, total.watts + self._unread_watts, chassis
         )
@@ -165,9 +167,12 @@ class NodeDrawTracker:
 
     def describe_meter(self, devices: PowerDevices, now: float) -> NodeMeterStatus:
         """Return what the readings have shown about the meter."""
-        estimator, chassis = self.meter.estimator, devices.chassis
-        timing, parts = estimator.timing, devices.parts()
-        period, delay = timing.period_seconds, timing.delay_seconds
+        estimator = self.meter.estimator
+        chassis = devices.chassis
+        timing = estimator.timing
+        parts = devices.parts()
+        period = timing.period_seconds
+        delay = timing.delay_seconds
         loads = devices.draws.loads(part.range.device for part in parts)
         read = {device for device, load in loads.items() if load.draw_watts is not None}
         busy_watts = sum(part.range.maximum_watts for part in parts if part.range.device in read)
@@ -201,7 +206,8 @@ class NodeDrawTracker:
         cap_watts = devices.in_force_watts if is_settled and devices.cap_watts else None
         if cap_watts is None or self._settled is None or self._settled[0] != cap_watts:
             self._settled = None if cap_watts is None else (cap_watts, now)
-        evidence, efficiency = self.meter.estimator.evidence, devices.efficiency
+        evidence = self.meter.estimator.evidence
+        efficiency = devices.efficiency
         if evidence is None or total.age_seconds > FRESH_SECONDS:
             return
         limited_watts = evidence.devices_watts + unread_watts

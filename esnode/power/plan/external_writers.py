@@ -164,7 +164,8 @@ class ExternalWriters:
 
     def refused(self, refusal: LimitRefused) -> None:
         """Record a failed write. One that timed out may still apply, whatever was read back."""
-        watch, requested_watts = self._watches.get(refusal.device), refusal.asked_watts
+        watch = self._watches.get(refusal.device)
+        requested_watts = refusal.asked_watts
         is_rejected = not refusal.is_result_unknown and refusal.enforced_watts not in (
             None,
             requested_watts,

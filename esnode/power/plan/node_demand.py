@@ -89,7 +89,8 @@ class NodeDemandEstimator:
         `fair_watts` is what a fully busy node would get; None if power is not scarce. The gain is
         the part of that which this node asks for. `is_short` is no longer used.
         """
-        parts, chassis = devices.parts(), devices.chassis
+        parts = devices.parts()
+        chassis = devices.chassis
         maximum = max(0, maximum_watts(parts, chassis) - floor_watts)  # under current claims
 
         def above_floor(limits: Iterable[float]) -> float:
@@ -129,7 +130,8 @@ class NodeDemandEstimator:
 
     def _steady(self, demand_watts: float, gain: float, maximum: int) -> tuple[int, float]:
         """Keep the last reported values until they change notably or reach an end of the range."""
-        demand, gain = ceil(demand_watts), 1.0 if gain > 1 - _CHANGE_RATIO else round(gain, 2)
+        demand = ceil(demand_watts)
+        gain = 1.0 if gain > 1 - _CHANGE_RATIO else round(gain, 2)
         old_demand, old_gain = self._reported
         if 0 < demand < maximum and 0 <= old_demand - demand < _CHANGE_RATIO * maximum:
             demand = min(old_demand, maximum)

@@ -87,7 +87,8 @@ class OriginalLimits:
     def correct(self, device: str, watts: int) -> None:
         """Replace an assumed original."""
         state = self._devices[device]
-        state.original_watts, state.is_assumed = watts, False
+        state.original_watts = watts
+        state.is_assumed = False
 
     def asked(self, device: str, watts: int) -> None:
         """Record a limit that is about to be written."""
@@ -117,7 +118,8 @@ class OriginalLimits:
         state.known = {known: until for known, until in state.known.items() if now < until}
         match = min(state.known, key=lambda known: abs(known - watts), default=None)
         if match is None or abs(match - watts) > _ROUNDING_WATTS:
-            state.original_watts, state.is_assumed = watts, False
+            state.original_watts = watts
+            state.is_assumed = False
             state.known[match := watts] = inf
         state.seen_watts = match
         if state.pending_watts in (None, match) and state.known[match] == inf:

@@ -177,7 +177,8 @@ def _fill(
         return list(highest)
     if sum(at(0)) >= available:
         return at(0)
-    low, high = 0, round_up(_LEVELS_PER_WATT * max(highest) / min(1, *weights))
+    low = 0
+    high = round_up(_LEVELS_PER_WATT * max(highest) / min(1, *weights))
     while low < high:
         middle = (low + high + 1) // 2
         if sum(at(middle)) <= available:
@@ -213,7 +214,8 @@ def _apply_deadband(
 
 def _keepable(part: NodePart, target: int, ratio: float) -> int | None:
     """Return the current limit if it is in range and within the deadband of the target."""
-    enforced, limits = _current(part), part.range
+    enforced = _current(part)
+    limits = part.range
     if enforced is None or not limits.minimum_watts <= enforced <= limits.maximum_watts:
         return None
     deadband = ratio * (limits.maximum_watts - limits.minimum_watts)

@@ -37,7 +37,8 @@ def rack_reading(
 
     A domain above the rack also uses its racks' meters; `metered` is this rack's.
     """
-    domain_id, rack_state = currency, heard
+    domain_id = currency
+    rack_state = heard
     config = rack_state.domain_configs.get(domain_id)
     if config is None or own not in _readers(rack_state, domain_id, now):
         return None
@@ -65,7 +66,8 @@ def _readers(rack_state: RackStateCache, domain_id: PowerDomainId, now: float) -
 def _sum(
     rack_state: RackStateCache, config: DomainConfig, meters: Mapping[str, MeteredDraw], now: float
 ) -> MeterReading:
-    reports, rows = rack_state.peer_reports(now), rack_state.rows(now)
+    reports = rack_state.peer_reports(now)
+    rows = rack_state.rows(now)
     if not is_rack_domain(config.domain_id):
         reports = {**rack_state.remote_reports(now), **reports}
     draws: dict[str, list[NodeDraw]] = defaultdict(list)

@@ -162,7 +162,8 @@ class LedgerStore:
 
     def _is_any_lost(self, named: frozenset[PowerDomainId]) -> bool:
         """Whether a log implied by a marker file or by `named` is missing."""
-        folder, prefix = node_folder(self.state_folder), f"{MARK}-"
+        folder = node_folder(self.state_folder)
+        prefix = f"{MARK}-"
         marked = [
             PowerDomainId(unquote(path.name[len(prefix) :]))
             for path in sorted(folder.glob(f"{prefix}*"))
@@ -263,7 +264,8 @@ class LedgerStore:
             for domain_id in [domain_id for domain_id, queue in self._queues.items() if queue]:
                 error = await self._write_queue(own, domain_id, kept) or error
             if error is None:
-                self.error, wait_seconds = None, RETRY_SECONDS
+                self.error = None
+                wait_seconds = RETRY_SECONDS
                 continue
             if self.error is None:
                 self._complain(f"{error}: retrying the power ledger write")

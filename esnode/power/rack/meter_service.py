@@ -68,7 +68,8 @@ class MeterService:
 
     def configure(self, tables: Sequence[Mapping[str, object]]) -> None:
         """Start over with these tables, which also rereads secret files and certificates."""
-        self._tables, self._poller = tables, None
+        self._tables = tables
+        self._poller = None
         if tables:
             from esnode.power.measure.external_meters.poller import MeterPoller
 
@@ -112,7 +113,8 @@ class MeterService:
                 tuple(replace(report, state=MeterState.STALE, watts=None) for report in reports)
                 for reports in (self.reports, self.domain_reports)
             )
-            self.rack, self.pue = self.rack and _unknown(self.rack), None
+            self.rack = self.rack and _unknown(self.rack)
+            self.pue = None
             self.domains = {key: _unknown(total) for key, total in self.domains.items()}
             raise
 
@@ -127,7 +129,8 @@ class MeterService:
         self.domain_reports = self._poller.reports("domain") if self._poller else ()
         self._update_domains(rack_state, now)
         if self._poller is None and not rack_state.has_meters:
-            self.rack, self.pue = None, None
+            self.rack = None
+            self.pue = None
             return
         self._mark_ignored_node_meters(snapshot)
         name, rack = self._place
@@ -147,7 +150,9 @@ class MeterService:
         reports = (
             rack_state.remote_reports(now) | {**rack_state.peer_reports(now)} if configs else {}
         )
-        before, self._domain_trackers, totals = self._domain_trackers, {}, {}
+        before = self._domain_trackers
+        self._domain_trackers = {}
+        totals = {}
         for config in configs:
             key = config.domain_id, config.meters
             tracker = before.get(key) or RackTotalTracker(is_continuous=True)

@@ -30,7 +30,8 @@ def file_system_of(path: str, lines: list[str]) -> str | None:
 
     Source: proc_pid_mountinfo(5): fields 5 (mount point) and the first one after the hyphen.
     """
-    best, file_system = -1, None
+    best = -1
+    file_system = None
     for line in lines:
         fields = line.split(" ")
         if "-" not in fields[6:] or len(fields) < 10:
@@ -39,7 +40,8 @@ def file_system_of(path: str, lines: list[str]) -> str | None:
         kind = fields[fields.index("-", 6) + 1]
         is_above = path == point or path.startswith(point.rstrip("/") + "/")
         if is_above and len(point) >= best:  # a later mount hides an earlier one
-            best, file_system = len(point), kind
+            best = len(point)
+            file_system = kind
     return file_system
 
 

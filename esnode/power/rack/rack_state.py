@@ -80,7 +80,8 @@ class RackStateCache:
         self, host: ClusterHost | OfflineHost, rack_currency: PowerDomainId
     ) -> None:
         """Rebuild the domain configurations from the operator log."""
-        identity, roster = host.keys.identity, host.peer.roster
+        identity = host.keys.identity
+        roster = host.peer.roster
         configs = domain_configs_of(roster.log, include_removed=True)
         is_flat = all(map(is_rack_domain, configs))
         self.racks = {} if is_flat else NodeRacks(roster, configs.values())
@@ -130,7 +131,8 @@ class RackStateCache:
         """Apply or lift each fallback, given the domains with frozen meters."""
         self._last_watch = now, frozen
         for key in self.fallbacks.watches:
-            config, role = self.domain_configs[key], "rack" if is_rack_domain(key) else "domain"
+            config = self.domain_configs[key]
+            role = "rack" if is_rack_domain(key) else "domain"
             reacting = {
                 node_id: row
                 for (domain_id, node_id), (row, at) in self._rows.items()
@@ -366,9 +368,14 @@ class RackStateCache:
 
     def forget(self) -> None:
         """Clear the cache when cluster membership restarts."""
-        self.domain_configs, self.rack_config, self.limits = {}, None, ()
-        self.removed, self.domain_limits, self.racks = frozenset(), {}, {}
-        self.readmitted, self._signed_limits = {}, {}
+        self.domain_configs = {}
+        self.rack_config = None
+        self.limits = ()
+        self.removed = frozenset()
+        self.domain_limits = {}
+        self.racks = {}
+        self.readmitted = {}
+        self._signed_limits = {}
         self.fallbacks.configure({})
         self._rows.clear()
         self._remote.clear()

@@ -45,7 +45,8 @@ def gossiped_fixed_racks(
     above = (config for config in domains if not is_rack_domain(config.domain_id))
     if not (names := {RackId(name) for config in above for name in fixed_racks(config)}):
         return {}
-    summaries, configs = peer.gossip.queries.racks(now), domain_configs_of(peer.roster.log)
+    summaries = peer.gossip.queries.racks(now)
+    configs = domain_configs_of(peer.roster.log)
     racks: dict[str, FixedRack] = {}
     for name in names & summaries.keys():
         with suppress(Malformed):

@@ -53,13 +53,12 @@ def gossiped_demands(
     layout: Layout, states: Mapping[NodeId, NodeState], gpu: LimitRange, curve: Points
 ) -> Demands:
     """Return the demand of each node that reports all its GPUs, and whose GPUs fit the range."""
-    demands, members = {}, {slot.node_id for slot in node_slots(layout)}
+    demands = {}
+    members = {slot.node_id for slot in node_slots(layout)}
     for node_id, state in states.items():
-        lowest, highest, draw = (
-            state.power_lowest_watts,
-            state.power_highest_watts,
-            state.power_draw_watts,
-        )
+        lowest = state.power_lowest_watts
+        highest = state.power_highest_watts
+        draw = state.power_draw_watts
         samples = [
             GpuSample(one.power_draw_watts, one.power_cap_watts)
             for one in state.gpus

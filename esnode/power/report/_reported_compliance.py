@@ -40,7 +40,8 @@ def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompl
     since = max(
         limit.written_unix_seconds + 1, window.start - limit.terms.ramp_seconds - _EARLY_SECONDS
     )
-    rows, unconfirmed = [], set()
+    rows = []
+    unconfirmed = set()
     for node_id in config.holders:
         fact = status.rows.get((config.domain_id, node_id))
         is_reported = fact and fact.row.version.sequence and now - fact.age_seconds >= since

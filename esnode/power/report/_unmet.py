@@ -22,7 +22,8 @@ def rack_facts(
         for slot in config.slots
         if not slot.is_static and slot.node_id not in config.retired_nodes
     }
-    nodes, wired = [], {}
+    nodes = []
+    wired = {}
     for node_id, report in status.peer_reports.items():
         if report.age_seconds is None or not (node_id in floors or node_id in outside):
             continue

@@ -53,7 +53,8 @@ def describe_headroom(
     `domain` is an entry of `currencies` in the power status. The parts add up to the headroom.
     `usable_watts` is the part of `unclaimed` for which the domains above have room.
     """
-    slots, draw = domain["slots"], domain["metered_watts"]
+    slots = domain["slots"]
+    draw = domain["metered_watts"]
     if draw is None and domain["draw_watts"] is not None:
         unmetered = [slot for slot in slots if slot["is_static"] and slot["draw_watts"] is None]
         draw = domain["draw_watts"] + sum(slot["floor_watts"] for slot in unmetered)

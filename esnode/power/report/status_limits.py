@@ -21,7 +21,8 @@ def describe_limits(limits: Iterable[TemporaryLimit], now: float) -> LimitList:
 
 def describe_limit(limit: TemporaryLimit, now: float) -> LimitDocument:
     """Describe a limit at a Unix time."""
-    terms, window = limit.terms, current_window(limit, now)
+    terms = limit.terms
+    window = current_window(limit, now)
     start, end = window or last_window(limit)
     is_daily = len(terms.periods) > 1 or terms.periods[0].days > 1
     is_cancelled = limit.cancelled_unix_seconds is not None
@@ -80,7 +81,8 @@ def judge_limit(
     watts: int, config: DomainConfig, domain: DomainStatus, compliance: LimitCompliance | None
 ) -> tuple[bool | None, str]:
     """Return whether the rack's caps are within `watts` (None if unknown), and why not."""
-    lowest, caps = config.layout.lowest_budget_watts, domain["caps_watts"]
+    lowest = config.layout.lowest_budget_watts
+    caps = domain["caps_watts"]
     if watts < lowest:
         return False, f"floors, static loads and margin allow no less than {lowest:,} W"
     if domain["grade"] == "C":

@@ -145,11 +145,13 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
 
 def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
-    config, noun = known.charters[currency], domain_kind(currency)
+    config = known.charters[currency]
+    noun = domain_kind(currency)
     known = scoped_to(known, config)
     ledger = known.ledger(currency)
     graded = grade(known, config)
-    value, claims = _share_value(known, config), dict(graded.states)
+    value = _share_value(known, config)
+    claims = dict(graded.states)
     slots = [
         _describe_slot(known, config, slot, graded, claims[slot.name], value)
         for slot in config.slots
@@ -238,7 +240,8 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         document["racks"] = sorted({*contained_racks(config, known.racks), *fixed_racks(config)})
         document["meter"] = to_builtins(_domain_meter(known, config))
         document["alarms"] += _older_agent_alarms(known, config)
-    limits, now = known.limits, known.unix_seconds
+    limits = known.limits
+    now = known.unix_seconds
     described = (describe_limit(one.limit, now) for one in limits if one.limit.id != FALLBACK_ID)
     document["limits"] = [one for one in described if one["state"] not in OVER]
     draw_watts, _ = rack_draw(
@@ -477,7 +480,8 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
         return None
     ledger = known.ledger(charter.domain_id)
     if ledger is not None and ledger.epoch is not None:
-        epoch, members = ledger.epoch, ledger.members
+        epoch = ledger.epoch
+        members = ledger.members
     else:
         epoch = max(row.epoch for row in live.values())
         members = charter.members_of(epoch)
@@ -551,7 +555,8 @@ def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowe
 
 
 def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservation:
-    fact, report = _row(status, config, slot.node_id), _peer_report(status, slot.node_id)
+    fact = _row(status, config, slot.node_id)
+    report = _peer_report(status, slot.node_id)
     complied = None
     if fact is not None and fact.row.version.sequence != NO_VERSION.sequence:
         complied = fact.row.version
@@ -587,7 +592,8 @@ def _describe_slot(
     claimed: str,
     share_value: int,
 ) -> SlotStatus:
-    fact, report = _row(status, config, slot.node_id), _peer_report(status, slot.node_id)
+    fact = _row(status, config, slot.node_id)
+    report = _peer_report(status, slot.node_id)
     state, reason = _state(status, config, slot, graded, claimed)
     if state == "off":
         fact = None  # its last report predates the retirement
@@ -606,7 +612,9 @@ def _describe_slot(
     cap = slot.floor_watts if is_fixed else cap
     draw = whole(report.draw_watts) if report is not None and is_fresh else None
     if rack := _fixed_rack(status.fixed_racks, config, slot):
-        cap, draw, is_observing = rack.caps_watts or cap, rack.draw_watts, rack.is_shadow
+        cap = rack.caps_watts or cap
+        draw = rack.draw_watts
+        is_observing = rack.is_shadow
         if not is_fixed:
             reason = f"see `esnode power status {domain_argument(slot.name)}`"
     return {
@@ -637,7 +645,8 @@ def _describe_slot(
 
 def _share_value(status: PowerStatus, config: DomainConfig) -> int:
     """Return what all shares are worth now, under any temporary limit."""
-    limits, now = status.limits, status.unix_seconds
+    limits = status.limits
+    now = status.unix_seconds
     lowest = min(levels(limits, config.budget_watts, now, now).values(), default=None)
     return config.version.watts if lowest is None else config.layout.shared_watts(lowest)
 
@@ -662,7 +671,8 @@ def _state(
         if slot.node_id is None:
             return "empty", "declared empty by an operator"
         return "off", "declared powered off by an operator"
-    fact, ledger = _row(status, config, slot.node_id), status.ledger(config.domain_id)
+    fact = _row(status, config, slot.node_id)
+    ledger = status.ledger(config.domain_id)
     if slot.node_id == status.node_id and ledger is not None and ledger.quarantine:
         return "quarantined", ledger.quarantine
     report = _peer_report(status, slot.node_id)

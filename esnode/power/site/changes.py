@@ -49,7 +49,8 @@ class Budget(NamedTuple):
 
     def at_most(self, other: "Budget") -> "Budget":
         """Return the highest budget that is within both."""
-        watts, limit = min(self.watts, other.watts), min(self.limit_watts, other.limit_watts)
+        watts = min(self.watts, other.watts)
+        limit = min(self.limit_watts, other.limit_watts)
         return Budget(watts, limit if limit > watts else None)
 
 
@@ -144,7 +145,8 @@ def compare_site(
 ) -> tuple[list[SiteChange], list[str]]:
     """Return the changes in order, and warnings. Raises `PowerCommandError` with all problems."""
     changes: list[SiteChange] = []
-    warnings, errors = list[str](), list[str]()
+    warnings = list[str]()
+    errors = list[str]()
     too_low: _FloorsDoNotFit | None = None
     for domain in site.values():
         try:
@@ -206,7 +208,8 @@ def _new_floors(
 def _changes(
     domain: SiteDomain, site: Site, state: SiteState, warnings: list[str]
 ) -> Iterator[SiteChange]:
-    config, wanted = state.configs.get(domain.domain_id), budget_of(domain)
+    config = state.configs.get(domain.domain_id)
+    wanted = budget_of(domain)
     change = SiteChange(action=Action.LOWER, domain_id=domain.domain_id, racks=domain.racks)
     is_active = config is not None and not config.is_removed
     allowed = state.within_cut(config, wanted) if config and is_active else wanted
@@ -286,7 +289,8 @@ def _ends_cut(config: DomainConfig, budget: Budget, state: SiteState) -> bool:
 def _fallback_change(
     domain: SiteDomain, state: SiteState, warnings: list[str], *, prune: bool
 ) -> Iterator[SiteChange]:
-    config, wanted = state.configs.get(domain.domain_id), domain.fallback
+    config = state.configs.get(domain.domain_id)
+    wanted = domain.fallback
     ceiling = state.fallback_ceiling(config) if config and config.fallback else WATTS_MAX
     ends_cut = state.undo_cuts and ceiling < WATTS_MAX
     if wanted and wanted.watts > ceiling and not ends_cut:
@@ -363,10 +367,12 @@ def _membership(
     racks = {rack: site[rack_domain_id(rack)] for rack in domain.racks}
     layouts = {rack: _layout(one, state) for rack, one in racks.items()}
     present = Layout(margin_ppm=max(one.margin_ppm for one in layouts.values()), slots=())
-    slot_names, counted = dict[str, list[str]](), dict[str, int]()
+    slot_names = dict[str, list[str]]()
+    counted = dict[str, int]()
     if config is not None:
         present = occupied_layout(config)
-        slot_names, counted = slots_by_rack(config, state.machines), fixed_racks(config)
+        slot_names = slots_by_rack(config, state.machines)
+        counted = fixed_racks(config)
         for rack in sorted(slot_names):
             added = _new_static_loads(rack, site, present)
             present = replace(present, slots=(*present.slots, *added))
@@ -435,7 +441,8 @@ def _layout(domain: SiteDomain, state: SiteState) -> Layout:
 
 def occupied_layout(config: DomainConfig, layout: Layout | None = None) -> Layout:
     """Put each slot's present node into it. A layout names only the nodes of the genesis."""
-    layout, holders = layout or config.layout, set(config.holders)
+    layout = layout or config.layout
+    holders = set(config.holders)
     nodes = {slot.name: slot.node_id for slot in config.slots if slot.node_id in holders}
     slots = tuple(replace(slot, node_id=nodes.get(slot.name)) for slot in layout.slots)
     return replace(layout, slots=slots)

@@ -190,7 +190,8 @@ def _read_table(
     wiring = read_stated_wiring(values)
     rating = None if wiring.breaker is None else rating_of(wiring.breaker)
     budget, peak = resolve_budget(read_allowance(values, has_breaker=rating is not None), rating)
-    is_rack, nodes = section == "racks", values.get("nodes")
+    is_rack = section == "racks"
+    nodes = values.get("nodes")
     is_counted = is_rack and nodes is not None and not isinstance(nodes, list)
     listed = () if is_counted or nodes is None else _names("nodes", nodes)
     domain = SiteDomain(

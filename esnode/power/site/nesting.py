@@ -10,7 +10,8 @@ def infer_parts(domain_id: str, racks_of: Mapping[str, Collection[str]]) -> list
 
     Rows are preferred, and larger domains, so a site with rows and feeds consists of its rows.
     """
-    left, parts = set(racks_of[domain_id]), []
+    left = set(racks_of[domain_id])
+    parts = []
     smaller = [one for one, racks in racks_of.items() if racks and set(racks) < left]
     for one in sorted(smaller, key=lambda one: (one.startswith("feed"), -len(racks_of[one]), one)):
         if left.issuperset(racks_of[one]):

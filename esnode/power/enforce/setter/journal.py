@@ -33,7 +33,8 @@ class Journal:
     ) -> None:
         """Files older than `.1` are kept for a day, as far as they fit `archive_bytes_max`."""
         self.path = folder / NAME
-        self._bytes_max, self._archive_bytes_max = bytes_max, archive_bytes_max
+        self._bytes_max = bytes_max
+        self._archive_bytes_max = archive_bytes_max
         self._lock = threading.Lock()
         self._is_dirty = self._is_syncing = self._is_rotated = False
         self._stamp = 0
@@ -70,7 +71,8 @@ class Journal:
     def _sync(self) -> None:
         while True:
             with self._lock:
-                self._is_syncing, self._is_dirty = self._is_dirty, False
+                self._is_syncing = self._is_dirty
+                self._is_dirty = False
                 if not self._is_syncing:
                     return
             try:
@@ -86,7 +88,8 @@ class Journal:
 
     def _archive(self) -> None:
         """Delete the files that are too old or too many, and compress the others."""
-        oldest, room = self.path.stat().st_mtime - _ARCHIVE_SECONDS, self._archive_bytes_max
+        oldest = self.path.stat().st_mtime - _ARCHIVE_SECONDS
+        room = self._archive_bytes_max
         for path in sorted(self.path.parent.glob(f"{NAME}-*"), reverse=True):
             status = path.stat()
             room -= status.st_size

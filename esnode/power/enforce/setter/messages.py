@@ -118,10 +118,18 @@ class Refused:
 Request = ListRanges | ReadLimits | SetLimits | SetClockLimit
 Reply = RangesListed | LimitsRead | LimitsSet | ClockLimitResult | Refused
 
-_LIST, _READ, _SET, _SET_CLOCK = 1, 2, 3, 4
-_LISTED, _LIMITS, _OUTCOMES, _REFUSED, _CLOCK_RESULT = 101, 102, 103, 104, 105
+_LIST = 1
+_READ = 2
+_SET = 3
+_SET_CLOCK = 4
+_LISTED = 101
+_LIMITS = 102
+_OUTCOMES = 103
+_REFUSED = 104
+_CLOCK_RESULT = 105
 _MEGAHERTZ_MAX = 100_000
-_WRITTEN, _NOT_WRITTEN = 1, 2
+_WRITTEN = 1
+_NOT_WRITTEN = 2
 
 
 def encode_request(request: Request) -> bytes:
@@ -136,7 +144,8 @@ def encode_request(request: Request) -> bytes:
             return encode_document((VERSION, _SET_CLOCK, request.device, request.megahertz or 0))
         case SetLimits():
             limits = tuple((limit.device, limit.watts) for limit in request.limits)
-            reason, source = _cut(request.reason), _cut(request.source, NAME_MAX)
+            reason = _cut(request.reason)
+            source = _cut(request.source, NAME_MAX)
             optional = (True,) if request.is_optional else ()
             return encode_document((VERSION, _SET, limits, reason, source, *optional))
 
@@ -283,7 +292,9 @@ def _outcome(outcome: LimitOutcome) -> Document:
 
 
 def _read_outcome(item: Document) -> LimitOutcome:
-    kind, device, asked = _field(item, 0), _text(item, 1, NAME_MAX), _watts(item, 2)
+    kind = _field(item, 0)
+    device = _text(item, 1, NAME_MAX)
+    asked = _watts(item, 2)
     if kind == _WRITTEN:
         return LimitWritten(
             device=device,
@@ -339,7 +350,8 @@ def _read_absences(fields: Document, index: int) -> tuple[Absence, ...]:
 
 
 def _read_absence(item: Document) -> Absence:
-    what, reason = _text(item, 0, NAME_MAX), _text(item, 1, TEXT_MAX)
+    what = _text(item, 0, NAME_MAX)
+    reason = _text(item, 1, TEXT_MAX)
     code = item[2] if len(item) > 2 and isinstance(item[2], str) else ""
     return Absence(what=what, reason=reason, code=absence_code(code[:NAME_MAX], reason))
 

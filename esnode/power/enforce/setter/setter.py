@@ -337,13 +337,15 @@ def _read_limit(home: LimitDevices, device: str) -> EnforcedLimit:
 
 
 def _set_and_read(home: LimitDevices, limit: Limit) -> _Change:
-    refusal, may_have_applied = None, False
+    refusal = None
+    may_have_applied = False
     try:
         home.set_limit(limit.device, limit.watts)
     except PowerLimitRefused as error:
         refusal = str(error)
     except DeviceFault as error:
-        refusal, may_have_applied = f"{RESULT_UNKNOWN}: {error.reason}", True
+        refusal = f"{RESULT_UNKNOWN}: {error.reason}"
+        may_have_applied = True
     try:
         enforced = _read_limit(home, limit.device).enforced_watts
     except DeviceFault:

@@ -21,7 +21,8 @@ def cluster_watts(
     parts = [rack.watts] if rack else list(map(_node_watts, nodes))
     if host is not None:
         queries = host.peer.gossip.queries
-        members, views = queries.statuses(host.now), queries.racks(host.now)
+        members = queries.statuses(host.now)
+        views = queries.racks(host.now)
         racks = {one.identity.rack for one, status in members if status not in DEPARTED}
         age_max = max(SUMMARY_AGE_SECONDS_MAX, summary_age_seconds_max(len(racks)))
         parts += [_rack_watts(views.get(one), age_max) for one in racks - {host.keys.identity.rack}]

@@ -28,7 +28,8 @@ TOLERANCE_RATIO = 0.10
 HIGH_RATIO = 2.0
 """A total above this multiple of the rack's maximum draw is a fault, not an undeclared load."""
 FROZEN_SECONDS = 30.0
-FROZEN_CHANGE_RATIO, FROZEN_CHANGE_WATTS = 0.10, 200.0
+FROZEN_CHANGE_RATIO = 0.10
+FROZEN_CHANGE_WATTS = 200.0
 """A change of the nodes' sum that every meter must notice."""
 
 REASONS = {
@@ -125,7 +126,8 @@ def merge_reports(nodes: Iterable[RackNode], own_name: str = "") -> tuple[RackMe
             reports = {node.name: aged(report, node)}
             for group in [group for group in groups if group[0] & keys]:
                 groups.remove(group)
-                keys, reports = keys | group[0], reports | group[1]
+                keys = keys | group[0]
+                reports = reports | group[1]
             groups.append((keys, reports))
     meters = (_best(reports, own_name) for _, reports in groups)
     return tuple(sorted(meters, key=lambda meter: meter.id))
@@ -280,7 +282,8 @@ class RackTotalTracker:
 
     def _check_frozen(self, watts: float, summed: MeterReading, now: float, age: float) -> bool:
         if self._baseline is None or self._baseline[0] != watts:
-            self._baseline, self._is_frozen = (watts, summed), False
+            self._baseline = (watts, summed)
+            self._is_frozen = False
         before = self._baseline[1].watts or 0.0
         change = abs((summed.watts or 0.0) - before)
         if change <= max(FROZEN_CHANGE_WATTS, FROZEN_CHANGE_RATIO * before):

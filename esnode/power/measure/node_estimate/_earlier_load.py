@@ -14,7 +14,8 @@ from esnode.power.measure.node_estimate.timing import _CANDIDATES, _candidate_me
 
 _DURATION_SECONDS = 700.0
 """The longest window, and time for the main fit to recover."""
-_SPACING_SECONDS, _SPACING_RATIO = 3.0, 0.06
+_SPACING_SECONDS = 3.0
+_SPACING_RATIO = 0.06
 """To save CPU time, readings count this far apart, or this part of the history's length."""
 _SLOW_SECONDS = 15
 """The main fit recovers soon enough from a shorter lag and window."""
@@ -23,14 +24,18 @@ _CHANGE_RATIOS = (0.0, 0.2, 0.4, 0.6, 0.8)
 _CHANGE_SCORE = -1.5
 """Log odds of each of those against no change, before any reading."""
 _NOISE_RATIOS = (0.01, 0.03, 0.12)
-_INLET_RATIO, _INLET_RATIO_ERROR, _INLET_SCORE_MIN = 1.25, 0.04, -8.0
+_INLET_RATIO = 1.25
+_INLET_RATIO_ERROR = 0.04
+_INLET_SCORE_MIN = -8.0
 """Few nodes draw less than this multiple of their devices' draw, so such a line scores less."""
-_GRID_RATIO, _GRID_WINDOWS = 0.2, 3
+_GRID_RATIO = 0.2
+_GRID_WINDOWS = 3
 """The true times lie between the hypotheses. This part of a rise counts as an error, which fades
 over this many windows."""
 _SCORE_MIN = -30.0
 _LIKELY_CHANCE = 0.9
-_RISK_MIN, _RISK_MAX = 0.02, 0.25
+_RISK_MIN = 0.02
+_RISK_MAX = 0.25
 """The chance that the right line is above the high estimate. It falls as a change becomes likely,
 because a rising meter does not show where it will stop."""
 
@@ -47,7 +52,8 @@ class _Hypothesis:
     """Regresses the readings on the devices' draw and on their part before the change."""
 
     def __init__(self, candidate: int, change_seconds: float) -> None:
-        self.candidate, self.change_seconds = candidate, change_seconds
+        self.candidate = candidate
+        self.change_seconds = change_seconds
         self._sums = [0.0] * 10
         self.line = _Line(0.0, 0.0, 0.0, SLOPE, 0.0)
 
@@ -55,19 +61,29 @@ class _Hypothesis:
         """Refit with a reading and the devices' draw `x`. A change is about `first_watts`."""
         lag, window = _CANDIDATES[self.candidate]
         before = (lag + window - known_seconds - self.change_seconds) / (window or 1)
-        u, y = first_watts * min(1.0, max(0.0, before)), meter_watts - SLOPE * x
+        u = first_watts * min(1.0, max(0.0, before))
+        y = meter_watts - SLOPE * x
         terms = (1, x, u, y, x * x, x * u, x * y, u * u, u * y, y * y)
         self._sums = [total + term for total, term in zip(self._sums, terms, strict=True)]
         n, x, u, y, xx, xu, xy, uu, uy, yy = self._sums
-        x, u, y = x / n, u / n, y / n
-        xx, xu, xy = xx - n * x * x, xu - n * x * u, xy - n * x * y
-        uu, uy, yy = uu - n * u * u, uy - n * u * y, yy - n * y * y
-        mean, lines = max(1.0, y + SLOPE * x), []
+        x = x / n
+        u = u / n
+        y = y / n
+        xx = xx - n * x * x
+        xu = xu - n * x * u
+        xy = xy - n * x * y
+        uu = uu - n * u * u
+        uy = uy - n * u * y
+        yy = yy - n * y * y
+        mean = max(1.0, y + SLOPE * x)
+        lines = []
         for ratio in _NOISE_RATIOS:
             noise = (ratio * mean) ** 2
-            a, b = xx + noise / SLOPE_ERROR**2, uu + noise
+            a = xx + noise / SLOPE_ERROR**2
+            b = uu + noise
             determinant = max(a * b - xu * xu, noise**2)
-            steeper, change = (b * xy - xu * uy) / determinant, (a * uy - xu * xy) / determinant
+            steeper = (b * xy - xu * uy) / determinant
+            change = (a * uy - xu * xy) / determinant
             misfit = (yy - steeper * xy - change * uy) / noise
             score = -(misfit + (n - 3) * log(noise) + log(determinant)) / 2
             error = u * sqrt(noise * a / determinant)
@@ -108,7 +124,8 @@ class EarlierLoad:
         """Score the hypotheses by a new reading."""
         if at_seconds < self._due_seconds:
             return
-        known, first = at_seconds - self._start_seconds, max(1.0, self._history.first_watts)
+        known = at_seconds - self._start_seconds
+        first = max(1.0, self._history.first_watts)
         self._due_seconds = at_seconds + max(_SPACING_SECONDS, _SPACING_RATIO * known)
         means = _candidate_means(self._history, at_seconds, None)
         for one in self._hypotheses:

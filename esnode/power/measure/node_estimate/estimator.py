@@ -17,14 +17,16 @@ from esnode.power.measure.node_estimate.noise import MeterNoise
 from esnode.power.measure.node_estimate.timing import _PERIOD_SECONDS_MAX, LEAD_SECONDS, MeterTiming
 from esnode.readings.snapshot import NodePower
 
-_HIGH_DEVIATIONS, _LOW_DEVIATIONS = 2.0, 3.0
+_HIGH_DEVIATIONS = 2.0
+_LOW_DEVIATIONS = 3.0
 _COVERED_RATIO = 0.02
 """The budget's margin covers this much of the estimate's error."""
 _UNTESTED_RATIO = 0.08
 """A steady value may be one noisy sample of a slow meter."""
 _FANS_SLOPE = 1.25
 """Inlet watts per device watt once the fans of an air-cooled node have followed."""
-_POINTS_MAX, _EARLY_POINTS = 150, 12
+_POINTS_MAX = 150
+_EARLY_POINTS = 12
 _NOISE_CHANGE_RATIO = 1.5
 _STEADY_RATIO = 0.05
 _IDLE_RATIO = 0.75
@@ -122,8 +124,10 @@ class DrawEstimator:
 
     def record_meter(self, meter: NodePower, now: float) -> None:
         """Record the meter's latest value, which may repeat an earlier one."""
-        at, watts = now - meter.age_seconds, meter.power_watts
-        self._declared_seconds, self._meter_watts = meter.interval_seconds or 0.0, watts
+        at = now - meter.age_seconds
+        watts = meter.power_watts
+        self._declared_seconds = meter.interval_seconds or 0.0
+        self._meter_watts = watts
         was_slow = self.timing.is_slow
         if self.timing.is_new(watts, at):
             if self.timing.is_slow and not was_slow:
@@ -215,7 +219,8 @@ class DrawEstimator:
 
     def _most_devices_watts(self, at_seconds: float) -> float:
         """Return the most that the devices drew while the meter may have measured."""
-        timing, history = self.timing, self.history
+        timing = self.timing
+        history = self.history
         reach = max(timing.longest_seconds, self._declared_seconds)
         since = (
             timing.first_shown_seconds(at_seconds)
@@ -240,7 +245,9 @@ class DrawEstimator:
         """Return the present draw; None before the first reading."""
         if self.fit.last is None:
             return None
-        devices, matched, slope = self._devices, self.fit.last.devices, self.fit.slope
+        devices = self._devices
+        matched = self.fit.last.devices
+        slope = self.fit.slope
         watts, error = self.fit.predict(devices.watts, now)
         uncertainty = self.fit.upward_error(devices.watts, now, _HIGH_DEVIATIONS)
         if self.timing.is_period_assumed:
@@ -252,13 +259,15 @@ class DrawEstimator:
         high = watts + max(fans, uncertainty - _COVERED_RATIO * watts)
         low = watts - _LOW_DEVIATIONS * error
         if devices.range_watts is not None:
-            unknown, first = slope * matched.unknown_ratio, self.history.first_watts
+            unknown = slope * matched.unknown_ratio
+            first = self.history.first_watts
             high += unknown * max(0.0, first - devices.range_watts[0])
             low -= unknown * max(0.0, devices.range_watts[1] - first)
         watts = self._prefer_steady_meter(watts, now)
         if self._earlier:
             least, least_high = self._earlier.least_watts(devices.watts)
-            watts, high = max(watts, least), max(high, least_high)
+            watts = max(watts, least)
+            high = max(high, least_high)
             if self._may_predate_start(now):
                 high = max(high, _UNKNOWN_RATIO * watts)
         return DrawEstimate(watts=watts, high_watts=max(high, watts), low_watts=min(low, watts))
@@ -274,9 +283,12 @@ class DrawEstimator:
 
         While that value may still describe an earlier draw, it only raises an untimed estimate.
         """
-        timing, last, meter_watts = self.timing, self.fit.last, self._meter_watts
+        timing = self.timing
+        last = self.fit.last
+        meter_watts = self._meter_watts
         assert last is not None
-        since, steady = timing.changed_seconds + _SKEW_SECONDS, self._steady_ratio * meter_watts
+        since = timing.changed_seconds + _SKEW_SECONDS
+        steady = self._steady_ratio * meter_watts
         if now <= since:
             return fitted_watts
         moved = self._devices.watts - self.history.mean_watts(since, 0)

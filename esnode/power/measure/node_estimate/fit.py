@@ -12,16 +12,19 @@ from esnode.power.measure.node_estimate.timing import MatchedDraw
 
 _SLOPE_HIGH = 1.32
 """A steeper slope is assumed only as far as readings suggest it."""
-_SLOPE_MIN, _SLOPE_MAX = 1.0, 1.5
+_SLOPE_MIN = 1.0
+_SLOPE_MAX = 1.5
 _SLOPE_DRIFT = 0.002
 _LEVEL_DRIFT_RATIO = 0.0012
 """Standard deviations per square root of a second."""
 _CORRELATION_SECONDS = 10.0
 """Readings this close in time share much of their error of timing."""
-_OUTLIER, _CLIP = 3.0, 4.0
+_OUTLIER = 3.0
+_CLIP = 4.0
 _ERROR_RATE = 0.15
 """The size of a jump is taken from several readings, not from the noisiest."""
-_JUMP_SLACK, _JUMP = 0.75, 6.0
+_JUMP_SLACK = 0.75
+_JUMP = 6.0
 """A cumulative sum (CUSUM) of errors, in standard deviations, detects a jump of the level."""
 
 
@@ -39,7 +42,8 @@ class MeterFit:
     def __init__(self, noise_ratio: float) -> None:
         self.noise_ratio = noise_ratio
         self.last: MeterPoint | None = None
-        self.slope, self._slope_variance = SLOPE, SLOPE_ERROR**2
+        self.slope = SLOPE
+        self._slope_variance = SLOPE_ERROR**2
         self._level = self._level_variance = self._covariance = 0.0
         self._rise = self._fall = self._mean_error = 0.0
 
@@ -75,7 +79,8 @@ class MeterFit:
         """
         step = point.devices.watts - before.devices.watts
         scale = max(1.0, (point.meter_watts + before.meter_watts) / 2)
-        first, second = before.devices.error_watts, point.devices.error_watts
+        first = before.devices.error_watts
+        second = point.devices.error_watts
         shared = exp((before.at_seconds - point.at_seconds) / _CORRELATION_SECONDS)
         timing = self.slope**2 * (first**2 + second**2 - 2 * shared * first * second)
         return (
@@ -87,7 +92,8 @@ class MeterFit:
         """Correct the line with a reading."""
         timing_variance = (self.slope * point.devices.error_watts) ** 2
         if self.last is None:
-            self._level, self.last = point.meter_watts, point
+            self._level = point.meter_watts
+            self.last = point
             self._level_variance = (self.noise_ratio * self._level) ** 2 + timing_variance
             return
         elapsed = point.at_seconds - self.last.at_seconds

@@ -35,7 +35,9 @@ class DrawHistory:
 
     def add(self, watts: float, at_seconds: float, limit_watts: float = inf) -> None:
         """Record a sample, and the sum of the limits in force."""
-        seconds, joules, peak = self._seconds, 0.0, watts
+        seconds = self._seconds
+        joules = 0.0
+        peak = watts
         if seconds and at_seconds - seconds[-1] > _GAP_SECONDS_MAX:
             self._drop(len(seconds))
         if seconds:
@@ -59,10 +61,12 @@ class DrawHistory:
 
     def at(self, seconds: float) -> tuple[float, float]:
         """Return the draw at a time, and the energy up to it from an arbitrary origin."""
-        times, draws = self._seconds, self._watts
+        times = self._seconds
+        draws = self._watts
         after = bisect_right(times, seconds)
         before = after - 1 if after else 0
-        elapsed, watts = seconds - times[before], draws[before]
+        elapsed = seconds - times[before]
+        watts = draws[before]
         if 0 < after < len(times):
             watts += (draws[after] - watts) * elapsed / (times[after] - times[before])
         return watts, self._joules[before] + elapsed * (draws[before] + watts) / 2

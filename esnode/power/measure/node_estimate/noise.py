@@ -5,7 +5,8 @@ from math import exp, log, sqrt
 _RATIOS = tuple(0.004 * 1.3**step for step in range(17))
 """The candidates: standard deviations from 0.4% to 27% of the reading."""
 _FIRST_RATIO = 0.12
-_JUMP_CHANCE, _JUMP_VARIANCE = 0.1, 0.2**2
+_JUMP_CHANCE = 0.1
+_JUMP_VARIANCE = 0.2**2
 """Some changes are jumps of other load, not noise."""
 _MEMORY = 0.98
 _CONFIDENCE = 0.8
@@ -30,7 +31,8 @@ class MeterNoise:
         weights = [exp(score - best) for score in self._scores]
         left = _CONFIDENCE * sum(weights)
         for ratio, weight in zip(_RATIOS, weights, strict=True):
-            self.ratio, left = ratio, left - weight
+            self.ratio = ratio
+            left = left - weight
             if left <= 0:
                 break
 

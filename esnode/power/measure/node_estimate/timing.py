@@ -95,7 +95,8 @@ class MeterTiming:
                 self._first_seconds = at_seconds
             elif self.changed_seconds > self._first_seconds:
                 self._intervals.append(at_seconds - self.changed_seconds)
-            self._watts, self.changed_seconds = watts, at_seconds
+            self._watts = watts
+            self.changed_seconds = at_seconds
         else:
             shortest = min(self._intervals, default=inf)
             is_bounded = shortest <= _USUAL_PERIOD_SECONDS or self.period_seconds is not None
@@ -154,8 +155,10 @@ class MeterTiming:
         for score, mean, (lag, window) in zip(self._scores, deps, _CANDIDATES, strict=True):
             if score > 2 * _PLAUSIBLE_SCORE:
                 weight = exp(score)
-                total, first = total + weight, first + weight * mean
-                second, reach = second + weight * mean**2, reach + weight * max(0, lag + window)
+                total = total + weight
+                first = first + weight * mean
+                second = second + weight * mean**2
+                reach = reach + weight * max(0, lag + window)
                 if lag + window > known_seconds:
                     unknown += weight * min(1.0, (lag + window - known_seconds) / (window or 1))
         best = self._scores.index(0.0)
@@ -177,7 +180,8 @@ class MeterTiming:
         )
 
     def _score(self, deps: list[float], implied_watts: float, variance: float) -> None:
-        scale, exponent = _DEGREES_OF_FREEDOM * variance, (_DEGREES_OF_FREEDOM + 1) / 2
+        scale = _DEGREES_OF_FREEDOM * variance
+        exponent = (_DEGREES_OF_FREEDOM + 1) / 2
         scores = [
             score - exponent * log1p((mean - implied_watts) ** 2 / scale)
             for score, mean in zip(self._scores, deps, strict=True)
