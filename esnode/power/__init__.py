@@ -1,6 +1,6 @@
 """Enforces this node's share of its rack's power budget.
 
-A watt passes through four folders. Each imports only those before it.
+Power control has four steps, each in a folder that imports only the folders before it.
 
 1. `measure`: what the devices, the node and the rack draw, and what the devices would draw.
 2. `plan`: `node_demand` asks the rack for watts. The protocol core, `cluster.rack.power`, decides

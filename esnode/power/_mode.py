@@ -93,18 +93,18 @@ class NodeMode:
 
 def node_mode(facts: NodeFacts) -> NodeMode:
     """Return the mode for these facts."""
-    held = facts.ledger_error or facts.hold_reason
-    alarm = held
+    hold_reason = facts.ledger_error or facts.hold_reason
+    alarm = hold_reason
     fault = governed_fault(facts)
-    if not held and facts.static_reason and _owes_cap(facts):
+    if not hold_reason and facts.static_reason and _owes_cap(facts):
         alarm = CAP_NOT_ENFORCED.format(reason=facts.static_reason)
     is_governed = facts.budget in (Budget.EXPECTED, Budget.GOVERNED) or _owes_cap(facts)
     if facts.is_observing or facts.static_reason:
         mode = Mode.OBSERVING if facts.is_observing else Mode.UNABLE
         reason = facts.static_reason
-    elif held:
+    elif hold_reason:
         mode = Mode.HELD_LOWEST
-        reason = held
+        reason = hold_reason
     else:
         mode = Mode.GOVERNED if is_governed else Mode.UNBUDGETED
         reason = fault
@@ -118,7 +118,10 @@ def node_mode(facts: NodeFacts) -> NodeMode:
 
 
 def _owes_cap(facts: NodeFacts) -> bool:
-    """Shadow mode blocks no work, unless the node has enforced before and so may hold shares."""
+    """Whether a budget relies on a cap from this node, which writes no limits.
+
+    Shadow mode blocks no work, unless the node has enforced before and so may hold shares.
+    """
     has_slot = facts.has_capped_slot and not facts.is_observing
     return facts.budget is Budget.WATCHED and (facts.has_ledger or has_slot)
 

@@ -57,6 +57,7 @@ DISCOVER_SECONDS = 60.0
 DISCOVER_SOON_SECONDS = 5.0
 """Used while a device is missing or unresponsive, or none supports limits."""
 
+_RETURN_POLL_SECONDS = 0.05
 _UNCONFIRMED = "the node has not confirmed its cap yet"
 GPUS_RELEASED = (
     "the GPUs were released by an operator; run `esnode release --resume` to reopen them"
@@ -67,13 +68,26 @@ PERSISTENCE_OFF = (
     "{gpu}: persistence mode is off, so the power limit is lost when no process has the GPU "
     "open, such as after an agent crash: run `nvidia-smi -pm 1` as root"
 )
-_RETURN_POLL_SECONDS = 0.05
 OFFLINE_DELAY_SECONDS = 3.0
 """Wait for the cluster host before enforcing the cap offline."""
 
 
 class PowerController:
-    """Runs this node's power governor and restarts it as cluster state changes."""
+    """Runs this node's power governor and restarts it as cluster state changes.
+
+    The daemon attaches and detaches the cluster *host* with `begin` and `end`, and calls `tick`
+    every second. `run` is the main loop. For each host, or for the files on disk while there is
+    none, `_run_governors` loads the ledgers and enters one of these states:
+
+    - `_govern`: the rack has a budget, and a `PowerGovernor` enforces the node's share.
+    - `_wait_for_budget`: there is no budget. The gate is open, unless a budget is required.
+    - `_wait_for_usable_ledger`: the share is unknown, so the limits are held at their lowest.
+    - `_run_static`: the node writes no limits, because it only observes or is unable to.
+
+    Each state records facts with `deps.record`, from which `esnode.power._mode` derives the gate.
+    Three signals end a state: `_wakeup` (a new operator record), `_host_changed` (run the main loop
+    again) and `_governor_scope` (cancel the current state).
+    """
 
     def __init__(self, means: PowerDependencies, hardware: MachineHardware) -> None:
         self.deps = means
@@ -90,7 +104,7 @@ class PowerController:
         self._weights: Mapping[str, int] = {}
         self._removed_host: OfflineHost | None = None
         """A removed node's last records. Its retirement may not have reached the disk."""
-        self._capped_boot: str | None = None
+        self._capped_boot_id: str | None = None
         """The latest boot in which a cap was confirmed."""
         self._host_changed = trio.Event()
         self._governor_scope = trio.CancelScope()
@@ -129,7 +143,9 @@ class PowerController:
 
     def begin(self, host: ClusterHost) -> None:
         """Attach a newly started cluster host, whose state is still that on disk."""
-        self.host, self.host_error, self._removed_host = host, "", None
+        self.host = host
+        self.host_error = ""
+        self._removed_host = None
         self._governor_scope.cancel()  # stop the offline governor
         self.deps.record(is_connected=True)
         self.deps.rack_state.forget()
@@ -145,7 +161,8 @@ class PowerController:
         if self.host.withdrawn is not None:
             peer = OfflinePeer(roster=self.host.peer.roster)
             self._removed_host = OfflineHost(keys=self.host.keys, peer=peer)
-        self.host, self.governor = None, None
+        self.host = None
+        self.governor = None
         self.deps.record(is_connected=False)
         self._governor_scope.cancel()
         self._host_changed.set()
@@ -156,6 +173,7 @@ class PowerController:
         governor = self.governor
         if governor is None or self.host is None or governor.freeze or departure.stop:
             return
+        # A stopped agent's jobs keep running, so only an idle node returns its surplus.
         if stop is Stop.AGENT and not (departure.is_idle and governor.power.is_above_equal_share):
             return
         departure.stop = stop
@@ -190,7 +208,8 @@ class PowerController:
 
     def tick(self, snapshot: Snapshot) -> None:
         """Process a telemetry snapshot and refresh ongoing alarms."""
-        host, now = self.host, self.deps.clock()
+        host = self.host
+        now = self.deps.clock()
         rows = [] if host is None else self.deps.rack_state.record_peer_states(host, now)
         with self.deps.guard("meters"):
             self.deps.meters.tick(snapshot, host, self.deps.rack_state, now)
@@ -206,9 +225,9 @@ class PowerController:
             else:
                 self.deps.demand_estimator.take(snapshot, writer.devices, is_settled=False, now=now)
         if self._is_cap_confirmed:
-            self._capped_boot = self.deps.read_boot_id()
-        for line in self._ongoing_alarms():
-            self.deps.alarm(line, is_standing=True)
+            self._capped_boot_id = self.deps.read_boot_id()
+        for alarm in self._ongoing_alarms():
+            self.deps.alarm(alarm, is_standing=True)
 
     @property
     def _is_cap_confirmed(self) -> bool:
@@ -221,15 +240,25 @@ class PowerController:
         return "" if self.governor is None else governed_fault(self.deps.facts)
 
     def _record_faults(self, governor: PowerGovernor, writer: CapWriter) -> None:
+        """Record the disk and device faults that explain why the gate is closed."""
         host_error = None if self.host is None else self.host.disk_error
-        devices, fault, lowest_watts = writer.devices, "", 0
+        devices = writer.devices
+        fault = ""
+        lowest_watts = 0
         if not self._is_cap_confirmed:
-            faults = writer.error, writer.busy_reason, *self._unbounded_gpus()
-            fault = next(filter(None, (*faults, *devices.refused_reductions())), "")
-            is_too_low = governor.actuator.is_lower_wanted(
+            faults = (
+                writer.error,
+                writer.busy_reason,
+                *self._unbounded_gpus(),
+                *devices.refused_reductions(),
+            )
+            fault = next(filter(None, faults), "")
+            is_cap_unreachable = governor.actuator.is_lower_wanted(
                 devices.lowest_watts - governor.floor_watts
             )
-            lowest_watts = devices.lowest_watts if is_too_low and not devices.is_held_above else 0
+            # A higher floor is no remedy if another program holds the limits up.
+            if is_cap_unreachable and not devices.is_held_above:
+                lowest_watts = devices.lowest_watts
         disk_error = self.deps.ledger_store.error or host_error or self._disk_error
         self.deps.record(disk_error=disk_error, device_fault=fault, lowest_watts=lowest_watts)
 
@@ -243,11 +272,12 @@ class PowerController:
         yield from self.hardware.standing
         yield from self.limits.errors()
         if self.governor is not None:
-            for line in self._unbounded_gpus():
-                yield f"{line}; the node's draw is unbounded, so job starts are blocked"
+            for problem in self._unbounded_gpus():
+                yield f"{problem}; the node's draw is unbounded, so job starts are blocked"
             yield from self._persistence_warnings
 
     def _monitor_devices(self, devices: PowerDevices, snapshot: Snapshot) -> None:
+        """Update what is tracked about the devices with or without a budget."""
         if self.deps.is_released():
             devices.release()
         self.uncapped_draws.observe(snapshot)
@@ -256,9 +286,10 @@ class PowerController:
             for gpu in snapshot.gpus
             if gpu.reading
         }
-        forget = gpus_without_persistence(snapshot)
-        gpus = [gpu for gpu in devices.gpu_names if gpu in forget]
-        subject = "every GPU" if 1 < len(gpus) == len(devices.gpu_names) else ", ".join(gpus)
+        without_persistence = gpus_without_persistence(snapshot)
+        gpus = [gpu for gpu in devices.gpu_names if gpu in without_persistence]
+        is_every_gpu = len(gpus) > 1 and len(gpus) == len(devices.gpu_names)
+        subject = "every GPU" if is_every_gpu else ", ".join(gpus)
         self._persistence_warnings = (PERSISTENCE_OFF.format(gpu=subject),) if gpus else ()
         devices.idle_draws.observe(gpu.reading for gpu in snapshot.gpus if gpu.reading)
 
@@ -281,7 +312,8 @@ class PowerController:
         )
         state = replace(state, is_power_unset=bool(self.unset_reason), power_checks=checks)
         state = gossiped_power(state, self.deps, self.limits.writer, self.governor)
-        host, now = self.host, self.deps.clock()
+        host = self.host
+        now = self.deps.clock()
         if host is not None:
             identity = host.keys.identity
             self.deps.rack_state.record_local_state(identity.name, identity.node_id, state, now)
@@ -296,12 +328,14 @@ class PowerController:
     @property
     def findings(self) -> tuple[Finding, ...]:
         """The conditions of the guarantee that this node does not meet, with or without budget."""
-        deps, writer = self.deps, self.limits.writer
+        deps = self.deps
+        writer = self.limits.writer
         is_contested = self.host is not None and self.host.standing().is_contested
+        static_reason = self.static_reason
         if isinstance(self.hardware, NoPowerHardware):
-            static_reason = self.static_reason or self.hardware.reason
-        else:
-            static_reason = self.static_reason or (GPUS_RELEASED if deps.is_released() else "")
+            static_reason = static_reason or self.hardware.reason
+        elif not static_reason and deps.is_released():
+            static_reason = GPUS_RELEASED
         evidence = NodeEvidence(
             rack=self._rack,
             contested=CONTESTED if is_contested else "",
@@ -346,17 +380,22 @@ class PowerController:
             return ""
         if refused := devices.refused_reductions(only_uncapped=True):
             return refused[0]
-        is_confirmed = self._capped_boot == self.deps.read_boot_id()
-        return "" if is_confirmed else self.gate_fault or _UNCONFIRMED
+        if self._capped_boot_id == self.deps.read_boot_id():
+            return ""  # the cap that was confirmed earlier in this boot is still in force
+        return self.gate_fault or _UNCONFIRMED
 
     async def run(self) -> None:
         """Control this node's power until cancelled."""
-        deps, store, boot_id = self.deps, self.deps.ledger_store, self.deps.read_boot_id()
+        deps = self.deps
+        store = deps.ledger_store
+        boot_id = deps.read_boot_id()
+        # Read what the previous agent left before `sync_gate_file` overwrites its gate file.
         if await store.in_thread(was_capped_this_boot, store.folder, boot_id):
-            self._capped_boot = boot_id
+            self._capped_boot_id = boot_id
         self._is_folder_intact = await store.in_thread(has_gate_file, store.folder)
         await store.in_thread(deps.confirmations.load, store.folder)
         await deps.budget_marker.load()
+
         async with trio.open_nursery() as nursery:
             await self._load_originals(nursery)
             nursery.start_soon(deps.audit.run)
@@ -391,13 +430,14 @@ class PowerController:
 
     async def run_without_state(self, error: str) -> None:
         """Keep the gate closed until cancelled, and the limits lowest if a budget may apply."""
-        deps, store = self.deps, self.deps.ledger_store
+        deps = self.deps
+        store = deps.ledger_store
         reason = f"the state directory is unusable: {error}"
         deps.record(hold_reason=reason)
         try:
-            holds_any = await store.in_thread(store.holds_any)
+            has_ledger = await store.in_thread(store.holds_any)
             await deps.budget_marker.load()
-            if holds_any or self._hold.may_require_budget:
+            if has_ledger or self._hold.may_require_budget:
                 await self._discovery.discover()
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._discovery_loop)
@@ -408,20 +448,21 @@ class PowerController:
 
     async def _wait_for_budget(self, host: ClusterHost | OfflineHost) -> None:
         """Wait for the rack's budget, with the gate open unless a budget is required."""
-        marker, rack_state = self.deps.budget_marker, self.deps.rack_state
+        marker = self.deps.budget_marker
+        rack_state = self.deps.rack_state
         async with trio.open_nursery() as nursery:
             if marker.exists and self._hold.is_marker_released(host):
                 nursery.start_soon(marker.delete)  # restoring the limits must not wait for a disk
             if reason := self._hold.why_budget_required(host):
                 nursery.start_soon(self._hold_without_budget, reason)
             elif self.deps.rack_state.removed:
-                self._capped_boot = None
+                self._capped_boot_id = None
                 nursery.start_soon(
                     self._hold.lift_removed_budget, self.limits, bool(self.static_reason)
                 )
             else:
                 await self._hold.release()
-            await self._watch(
+            await self._follow_operator_log(
                 host,
                 rack_domain(host),
                 until=lambda: (
@@ -441,6 +482,7 @@ class PowerController:
                 self._host_changed.set()
 
     def _on_devices_found(self, has_new: bool, has_become_settable: bool) -> None:
+        """Restart the governor, or the main loop, if a discovery has changed the devices."""
         self.deps.record(static_reason=self.static_reason)
         if self.governor is not None and has_new:
             self.governor.request_restart()
@@ -456,38 +498,46 @@ class PowerController:
     async def _start_offline(self) -> None:
         """Without a host, enforce the cap from the local ledger if it may hold shares."""
         deps = self.deps
-        holds_any = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
+        has_ledger = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
         if self.host is not None:
-            return
-        if not holds_any and not self._hold.may_require_budget:
+            return  # the host started while the disk was read
+        if not has_ledger and not self._hold.may_require_budget:
+            # The node has no shares and needs no budget, so it may run uncapped.
             if self._hold.was_held or not deps.gate.is_governed:
                 await self._hold.release()
             return
-        if holds_any and self.static_reason:
+        if has_ledger and self.static_reason:
+            # The node may hold shares, but writes no limits.
             with trio.move_on_after(OFFLINE_DELAY_SECONDS if deps.settings.is_observing else 0):
                 await self._host_changed.wait()  # the operator log may void the ledger's caps
                 return
             deps.record(budget=Budget.WATCHED, has_ledger=True)
             return
-        if holds_any and not deps.gate.is_governed:
+
+        if has_ledger and not deps.gate.is_governed:
             deps.record(budget=Budget.EXPECTED)
+        # The host usually starts in time, which makes an offline governor unnecessary.
         with trio.move_on_after(OFFLINE_DELAY_SECONDS):
             await self._host_changed.wait()
             return
-        alone = await deps.ledger_store.in_thread(open_offline_host, deps.ledger_store.state_folder)
+        offline_host = await deps.ledger_store.in_thread(
+            open_offline_host, deps.ledger_store.state_folder
+        )
         if self._host_changed.is_set():
             return
         with trio.CancelScope() as self._governor_scope:
-            if alone is None:
+            if offline_host is None:
                 unreadable = f"the node's identity cannot be loaded: {self.host_error or OFFLINE}"
                 await self._hold_without_budget(
-                    unreadable if holds_any else self._hold.why_budget_required(None)
+                    unreadable if has_ledger else self._hold.why_budget_required(None)
                 )
             else:
-                await self._run_governors(self._removed_host or alone)
+                await self._run_governors(self._removed_host or offline_host)
 
     async def _run_governors(self, host: ClusterHost | OfflineHost) -> None:
-        deps, domain_id = self.deps, rack_domain(host)
+        """Enter the state that the ledgers and budgets call for, repeatedly, until cancelled."""
+        deps = self.deps
+        domain_id = rack_domain(host)
         if self.static_reason:
             await self._run_static(host, domain_id)
         while True:
@@ -497,18 +547,18 @@ class PowerController:
                     host, domain_id, is_folder_intact=self._is_folder_intact
                 )
             except LedgerUnusable as error:
-                await self._wait_unusable(str(error))
+                await self._wait_for_usable_ledger(str(error))
                 continue
-            if not deps.rack_state.domain_configs and not any(
-                state.is_open for state in ledger_states.values()
-            ):
+            has_open_ledger = any(state.is_open for state in ledger_states.values())
+            if not deps.rack_state.domain_configs and not has_open_ledger:
                 await self._wait_for_budget(host)
                 continue
             await self._govern(host, domain_id, ledger_states, is_lost=is_lost)
 
     async def _run_static(self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId) -> None:
         """Follow the operator log on a node that sets no limits, until cancelled."""
-        deps, rack_state = self.deps, self.deps.rack_state
+        deps = self.deps
+        rack_state = deps.rack_state
         while True:
             self._wakeup = trio.Event()
             rack_state.read_domain_configs(host, domain_id)
@@ -526,17 +576,21 @@ class PowerController:
             deps.record(budget=Budget.WATCHED, has_ledger=has_ledger, has_capped_slot=has_slot)
             await self._wakeup.wait()
 
-    async def _wait_unusable(self, line: str) -> None:
-        self.deps.record(budget=Budget.EXPECTED, ledger_error=line)
+    async def _wait_for_usable_ledger(self, error: str) -> None:
+        """Hold the lowest limits until it is time to read the ledger again."""
+        self.deps.record(budget=Budget.EXPECTED, ledger_error=error)
         with trio.move_on_after(READ_AGAIN_SECONDS):
-            await self._hold_lowest(line)
+            await self._hold_lowest(error)
 
     async def _hold_lowest(self, reason: str) -> None:
         """Enforce the lowest cap until cancelled, if the node may hold shares."""
-        deps, local_id = self.deps, None if self.host is None else self.host.keys.identity.node_id
+        deps = self.deps
+        local_id = None if self.host is None else self.host.keys.identity.node_id
         configs = deps.rack_state.domain_configs.values()
-        may_hold = bool(configs) or await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
-        if may_hold and not isinstance(self.hardware, NoPowerHardware):
+        may_hold_shares = bool(configs) or await deps.ledger_store.in_thread(
+            deps.ledger_store.holds_any
+        )
+        if may_hold_shares and not isinstance(self.hardware, NoPowerHardware):
             floor = None if local_id is None else floor_of(configs, local_id)
             await hold_lowest(self.hardware, floor, reason)
         await trio.sleep_forever()
@@ -549,6 +603,7 @@ class PowerController:
         *,
         is_lost: bool,
     ) -> None:
+        """Run one governor until it stops. `is_lost` means that an expected ledger is missing."""
         assert not isinstance(self.hardware, NoPowerHardware)
         self._hold.forget()
         await self._discovery.check_gpu_count(self.hardware)
@@ -575,12 +630,13 @@ class PowerController:
             self.governor = None
 
     def _marked_budget(self) -> MarkedBudget | None:
+        """Return what the budget marker should hold; None while no budget is enforced."""
         configs = self.deps.rack_state.domain_configs.values()
         if self.governor is None or not configs:
             return None
         return MarkedBudget.of(self.governor.identity, configs)
 
-    async def _watch(
+    async def _follow_operator_log(
         self,
         host: ClusterHost | OfflineHost,
         domain_id: PowerDomainId,

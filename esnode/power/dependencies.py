@@ -54,7 +54,11 @@ class NodePowerSettings:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class PowerDependencies:
-    """Services and state that outlive governor restarts."""
+    """Services and state that outlive governor restarts.
+
+    The controller and each of its governors share one instance. Both report the node's state with
+    `record`, and its problems with `alarm`.
+    """
 
     terms: NodePowerSettings
     gate: PowerGate
@@ -105,19 +109,20 @@ class PowerDependencies:
     def alarms(self) -> tuple[str, ...]:
         """Active alarms, newest last."""
         now = self.clock()
-        return tuple(line for line, until in self._alarms.items() if now < until)
+        return tuple(message for message, until in self._alarms.items() if now < until)
 
     def alarm(self, line: str, *, is_standing: bool = False) -> None:
         """Raise an alarm, emitting it only if it is not already active.
 
         An ongoing (`is_standing`) alarm expires quickly and must be raised again every second.
         """
-        known = self.alarms
+        active = self.alarms
         until = self.clock() + (ONGOING_ALARM_SECONDS if is_standing else SHOWN_SECONDS)
-        retained = [*(alarm for alarm in known if alarm != line)][1 - ALARMS_MAX :]
-        self._alarms = {alarm: self._alarms[alarm] for alarm in retained}
+        others = [alarm for alarm in active if alarm != line]
+        newest = others[-(ALARMS_MAX - 1) :]  # leave room for this alarm
+        self._alarms = {alarm: self._alarms[alarm] for alarm in newest}
         self._alarms[line] = until
-        if line in known:
+        if line in active:
             return
         self.counts["alarms"] += 1
         log.warning("power_alarm", detail=line)

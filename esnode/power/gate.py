@@ -1,6 +1,10 @@
 """The power gate blocks new workloads until the node's draw is known to be within its cap.
 
-Jobs, simulated loads and boot-time units wait on the gate. `esnode.power._mode` decides it.
+Jobs and simulated loads wait on `PowerGate`. Boot-time units run before the agent, so they read the
+gate file instead. `esnode.power._mode` decides the gate's state.
+
+Invariant: on a node with a budget, an open gate never carries over to another boot, because a
+reboot resets the devices' power limits.
 """
 
 import json
@@ -34,7 +38,11 @@ class WorkloadGate(Protocol):
 
 
 class PowerGate:
-    """The agent's power gate, initially closed."""
+    """The agent's power gate, initially closed.
+
+    The gate is open exactly when it has no reason to be closed. A fault (`set_fault`) takes
+    precedence over the ordinary reason (`update`).
+    """
 
     def __init__(self, reason: str = "the agent is starting") -> None:
         self._reason = reason
@@ -89,8 +97,10 @@ class PowerGate:
         self._notify(before)
 
     def _notify(self, before: tuple[str, bool]) -> None:
+        """Wake the waiting tasks if the reason or `is_governed` differs from `before`."""
         if (self.reason, self.is_governed) == before:
             return
+        # A `trio.Event` cannot be cleared, so later waiters get a new one.
         changed = self._changed
         self._changed = trio.Event()
         changed.set()
@@ -124,12 +134,11 @@ def closed_line(file: Path, *, boot_id: str) -> str | None:
             return None
         if document["boot_id"] != boot_id:
             return "the node rebooted and its power cap is not set yet"
-        return (
-            None
-            if document["is_open"] is True
-            else f"the power gate is closed: {document['reason']}"
-        )
+        if document["is_open"] is True:
+            return None
+        return f"the power gate is closed: {document['reason']}"
     except FileNotFoundError:
         return None
     except (OSError, ValueError, KeyError, TypeError):
+        # Fail closed: the damaged file may be that of a node with a budget.
         return f"{file} cannot be read"

@@ -1,8 +1,13 @@
 """Executes the rack power core's effects, in order, on disk, network and hardware.
 
+The *core* is `RackPower`, which decides the node's cap and does no I/O. Each call to it returns
+*effects*: persist a ledger entry, send a message, set a cap. The core counts watts above the
+*floor*, the part of the budget that is reserved for this node's slot.
+
 A governor stops when its host stops, the machine reboots, its slot's floor changes, a budget is
 removed or restored, or its rack leaves a domain or returns; the next one starts from disk.
-**Stopping never raises a cap**, whatever the cause.
+
+Invariant: stopping never raises a cap, whatever the cause.
 """
 
 import itertools
@@ -66,17 +71,34 @@ _RACK_REPORT_CHANNEL = 2
 """Older agents ignore this channel, but would count rack reports and loans as malformed."""
 POWER_CHANNELS = (POWER_CHANNEL, _RACK_REPORT_CHANNEL)
 POLL_SECONDS = 0.2
+"""The shortest pause between two polls of the devices' limits."""
 DECIDE_SECONDS = 0.4
 """Delay before rebalancing, so that the nodes of one job have all reported a change."""
 COPY_SECONDS = 0.01
+"""The interval between the redundant copies of a message."""
 INBOX_MAX = 2000
+"""The most peer messages that can be queued. Beyond it, the oldest are dropped."""
 STEP_SECONDS_MIN = 0.001
+"""The pause after each timer step, so that an overdue deadline cannot cause a busy loop."""
 MAXIMUM_FACTOR = 1.25
 """Headroom in case uncapped load grows after the governor starts."""
 
 
 class PowerGovernor:
-    """One run of the rack power protocol on this node."""
+    """One run of the rack power protocol on this node.
+
+    `power` is the protocol core, and `actuator` its record of which cap the hardware has confirmed.
+    A `CapLink` connects both to the devices. These tasks feed the core, and pass the resulting
+    effects to `_execute_all`:
+
+    - `_input_loop`: peer messages and changes of the operator log.
+    - `_timer_loop`: the core's own deadlines.
+    - `_enforce_cap`: the results of cap writes and polls.
+    - The ledger store: entries that have become durable.
+
+    The controller also calls `tick` every second, with telemetry and the peers' gossip. Executing
+    an effect never blocks: disk and hardware effects are queued for their tasks.
+    """
 
     def __init__(
         self,
@@ -89,21 +111,23 @@ class PowerGovernor:
         may_found: bool,
         weights: Callable[[], Mapping[str, int]] = dict,
     ) -> None:
-        deps = self._deps = means
+        self._deps = means
         self._host = host
         self._domain_id = currency
         self.identity = host.keys.identity
         self._node_id: NodeId = self.identity.node_id
         devices = hardware.devices
-        floor = floor_of(deps.rack_state.domain_configs.values(), self._node_id)
+        floor = floor_of(means.rack_state.domain_configs.values(), self._node_id)
         self._slot_floor = floor
         self._weights = weights
         self.freeze: Freeze | None = None
-        self._handover = Handover(deps, devices)
+        self._handover = Handover(means, devices)
         devices.set_policy(self._policy())  # the node's range depends on its floor
-        self._standing = deps.rack_state.removed, deps.rack_state.readmitted
+        self._domain_membership = (means.rack_state.removed, means.rack_state.readmitted)
+        """The removed and readmitted domains at the start. A change needs a new governor."""
         self.floor_watts = devices.lowest_watts if floor is None else floor
         """AC watts. A node without a slot uses its lowest enforceable cap."""
+
         self._inbox: deque[Deliver] = deque(maxlen=INBOX_MAX)
         self._input_arrived = trio.Event()
         self._is_log_new = True
@@ -112,8 +136,10 @@ class PowerGovernor:
         self._cap_requested = trio.Event()
         self._scope = trio.CancelScope()
         self._nursery: trio.Nursery | None = None
-        self._boot_id = deps.read_boot_id()
-        now = deps.clock()
+        self._boot_id = means.read_boot_id()
+
+        now = means.clock()
+        has_other_domains = not all(map(is_rack_domain, means.rack_state.domain_configs))
         self.actuator = Actuator(
             maximum_watts=max(0, round(MAXIMUM_FACTOR * devices.highest_watts) - self.floor_watts),
             is_gate_open=False,
@@ -129,27 +155,27 @@ class PowerGovernor:
             signer=host.keys.signer,
             verifier=CachingVerifier(Ed25519Verifier()),
             public_key_of=self._public_key_of,
-            rng=random.Random(deps.rng.getrandbits(64)),
+            rng=random.Random(means.rng.getrandbits(64)),
             decide_seconds=DECIDE_SECONDS,
-            awaits_configs=bool(self._circuits())
-            or not all(map(is_rack_domain, deps.rack_state.domain_configs)),
-            confirmations=deps.confirmations.of(deps.rack_state.domain_configs.values()),
+            awaits_configs=bool(self._circuits()) or has_other_domains,
+            confirmations=means.confirmations.of(means.rack_state.domain_configs.values()),
         )
         self._link = CapLink(
             writer=hardware,
             power=self.power,
             actuator=self.actuator,
             floor_watts=self.floor_watts,
-            clock=deps.clock,
+            clock=means.clock,
             execute=self._execute_all,
             has_rebooted=self._has_rebooted,
-            estimator=deps.demand_estimator,
-            wake=lambda: self._cap_requested.set(),
+            estimator=means.demand_estimator,
+            wake=lambda: self._cap_requested.set(),  # a lambda, because the event is replaced
             on_write=self._audit_write,
         )
         self._read_freeze()
 
     def _circuits(self) -> list[PowerDomainId]:
+        """Return the domains that this node must be in according to the signed wiring."""
         return required_domains(self._host.peer.roster.log, self.identity.rack, self.identity.name)
 
     def _public_key_of(self, node_id: NodeId) -> bytes | None:
@@ -161,8 +187,8 @@ class PowerGovernor:
         deps = self._deps
         now = self._deps.clock()
         deps.record(budget=Budget.GOVERNED, cap_problem=NOT_SET, floor_watts=self._slot_floor or 0)
-        if place := slot_of(deps.rack_state.rack_config, self._node_id):
-            rack, slot, _ = place
+        if position := slot_of(deps.rack_state.rack_config, self._node_id):
+            rack, slot, _ = position
             deps.record(slot_arguments=f"{rack} {slot}")
         log.info("power_governed", rack=self._domain_id, floor_watts=self.floor_watts)
         with self._scope:
@@ -193,10 +219,12 @@ class PowerGovernor:
         self._constrain()
 
     def _read_freeze(self) -> None:
+        """Reread from the operator log whether the rack is frozen, and apply that."""
         self.freeze = freeze_of(active_freezes(self._host.peer.roster.log), self.identity.rack)
         self._link.apply(self._policy())
 
     def _policy(self) -> CapPolicy:
+        """Collect the inputs of the device planner from freezes, shadow mode and departure."""
         observers = self._handover.observers(self._host)
         return CapPolicy(
             is_frozen=self.freeze is not None,
@@ -210,22 +238,25 @@ class PowerGovernor:
         )
 
     def announce_departure(self) -> None:
-        """Report the lower demand and start to give, without waiting for a tick."""
+        """Report the lower demand and start to return shares, without waiting for a tick."""
         self._link.apply(self._policy())
         self._link.report_demand()
         self._execute_all(self.power.trade_now(self._deps.clock()))
 
     def _constrain(self) -> None:
         """Bound the cap by the node's own limit and, if frozen, by each domain's static cap."""
-        bounds = [
-            (static_watts(config), f"frozen at its equal part of the budget of {domain_id}")
-            for domain_id, config in self._deps.rack_state.domain_configs.items()
-            if self.freeze is not None
-        ]
+        bounds: list[tuple[int, str]] = []
+        if self.freeze is not None:
+            for domain_id, config in self._deps.rack_state.domain_configs.items():
+                reason = f"frozen at its equal part of the budget of {domain_id}"
+                bounds.append((static_watts(config), reason))
         if (limit_watts := self._deps.settings.limit_watts) is not None:
             watts = max(0, limit_watts - self.floor_watts)
             bounds.append((watts, "power_limit_watts of this node"))
-        lowest = next((Constraint(watts=watts, reason=why) for watts, why in sorted(bounds)), None)
+        lowest = None
+        if bounds:
+            watts, reason = min(bounds)
+            lowest = Constraint(watts=watts, reason=reason)
         self._execute_all(self.power.constrain(lowest, self._deps.clock()))
 
     def request_restart(self) -> None:
@@ -233,16 +264,18 @@ class PowerGovernor:
         self._scope.cancel()
 
     def _on_persisted(self, domain_id: PowerDomainId, number: int) -> None:
+        """Notify the core that a ledger entry is durable."""
         self._execute_all(self.power.kept(domain_id, number, self._deps.clock()))
 
     async def _timer_loop(self) -> None:
         """Advance the core at each of its deadlines."""
         while True:
             self._deadline_changed = trio.Event()
-            due = self._deadline = self.power.deadline()
+            deadline = self.power.deadline()
+            self._deadline = deadline
             now = self._deps.clock()
-            if due is None or due > now:
-                with trio.move_on_after(float("inf") if due is None else due - now):
+            if deadline is None or deadline > now:
+                with trio.move_on_after(float("inf") if deadline is None else deadline - now):
                     await self._deadline_changed.wait()
                 continue
             self._execute_all(self.power.advance(now))
@@ -254,7 +287,8 @@ class PowerGovernor:
             # Slow polls fall on the half second, between two telemetry rounds.
             aligned_seconds = 1.0 - (trio.current_time() - 0.5) % 1.0
             longest_seconds = POLL_SECONDS + self._link.poll_delay_seconds
-            with trio.move_on_after(min(max(aligned_seconds, POLL_SECONDS), longest_seconds)):
+            wait_seconds = min(max(aligned_seconds, POLL_SECONDS), longest_seconds)
+            with trio.move_on_after(wait_seconds):
                 await self._cap_requested.wait()
             self._cap_requested = trio.Event()
             await self._link.step()
@@ -297,10 +331,13 @@ class PowerGovernor:
         self._input_arrived.set()
 
     async def _input_loop(self) -> None:
+        """Apply operator log changes and queued peer messages, until cancelled."""
         while True:
             if self._is_log_new:
                 self._is_log_new = False
-                self._apply_operator_log(are_kept=False)
+                # A lower budget must not wait for the disk, so the log is applied twice: now, and
+                # again once it is durable.
+                self._apply_operator_log(is_durable=False)
                 if self._nursery is not None:
                     self._nursery.start_soon(self._apply_persisted_records)
             while self._inbox:
@@ -308,14 +345,13 @@ class PowerGovernor:
             await self._input_arrived.wait()
             self._input_arrived = trio.Event()
 
-    def _apply_operator_log(self, *, are_kept: bool) -> None:
+    def _apply_operator_log(self, *, is_durable: bool) -> None:
+        """Pass the budgets, freezes and limits to the core. `is_durable` lets it sign."""
         rack_state = self._deps.rack_state
         rack_state.read_domain_configs(self._host, self._domain_id)
         floor = floor_of(rack_state.domain_configs.values(), self._node_id)
-        if (
-            floor != self._slot_floor
-            or (rack_state.removed, rack_state.readmitted) != self._standing
-        ):
+        membership = (rack_state.removed, rack_state.readmitted)
+        if floor != self._slot_floor or membership != self._domain_membership:
             self._scope.cancel()  # restart with the new floor and the right ledgers
             return
         self._read_freeze()
@@ -324,17 +360,20 @@ class PowerGovernor:
         self.power.set_racks(rack_state.racks)
         self._execute_all(
             self.power.apply_configs(
-                rack_state.domain_configs, now, are_kept=are_kept, circuits=self._circuits()
+                rack_state.domain_configs, now, are_kept=is_durable, circuits=self._circuits()
             )
         )
-        self._apply_limits()
+        self._apply_temporary_limits()
 
-    def _apply_limits(self) -> None:
-        time = unix_seconds()
-        for domain_id, known in self._deps.rack_state.domain_limits.items():
-            limits = [one for one in known if not one.is_over(time)]
+    def _apply_temporary_limits(self) -> None:
+        """Pass each domain's unexpired temporary limits to the core."""
+        now_unix_seconds = unix_seconds()
+        for domain_id, all_limits in self._deps.rack_state.domain_limits.items():
+            limits = [limit for limit in all_limits if not limit.is_over(now_unix_seconds)]
             now = self._deps.clock()
-            self._execute_all(self.power.apply_limits(limits, time, now, domain_id=domain_id))
+            self._execute_all(
+                self.power.apply_limits(limits, now_unix_seconds, now, domain_id=domain_id)
+            )
 
     async def _apply_persisted_records(self) -> None:
         """Allow signing once the operator records are durable. Budgets apply without waiting."""
@@ -343,7 +382,7 @@ class PowerGovernor:
             await trio.sleep(REBALANCE_SECONDS)  # write failed; budgets still apply
             self.handle_operator_log_change()
             return
-        self._apply_operator_log(are_kept=True)  # before any other task can run
+        self._apply_operator_log(is_durable=True)  # before any other task can run
 
     def _receive(self, delivered: Deliver) -> None:
         try:
@@ -353,7 +392,8 @@ class PowerGovernor:
             return
         row = row_of(message)
         now = self._deps.clock()
-        with self._guarded(delivered.sender.short):
+        with self._containing_errors(delivered.sender.short):
+            # Only a node's own row counts as a report from that node.
             if row is not None and row.node_id == delivered.sender:
                 self._deps.rack_state.handle_report(domain_id, row, now)
             self._execute_all(self.power.receive(delivered.sender, domain_id, message, now))
@@ -363,7 +403,7 @@ class PowerGovernor:
     def _record_rack_report(
         self, sender: NodeId, domain_id: PowerDomainId, report: RackReport, now: float
     ) -> None:
-        """Keep what the status and the measurement need from another rack's report."""
+        """Store what the status and the measurement need from another rack's report."""
         rack_state = self._deps.rack_state
         roster = self._host.peer.roster
         nodes = self.power.reported_nodes(sender, domain_id, report)
@@ -379,7 +419,7 @@ class PowerGovernor:
             rack_state.record_remote(node_id, name, node.load, rows, row_seconds, now)
 
     @contextmanager
-    def _guarded(self, sender: str) -> Iterator[None]:
+    def _containing_errors(self, sender: str) -> Iterator[None]:
         """Count and report handler errors, so that one message cannot crash every agent."""
         try:
             yield
@@ -396,24 +436,28 @@ class PowerGovernor:
         deps = self._deps
         now = self._deps.clock()
         self._link.apply(self._policy())
-        for line in self._link.observe(snapshot):
-            deps.alarm(line, is_standing=True)
+        for alarm in self._link.observe(snapshot):
+            deps.alarm(alarm, is_standing=True)
         for domain_id, row in rows:
-            with self._guarded(row.node_id.short):
+            with self._containing_errors(row.node_id.short):
                 self._execute_all(self.power.handle_reports([(domain_id, row)], now))
-        self._apply_limits()
-        metered = deps.meters.rack.draw() if deps.meters.rack else None
+        self._apply_temporary_limits()
+
+        rack_draw = deps.meters.rack.draw() if deps.meters.rack else None
         for domain_id in deps.rack_state.domain_configs:
-            self._measure(domain_id, metered, now)
-        self._execute_all(self.power.metered(metered, now))
+            self._report_domain_draw(domain_id, rack_draw, now)
+        self._execute_all(self.power.metered(rack_draw, now))
         for domain_id in itertools.filterfalse(is_rack_domain, deps.rack_state.domain_configs):
-            total = deps.meters.domains.get(domain_id)
-            draw = None if total is None else total.draw()
+            meter = deps.meters.domains.get(domain_id)
+            draw = None if meter is None else meter.draw()
             self._execute_all(self.power.metered(draw, now, domain_id=domain_id))
         if not all(map(is_rack_domain, deps.rack_state.domain_configs)):
-            self._execute_all(self.power.report_rack(deps.rack_state.loads(now), metered, now))
+            self._execute_all(self.power.report_rack(deps.rack_state.loads(now), rack_draw, now))
 
-    def _measure(self, domain_id: PowerDomainId, metered: MeteredDraw | None, now: float) -> None:
+    def _report_domain_draw(
+        self, domain_id: PowerDomainId, metered: MeteredDraw | None, now: float
+    ) -> None:
+        """Pass the domain's measured draw to the core, if there is a reading."""
         reading = rack_reading(self._deps.rack_state, domain_id, self._node_id, now, metered)
         if reading is not None:
             self._execute_all(
@@ -430,10 +474,10 @@ class PowerGovernor:
     def feedback_problem(self) -> str:
         """Which meter cannot be used under a peak, and why; otherwise empty."""
         problems = [f"the node meter {self.meter_problem}"] if self.meter_problem else []
-        total = self._deps.meters.rack
+        rack_meter = self._deps.meters.rack
         tracker = self._deps.demand_estimator.tracker
         # A rack meter in any other state has its own alarm.
-        if self._has_peak and total and total.state.is_up and tracker.rack_meter_problem:
+        if self._has_peak and rack_meter and rack_meter.state.is_up and tracker.rack_meter_problem:
             problems.append(f"the rack meter {tracker.rack_meter_problem}")
         return ", and ".join(problems)
 
@@ -442,6 +486,7 @@ class PowerGovernor:
         return any(config.peak_watts for config in self._deps.rack_state.domain_configs.values())
 
     def _execute_all(self, effects: list[Effect]) -> None:
+        """Execute effects in order, and wake the timer if the core's deadline has moved."""
         for effect in effects:
             self._execute(effect)
         if not self._deadline_changed.is_set() and self.power.deadline() != self._deadline:
@@ -478,8 +523,8 @@ class PowerGovernor:
                     "the epoch cannot end; retire fewer nodes at a time, or report this as a bug"
                 )
             return
-        is_newer = isinstance(effect.message, RackReport | AllowanceLoan)
-        channel = _RACK_REPORT_CHANNEL if is_newer else POWER_CHANNEL
+        is_unknown_to_older_agents = isinstance(effect.message, RackReport | AllowanceLoan)
+        channel = _RACK_REPORT_CHANNEL if is_unknown_to_older_agents else POWER_CHANNEL
         message = Application(channel=channel, priority=0, payload=payload)
         self._send_once(effect.to, message)
         if self._nursery is not None:
@@ -501,31 +546,30 @@ class PowerGovernor:
 
 def report_effect(effect: Effect, means: PowerDependencies) -> None:
     """Count, audit and log an effect that needs no other action."""
-    deps = means
     match effect:
         case EntryPersisted(currency=domain_id, entry=entry):
-            deps.counts[type(entry).__name__] += 1
+            means.counts[type(entry).__name__] += 1
             if (described := describe_entry(entry)) is not None:
                 kind, fields = described
-                deps.audit.add(kind, currency=domain_id, **fields)
+                means.audit.add(kind, currency=domain_id, **fields)
         case EmergencyChanged(currency=domain_id, cut_ppm=cut_ppm, reason=reason):
-            deps.counts["emergencies"] += 1
+            means.counts["emergencies"] += 1
             log.warning("power_emergency", currency=domain_id, cut_ppm=cut_ppm, detail=reason)
-            deps.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
+            means.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
             percent = f"{cut_ppm / 10_000:.1f}"
             text = f"{domain_id}: emergency power throttle is now {percent}%: {reason}"
-            deps.tell(EventMessage(text, EventCode.THROTTLE_CHANGED, f"{domain_id} {percent}"))
+            means.tell(EventMessage(text, EventCode.THROTTLE_CHANGED, f"{domain_id} {percent}"))
         case PowerAlarm(line=line):
-            deps.alarm(line)
+            means.alarm(line)
         case GateOpened():
-            deps.record(budget=Budget.GOVERNED, cap_problem="")
-            deps.audit.add("gate", is_open=True)
+            means.record(budget=Budget.GOVERNED, cap_problem="")
+            means.audit.add("gate", is_open=True)
         case GateClosed(reason=reason):
-            deps.record(budget=Budget.GOVERNED, cap_problem=reason)
-            deps.audit.add("gate", is_open=False, reason=reason)
+            means.record(budget=Budget.GOVERNED, cap_problem=reason)
+            means.audit.add("gate", is_open=False, reason=reason)
         case HardwareRefused(wanted_watts=target_watts, in_force_watts=in_force):
-            deps.counts["refusals"] += 1
-            deps.audit.add("refused", wanted_watts=target_watts, in_force_watts=in_force)
+            means.counts["refusals"] += 1
+            means.audit.add("refused", wanted_watts=target_watts, in_force_watts=in_force)
             log.warning("power_refused", wanted_watts=target_watts, in_force_watts=in_force)
         case _:
             pass

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 
 class _RackPower(Protocol):
+    """The part of `PowerController` that decides which component writes the limits."""
+
     hardware: MachineHardware
     deps: PowerDependencies
 
@@ -29,7 +31,18 @@ class _RackPower(Protocol):
 
 
 class LimitManager:
-    """Owns the limit table of one node."""
+    """Owns the node's limit table, and applies it whenever no governor does.
+
+    A controller changes its claims in `table`, persists them, and calls `sync`. The node is then in
+    one of three cases:
+
+    - It has a budget (`has_budget`). `sync` passes the claims to the planner, and the governor
+      writes them.
+    - It is known to have no cap (`is_uncapped`). `sync` writes the claims, and restores a GPU's
+      original limit when its last claim is released.
+    - Neither is known. No original limit is restored, because that could exceed a cap that is still
+      in force.
+    """
 
     def __init__(self, power: _RackPower) -> None:
         self._power = power
@@ -61,7 +74,8 @@ class LimitManager:
         if self.writer is None:
             return None
         devices = self.writer.devices
-        enforced = next((v.enforced_watts for v in devices.views() if v.range.device == gpu), None)
+        view = next((view for view in devices.views() if view.range.device == gpu), None)
+        enforced = None if view is None else view.enforced_watts
         if enforced is None:
             return None
         return DeviceState(
@@ -92,32 +106,35 @@ class LimitManager:
         """Commit a source's claims and apply the table; describe each claim that ended, by GPU."""
         writer = self.writer
         table = self.table
-        if writer is None or not (
-            table.claims_of(source) or source in writer.devices.claim_sources
-        ):
+        if writer is None:
+            return {}
+        if not table.claims_of(source) and source not in writer.devices.claim_sources:
             return {}
         table.commit(source)
         async with self._lock:
-            if self._is_writing(writer):
+            if self._writes_limits(writer):
                 await writer.poll()
-            self._share_originals(writer)
-            for gpu in table.gpus if self.is_uncapped else ():
-                if device := self.device(gpu):
-                    table.observe(gpu, device)
-            self._share_originals(writer)
-            self._submit(writer)
-            if self._is_writing(writer):
+            self._reconcile_originals(writer)
+            if self.is_uncapped:
+                # Under a cap, a low limit is the budget's and must not become the original.
+                for gpu in table.gpus:
+                    if device := self.device(gpu):
+                        table.observe(gpu, device)
+            self._reconcile_originals(writer)
+            self._submit_claims(writer)
+            if self._writes_limits(writer):
                 await writer.arrange(reason, source.text)
+
             table.unknown_originals = self._unknown_originals()
             outcomes = {
                 gpu: table.finish(source, gpu, self.device(gpu), has_budget=self.has_budget)
                 for gpu in table.claims_of(source)
             }
-            self._submit(writer)
-            for gpu in outcomes.keys() - table.gpus.keys() if self.is_uncapped else ():
-                writer.devices.external_writers.forget(
-                    gpu
-                )  # the limit is the administrator's again
+            self._submit_claims(writer)  # again, without the claims that have just ended
+            if self.is_uncapped:
+                # The limit of a GPU without claims belongs to the administrator again.
+                for gpu in outcomes.keys() - table.gpus.keys():
+                    writer.devices.external_writers.forget(gpu)
         return {gpu: outcome for gpu, outcome in outcomes.items() if outcome}
 
     async def restore_defaults(self, reason: str) -> bool:
@@ -130,18 +147,22 @@ class LimitManager:
         devices = writer.devices
         async with self._lock:
             await writer.poll()
-            self._share_originals(writer)
+            self._reconcile_originals(writer)
             limits = devices.restored_limits()
             devices.set_cap(None)
             await writer.write(limits, reason)
             written = {limit.device for limit in limits}
             for device in written - self.table.gpus.keys():
                 devices.external_writers.forget(device)
-        refusals = (v.refusal for v in devices.views() if v.range.device in written)
+        refusals = (view.refusal for view in devices.views() if view.range.device in written)
         return writer.error is None and not any(refusals)
 
-    def _share_originals(self, writer: CapWriter) -> None:
-        """Give the claims the devices' originals: a claim may have found a budget's limit."""
+    def _reconcile_originals(self, writer: CapWriter) -> None:
+        """Reconcile the table's original limits with the persisted ones.
+
+        The limit that a claim found on a GPU may have been set by a budget, so the persisted
+        original takes precedence.
+        """
         if (originals := writer.devices.originals) is None:
             return
         for gpu, row in self.table.gpus.items():
@@ -149,18 +170,28 @@ class LimitManager:
             found = row.found_watts
             if watts is None or (found is None and originals.is_assumed(gpu)):
                 continue
-            resumed = [c.resumed_watts for c in row.claims.values() if c.resumed_watts is not None]
+            resumed = [
+                claim.resumed_watts
+                for claim in row.claims.values()
+                if claim.resumed_watts is not None
+            ]
             if found and resumed and originals.is_assumed(gpu) and watts >= min(resumed):
-                originals.correct(gpu, watts := max(watts, found))  # an older agent's claim
+                # The assumed original may be a limit that an older agent set for this claim.
+                watts = max(watts, found)
+                originals.correct(gpu, watts)
             row.found_watts = watts
 
-    def _is_writing(self, writer: CapWriter) -> bool:
-        """Whether no governor writes. A node with an unusable ledger has a cap but no governor."""
+    def _writes_limits(self, writer: CapWriter) -> bool:
+        """Whether this class writes the limits, because no governor does.
+
+        A node with an unusable ledger has a cap but no governor.
+        """
         if self.has_budget or self._power.static_reason:
             return False
         return self.is_uncapped or writer.devices.cap_watts is not None
 
-    def _submit(self, writer: CapWriter) -> None:
+    def _submit_claims(self, writer: CapWriter) -> None:
+        """Replace the planner's claims by the table's committed ones."""
         claims: dict[ClaimSource, dict[str, LimitClaim]] = {
             source: {} for source in writer.devices.claim_sources
         }

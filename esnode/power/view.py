@@ -32,7 +32,7 @@ from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.clock import unix_seconds
 
-_STATES = {Mode.OBSERVING: "observing", Mode.UNABLE: "static", Mode.HELD_LOWEST: "unavailable"}
+_STATE_NAMES = {Mode.OBSERVING: "observing", Mode.UNABLE: "static", Mode.HELD_LOWEST: "unavailable"}
 
 
 def throttle_watts_of(controller: PowerController) -> int:
@@ -56,47 +56,56 @@ def _is_peak_binding(controller: PowerController) -> bool:
 
 def power_status_of(powering: PowerController) -> PowerStatus:
     """Return a snapshot of the controller's state."""
-    controller = powering
-    deps = controller.deps
-    governor = controller.governor
-    host = controller.host
+    deps = powering.deps
+    governor = powering.governor
+    host = powering.host
     now = deps.clock()
     view = None if governor is None else governor.power.view(now)
-    state, detail = _state(controller, view)
+    state, detail = _state(powering, view)
     identity = None if host is None else host.keys.identity
     if identity is None and governor is not None:
         identity = governor.identity
-    devices = (
-        None if isinstance(controller.hardware, NoPowerHardware) else controller.hardware.devices
-    )
-    is_found = devices is not None and bool(devices.names)
+    devices = None
+    if not isinstance(powering.hardware, NoPowerHardware):
+        devices = powering.hardware.devices
+    # None until discovery has found a device.
+    found = devices if devices is not None and devices.names else None
+
     error = deps.ledger_store.error
     draw = deps.demand_estimator.draw
+    fixed_racks = {}
+    wiring = NO_WIRING
+    if host:
+        fixed_racks = gossiped_fixed_racks(
+            host.peer, deps.rack_state.domain_configs.values(), host.now
+        )
+        wiring = signed_wiring(host.peer.roster.log, host.keys.identity.rack)
+    tracker = deps.demand_estimator.tracker
     return PowerStatus(
         state=state,
         detail=detail,
-        unset_reason=controller.unset_reason,
-        findings=controller.shown_findings,
+        unset_reason=powering.unset_reason,
+        findings=powering.shown_findings,
         node="" if identity is None else identity.name,
         rack="" if identity is None else identity.rack,
         node_id=None if identity is None else identity.node_id,
         is_gate_open=deps.gate.is_open,
         gate_reason=deps.gate.reason,
         floor_watts=None if governor is None else governor.floor_watts,
-        lowest_watts=devices.lowest_watts if devices is not None and is_found else None,
-        highest_watts=devices.highest_watts if devices is not None and is_found else None,
-        shadow_rack=partial(_shadow_rack, controller),
+        lowest_watts=None if found is None else found.lowest_watts,
+        highest_watts=None if found is None else found.highest_watts,
+        shadow_rack=partial(_shadow_rack, powering),
         may_raise_limits=deps.settings.may_raise_limits and not deps.settings.is_observing,
         is_raise_waiting=devices is not None and devices.policy.keeps_originals,
         is_diskless=deps.settings.is_diskless,
         speed_curve=deps.settings.speed_curve,
         is_calibrated=None if devices is None else devices.is_rest_configured,
         needed_floor_watts=None if devices is None else devices.needed_floor_watts,
-        floor_parts=devices.floor_parts if devices is not None and is_found else None,
-        highest_without_modules_watts=None
-        if devices is None
-        else devices.highest_without_modules_watts,
-        is_persistence_off=controller.is_persistence_off,
+        floor_parts=None if found is None else found.floor_parts,
+        highest_without_modules_watts=(
+            None if devices is None else devices.highest_without_modules_watts
+        ),
+        is_persistence_off=powering.is_persistence_off,
         node_limit_watts=deps.settings.limit_watts,
         settle_seconds=deps.settings.settle_seconds,
         draw_watts=draw.watts,
@@ -105,12 +114,12 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         settle_seen=None if devices is None else devices.draws.settling.seen,
         view=view,
         binding_domain=None if governor is None else governor.power.binding_domain(now),
-        is_peak_binding=_is_peak_binding(controller),
-        devices=() if devices is None else _device_facts(controller),
-        charters=observable_configs(controller),
+        is_peak_binding=_is_peak_binding(powering),
+        devices=() if devices is None else _device_facts(powering),
+        charters=observable_configs(powering),
         rows=deps.rack_state.rows(now),
         mates=deps.rack_state.peer_reports(now),
-        alarms=(*deps.alarms, *(() if error is None else (error,))),
+        alarms=deps.alarms if error is None else (*deps.alarms, error),
         counts=dict(deps.counts),
         has_disk_trouble=error is not None,
         meters=deps.meters.local,
@@ -128,21 +137,15 @@ def power_status_of(powering: PowerController) -> PowerStatus:
             rack: draw.watts for rack, draw in deps.rack_state.remote_meters(now).items()
         },
         racks=deps.rack_state.racks,
-        fixed_racks=gossiped_fixed_racks(
-            host.peer, deps.rack_state.domain_configs.values(), host.now
-        )
-        if host
-        else {},
-        wiring=signed_wiring(host.peer.roster.log, host.keys.identity.rack) if host else NO_WIRING,
+        fixed_racks=fixed_racks,
+        wiring=wiring,
         confirmations=partial(deps.confirmations.of, deps.rack_state.domain_configs.values()),
-        name_of=partial(_name_of, controller),
+        name_of=partial(_name_of, powering),
         domain_limits=deps.rack_state.domain_limits,
         limit_compliances={} if governor is None else governor.power.limit_compliances,
         unix_seconds=unix_seconds(),
-        reset_tokens=controller.reset_tokens.issue(deps.rack_state.domain_configs, view),
-        node_meter=deps.demand_estimator.tracker.describe_meter(devices, now)
-        if devices is not None and is_found
-        else None,
+        reset_tokens=powering.reset_tokens.issue(deps.rack_state.domain_configs, view),
+        node_meter=None if found is None else tracker.describe_meter(found, now),
     )
 
 
@@ -153,15 +156,22 @@ def _name_of(controller: PowerController, node_id: NodeId) -> str:
 
 
 def _shadow_rack(controller: PowerController) -> ShadowRack | None:
+    """Collect what shadow mode needs to predict the rack's caps; None if anything is missing."""
     deps = controller.deps
     config = controller.deps.rack_state.rack_config
-    if not (deps.settings.is_observing and config and (writer := controller.limits.writer)):
+    writer = controller.limits.writer
+    if not (deps.settings.is_observing and config and writer):
         return None
-    if not (gpu := next((v.range for v in writer.devices.views() if v.range.kind == "gpu"), None)):
+    gpu = next((view.range for view in writer.devices.views() if view.range.kind == "gpu"), None)
+    if gpu is None:
         return None
-    nodes = deps.rack_state.nodes(deps.clock()).items()
-    states = {key: one.state for key, one in nodes if one.age_seconds <= FRESH_SECONDS}
-    if not (demands := gossiped_demands(config.layout, states, gpu, deps.settings.speed_curve)):
+    states = {
+        node_id: node.state
+        for node_id, node in deps.rack_state.nodes(deps.clock()).items()
+        if node.age_seconds <= FRESH_SECONDS
+    }
+    demands = gossiped_demands(config.layout, states, gpu, deps.settings.speed_curve)
+    if not demands:
         return None
     now = unix_seconds()
     watts = config.budget_watts
@@ -173,7 +183,10 @@ def _shadow_rack(controller: PowerController) -> ShadowRack | None:
 
 
 def observable_configs(controller: PowerController) -> Mapping[PowerDomainId, DomainConfig]:
-    """Omit the domains that span racks and in which this node has no ledger: it gets no reports."""
+    """Return the domains whose state this node can know.
+
+    It gets no reports from a domain that spans racks, unless it has a ledger in that domain.
+    """
     rack_state = controller.deps.rack_state
     ledgers = () if controller.governor is None else controller.governor.power.domain_ids
     return {
@@ -188,7 +201,9 @@ def observable_configs(controller: PowerController) -> Mapping[PowerDomainId, Do
 def _other_circuits_of(controller: PowerController, status: PowerStatus) -> list[DomainStatus]:
     """Describe the rack's phases and banks that this node is not on, from its peers' gossip."""
     circuits = status.wiring.configs.values()
-    configs = {one.domain_id: one for one in circuits if one.domain_id not in status.charters}
+    configs = {
+        config.domain_id: config for config in circuits if config.domain_id not in status.charters
+    }
     if not configs or controller.host is None:
         return []
     nodes = {
@@ -209,13 +224,12 @@ def _rack_verdict_of(controller: PowerController) -> RackVerdict | None:
 
 def rack_power_of(powering: PowerController) -> RackBudgetSummary:
     """Return the budget, stranded power and grade of this node's rack."""
-    controller = powering
-    if controller.host is None:
+    if powering.host is None:
         return RackBudgetSummary()
-    config = controller.deps.rack_state.domain_configs.get(rack_domain(controller.host))
+    config = powering.deps.rack_state.domain_configs.get(rack_domain(powering.host))
     if config is None:
         return RackBudgetSummary()
-    status = power_status_of(controller)
+    status = power_status_of(powering)
     domain = describe_domain(status, config.domain_id) if status.state == "observing" else None
     slots = domain["slots"] if domain else []
     caps = [watts for slot in slots if (watts := slot.get("predicted_cap_watts"))]
@@ -238,8 +252,8 @@ def rack_power_of(powering: PowerController) -> RackBudgetSummary:
 def _state(controller: PowerController, view: PowerView | None) -> tuple[str, str]:
     """Return the node's power state and an explanation."""
     mode = controller.deps.mode
-    if mode.mode in _STATES:
-        return _STATES[mode.mode], mode.reason
+    if mode.mode in _STATE_NAMES:
+        return _STATE_NAMES[mode.mode], mode.reason
     if view is None:
         if controller.host is None and mode.is_governed:
             if controller.host_error:  # failed, not merely starting
@@ -255,8 +269,10 @@ def _state(controller: PowerController, view: PowerView | None) -> tuple[str, st
         if _has_static_slot(controller):
             return "static", "the slot is configured as a static load, counted at its maximum"
         return "parked", view.reason
-    is_begun = [ledger.epoch is not None and ledger.complied.sequence for ledger in view.ledgers]
-    if not (is_begun and all(is_begun)):
+    has_complied = bool(view.ledgers) and all(
+        ledger.epoch is not None and ledger.complied.sequence for ledger in view.ledgers
+    )
+    if not has_complied:
         return "starting", mode.reason or "the cap is not set and settled yet"
     governor = controller.governor
     hardware = controller.hardware

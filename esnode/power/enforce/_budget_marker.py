@@ -84,12 +84,12 @@ def marker_path(
     """
     state_folder = Path(os.path.abspath(state_folder))
     key = os.fsencode(state_folder)
-    temporary = (*_TEMPORARY_FOLDERS, *filter(None, [environment.get("TMPDIR")]))
+    temporary_folders = (*_TEMPORARY_FOLDERS, *filter(None, [environment.get("TMPDIR")]))
     from_systemd = map(Path, environment.get("STATE_DIRECTORY", "").split(":"))
-    if is_simulated or any(map(state_folder.is_relative_to, temporary)):
+    if is_simulated or any(map(state_folder.is_relative_to, temporary_folders)):
         folder = Path(f"{state_folder}-budget")
-    elif granted := next((path for path in from_systemd if path.name == FOLDER_NAME), None):
-        folder = granted
+    elif systemd_folder := next((path for path in from_systemd if path.name == FOLDER_NAME), None):
+        folder = systemd_folder
     elif is_root:
         folder = _SYSTEM_FOLDER
     else:
@@ -124,7 +124,7 @@ class BudgetMarker:
         await self._in_thread(self._read)
 
     async def keep(self, current: Callable[[], MarkedBudget | None]) -> None:
-        """Keep the marker up to date until cancelled."""
+        """Keep the marker up to date until cancelled. `current` returns what it should hold."""
         attempted = None
         polls = 0
         while True:
@@ -158,8 +158,10 @@ class BudgetMarker:
         except (OSError, ValueError):
             self.budget = None
         self.exists = os.path.lexists(path)
-        folder = next(parent for parent in path.parents if os.path.lexists(parent))
-        is_writable = os.path.isdir(folder) and os.access(folder, os.W_OK | os.X_OK)
+        existing_folder = next(parent for parent in path.parents if os.path.lexists(parent))
+        is_writable = os.path.isdir(existing_folder) and os.access(
+            existing_folder, os.W_OK | os.X_OK
+        )
         self._error = "" if is_writable else f"cannot write to {path.parent}"
 
     def _write(self, path: Path, budget: MarkedBudget) -> None:

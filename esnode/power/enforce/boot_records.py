@@ -1,4 +1,7 @@
-"""Compares this boot with what earlier agents recorded in the power directory. Blocks."""
+"""Compares this boot with what earlier agents recorded in the power directory.
+
+Every function here blocks on the disk, so the agent calls them in a thread.
+"""
 
 import contextlib
 import glob
@@ -42,7 +45,7 @@ def has_budget_limits(folder: Path) -> bool:
 
 def record_budget_limits(folder: Path, are_set: bool) -> None:
     """Record the answer of `has_budget_limits`. A disk error is reported by the gate's writer."""
-    _mark(folder / _CAPPED_FILE, are_set)
+    _set_flag_file(folder / _CAPPED_FILE, are_set)
 
 
 def _has_earlier_budget(folder: Path) -> bool:
@@ -54,7 +57,7 @@ def _has_earlier_budget(folder: Path) -> bool:
 
 def _record_current_reserves(folder: Path) -> None:
     """Record, before a node's first budget, that `_has_earlier_budget` is false."""
-    _mark(folder / _RESERVES_FILE, True)
+    _set_flag_file(folder / _RESERVES_FILE, True)
 
 
 def has_held_limits(folder: Path) -> bool:
@@ -64,10 +67,11 @@ def has_held_limits(folder: Path) -> bool:
 
 def record_held_limits(folder: Path, are_set: bool) -> None:
     """Record the answer of `has_held_limits`."""
-    _mark(folder / _HELD_FILE, are_set)
+    _set_flag_file(folder / _HELD_FILE, are_set)
 
 
-def _mark(path: Path, is_set: bool) -> None:
+def _set_flag_file(path: Path, is_set: bool) -> None:
+    """Create or delete an empty flag file."""
     with contextlib.suppress(OSError):
         if is_set:
             path.touch(mode=0o600)

@@ -1,6 +1,13 @@
 """Connects the rack power core to the cap writer, in the agent and in the power simulator.
 
-The core counts watts above the slot's floor; the writer counts watts at the inlet.
+The core counts watts above the slot's floor; the writer counts watts at the inlet. This module
+converts between them.
+
+A driver is *suspect* after one slow poll. If it stays slow, the node turns *static*: its devices
+get equal limits and it reports its maximum as its demand, because it could not follow changes in
+time.
+
+Invariant: the core learns of a cap only from a poll of the devices, never from the request alone.
 """
 
 from collections.abc import Callable
@@ -20,19 +27,23 @@ from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.readings.snapshot import Snapshot
 
 REBALANCE_SECONDS = 1.0
+"""The longest time between two splits of an unchanged cap."""
 _PROBE_SECONDS = 3.0
+"""The interval between tests of hardware that has refused a lower limit."""
 _STEADY_SECONDS = 10.0
 """Polls slow down once no demand has changed for this long."""
 _STEADY_DELAY_SECONDS = 0.8
+"""How much longer the pause between polls then is."""
 _LENDING_DELAY_SECONDS = 1.5
 """A shorter pause is part of a training step. Loans for it would make the ranks' caps unequal."""
 _BURST_WATTS = 100
+"""A device whose draw has risen by this much since the last poll ends the longer pause."""
 _STATIC_POLL_SECONDS = 0.7
 _RECOVERED_POLL_SECONDS = 0.35
 """Typical poll durations at which the node falls back to equal limits, and returns."""
 _ONSET_SECONDS = 20.0
 """A newly slow node takes nothing from its peers, whose drivers may be slowing down too."""
-_STATIC = (
+_SLOW_DRIVER_ALARM = (
     "the GPU driver answers too slowly to follow demand, so all GPUs get equal power limits; "
     "check for other programs that poll NVML"
 )
@@ -40,7 +51,12 @@ _STATIC = (
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class CapLink:
-    """Writes the core's caps, and reports the node's demand and what the hardware enforces."""
+    """Writes the core's caps, and reports the node's demand and what the hardware enforces.
+
+    The owner calls `start` once and `step` in a loop. A step writes the cap that `request` has
+    queued, or else polls the devices and rebalances their limits. `observe` receives each telemetry
+    snapshot. All results go to the core, `power`, whose effects are passed to `execute`.
+    """
 
     writer: CapWriter
     power: RackPower
@@ -48,11 +64,13 @@ class CapLink:
     floor_watts: int
     clock: Callable[[], float]
     execute: Callable[[list[Effect]], None]
+    """Executes the core's effects."""
     has_rebooted: Callable[[], bool] = lambda: False
     wake: Callable[[], None] = lambda: None
     """Ends the caller's wait for the next step."""
     on_poll: Callable[[], None] = lambda: None
     on_write: Callable[[SetCap, int | None, int | None], None] = lambda request, before, after: None
+    """Receives each request, with the inlet caps in force before and after it."""
     estimator: NodeDemandEstimator | None = None
     """None if the caller reports the demand."""
     meter: NodeMeterCheck = field(default_factory=NodeMeterCheck)
@@ -62,6 +80,7 @@ class CapLink:
     _reported_revision: int = 0
     """The demand revision of the last report."""
     _arranged_revision: int = 0
+    """The demand revision of the last split."""
     _probe_due_seconds: float = 0.0
     _unmet_watts: int = 0
     """The last cap that the hardware did not reach."""
@@ -74,8 +93,9 @@ class CapLink:
     _is_suspect: bool = False
     """A poll was slow. Until the next shows whether that lasts, no limit is moved."""
     _suspected_seconds: float = 0.0
-    _changed: tuple[int, float] = (-1, 0.0)
-    """The latest demand revision, and when it appeared."""
+    _latest_revision: int = -1
+    _latest_revision_seconds: float = 0.0
+    """When the latest demand revision appeared."""
 
     def apply(self, policy: CapPolicy) -> None:
         """Give the planner, the actuator and the protocol core their parts of a policy."""
@@ -96,9 +116,9 @@ class CapLink:
 
         A node that traded without a demand would give all its shares away.
         """
-        in_force = self._above_floor(await self.writer.poll())
+        in_force_watts = self._above_floor(await self.writer.poll())
         self._rebalanced_seconds = self.clock()
-        self.execute(self.power.observed(in_force, self.clock()))
+        self.execute(self.power.observed(in_force_watts, self.clock()))
         self.report_demand()
 
     def report_demand(self) -> None:
@@ -134,13 +154,14 @@ class CapLink:
         assert self.estimator is not None
         now = self.clock()
         is_settled = self.actuator.view(now).is_settled
-        chassis = self.writer.devices.chassis
+        chassis_before = self.writer.devices.chassis
         alarms = self.estimator.take(snapshot, self.writer.devices, is_settled=is_settled, now=now)
         self._report_demand(self.estimator)
         tracker = self.estimator.tracker
         self.meter = tracker.meter
         if self.poll_delay_seconds and (
-            self.writer.devices.chassis.rest_watts > chassis.rest_watts or self._has_burst()
+            # The limits may have to change, so end the longer pause between polls.
+            self.writer.devices.chassis.rest_watts > chassis_before.rest_watts or self._has_burst()
         ):
             self.poll_delay_seconds = 0.0
             self.wake()
@@ -151,19 +172,23 @@ class CapLink:
                 tracker.feedback_watts, now, reserve_watts=tracker.unused_reserve_watts
             )
         )
-        return (*alarms, _STATIC) if self._is_static else alarms
+        return (*alarms, _SLOW_DRIVER_ALARM) if self._is_static else alarms
 
     def _update_lending(self, tracker: NodeDrawTracker, now: float) -> None:
-        """Under a peak, work keeps the limits of tuned static caps, and unused energy is lent."""
+        """Decide whether the node lends unused energy to its peers, which happens only under a
+        peak.
+
+        A busy device keeps at least the limit that it would have under well-tuned static caps.
+        """
         devices = self.writer.devices
         has_spare = devices.draws.unthrottled_seconds > _LENDING_DELAY_SECONDS
         self.power.set_lending(may_lend=has_spare and not devices.policy.is_frozen)
         is_lending = self.power.budget_control(now) is not BudgetControl.CAP
         devices.draws.set_lending(is_lending=is_lending)
         allowance_watts = self.power.equal_allowance_watts
-        if allowance_watts and (
-            cap_watts := tracker.tuned_cap_watts(devices, allowance_watts, now)
-        ):
+        if not allowance_watts:
+            return
+        if cap_watts := tracker.tuned_cap_watts(devices, allowance_watts, now):
             devices.draws.set_equal_limits(devices.equal_gpu_limits(cap_watts))
 
     def _has_burst(self) -> bool:
@@ -176,35 +201,38 @@ class CapLink:
         )
 
     def _report_demand(self, estimator: NodeDemandEstimator) -> None:
+        """Report the estimated demand, adjusted for a slow driver, a departure or a freeze."""
         devices = self.writer.devices
         now = self.clock()
         self._reported_revision = devices.draws.forecast_revision
-        wants = estimator.wants(
+        demand = estimator.wants(
             devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts(now)
         )
         is_newly_static = self._is_static and now - self._suspected_seconds < _ONSET_SECONDS
         if self._is_suspect or is_newly_static:
+            # Ask for no more than the node holds, or its equal share; see `_ONSET_SECONDS`.
             held_watts = self._above_floor(devices.cap_watts) or 0
-            watts = max(held_watts, self.power.equal_watts, wants.minimum_watts)
-            wants = replace(wants, maximum_watts=min(watts, wants.maximum_watts))
+            watts = max(held_watts, self.power.equal_watts, demand.minimum_watts)
+            demand = replace(demand, maximum_watts=min(watts, demand.maximum_watts))
         if self.writer.journal_fault or self._is_static or self._is_suspect:
-            # Watts that are given away would return too late.
-            wants = replace(wants, demand_watts=wants.maximum_watts, gain_ratio=1.0)
+            # The node cannot raise its limits quickly, so it gives no watts away.
+            demand = replace(demand, demand_watts=demand.maximum_watts, gain_ratio=1.0)
         if devices.policy.is_vacant:
-            lowest = min(wants.maximum_watts, max(0, devices.lowest_watts - self.floor_watts))
-            wants = PowerDemand(
+            lowest = min(demand.maximum_watts, max(0, devices.lowest_watts - self.floor_watts))
+            demand = PowerDemand(
                 demand_watts=lowest,
                 minimum_watts=lowest,
-                maximum_watts=wants.maximum_watts,
-                priority=wants.priority,
+                maximum_watts=demand.maximum_watts,
+                priority=demand.priority,
             )
         if devices.policy.is_frozen:  # see `PowerDemand.is_fixed`
-            wants = replace(wants, gain_ratio=0.0)
+            demand = replace(demand, gain_ratio=0.0)
         elif self.power.older_peers:
-            wants = replace(wants, gain_ratio=1.0)
-        self.execute(self.power.want(wants, now))
+            demand = replace(demand, gain_ratio=1.0)  # they would compute other targets from a gain
+        self.execute(self.power.want(demand, now))
 
     async def _poll(self) -> None:
+        """Poll the devices, report the result, and split the cap again if that is due."""
         started_at = self.clock()
         in_force = await self.writer.poll()
         self._check_driver_speed(in_force)
@@ -219,17 +247,19 @@ class CapLink:
                 self.poll_delay_seconds + 4 * self._poll_seconds,
                 is_slow=self._is_static or self._is_suspect,
             )
+
         revision = devices.draws.forecast_revision
         is_due = (
             devices.is_raise_waiting
             or revision != self._arranged_revision
             or now - self._rebalanced_seconds >= REBALANCE_SECONDS
         )
-        if devices.cap_watts is None:  # otherwise claims alone could raise limits
+        # With a suspect driver, move limits only if a bound requires it.
+        should_wait = self.pending is not None or (self._is_suspect and devices.is_within_bounds)
+        if devices.cap_watts is None:
+            # Adopt the limits in force as the cap. Without a cap, a claim could raise them.
             devices.set_cap(devices.in_force_watts)
-        elif (
-            is_due and self.pending is None and not (self._is_suspect and devices.is_within_bounds)
-        ):
+        elif is_due and not should_wait:
             self._rebalanced_seconds = now
             self._arranged_revision = revision
             await self.writer.arrange("rebalancing under the same cap")
@@ -242,8 +272,9 @@ class CapLink:
             return  # a quick failure is no sign of a fast driver
         is_slow = seconds > _STATIC_POLL_SECONDS
         if is_slow and self._is_suspect:
-            self._mean_poll_seconds = seconds
+            self._mean_poll_seconds = seconds  # the second slow poll in a row
         self._mean_poll_seconds += (seconds - self._mean_poll_seconds) / 4
+        # The threshold for recovery is lower, so that the node does not flap.
         threshold = _RECOVERED_POLL_SECONDS if self._is_static else _STATIC_POLL_SECONDS
         if (self._mean_poll_seconds > threshold) != self._is_static:
             self._is_static = not self._is_static
@@ -254,51 +285,56 @@ class CapLink:
             self.report_demand()
 
     def _is_steady(self, now: float) -> bool:
-        """Whether nothing changes or settles."""
+        """Whether no demand has changed for a while, and no limit is still settling."""
         devices = self.writer.devices
         view = self.actuator.view(now)
-        if devices.draws.forecast_revision != self._changed[0]:
-            self._changed = devices.draws.forecast_revision, now
+        if devices.draws.forecast_revision != self._latest_revision:
+            self._latest_revision = devices.draws.forecast_revision
+            self._latest_revision_seconds = now
         return (
-            now - self._changed[1] >= _STEADY_SECONDS
+            now - self._latest_revision_seconds >= _STEADY_SECONDS
             and not self._is_static  # a slow poll would expire during the longer pause
             and view.bound_watts == view.in_force_watts
             and not devices.is_raise_waiting
         )
 
     async def _write(self, request: SetCap) -> None:
+        """Write a cap, and report to the core which cap the hardware then enforces."""
         devices = self.writer.devices
         before = devices.in_force_watts
         wanted_watts = self.actuator.view(self.clock()).wanted_watts
         if wanted_watts is not None and wanted_watts < request.watts:
             # A lower bound became known meanwhile, as a temporary limit does just after a start.
             request = replace(request, watts=wanted_watts)
-        is_unchanged = devices.cap_watts == before == self.floor_watts + request.watts
+        cap_watts = self.floor_watts + request.watts
+        is_unchanged = devices.cap_watts == before == cap_watts
         if self._is_suspect and is_unchanged and devices.is_within_bounds:
             after = await self.writer.poll()  # only the last poll had expired
         else:
             after = await self.writer.set_cap(
-                self.floor_watts + request.watts,
+                cap_watts,
                 request.reason,
                 self._report_during_write,
                 is_overtaken=lambda: self.actuator.is_lower_wanted(request.watts),
             )
         self._check_driver_speed(after)  # on a slow driver, most polls belong to a write
         self.on_write(request, before, after)
-        if after is None or after > self.floor_watts + request.watts:
-            self._unmet_watts = max(
-                self.floor_watts + request.watts, 0 if after else devices.lowest_watts
-            )
+        if after is None or after > cap_watts:
+            self._unmet_watts = max(cap_watts, 0 if after else devices.lowest_watts)
         self.actuator.set_driver_busy(is_busy=self.writer.is_driver_busy)
-        taken = devices.lowered_seconds
+        lowered_seconds = devices.lowered_seconds
         now = self.clock()
-        self.execute(self.power.written(self._above_floor(after), now, taken_seconds=taken))
+        self.execute(
+            self.power.written(self._above_floor(after), now, taken_seconds=lowered_seconds)
+        )
 
     def _report_during_write(self, in_force_watts: int | None, started_at: float) -> None:
+        # After a reboot, a poll says nothing about the limits that this run has set.
         if not self.has_rebooted():
             self._report(in_force_watts, started_at)
 
     def _report(self, in_force_watts: int | None, started_at: float) -> None:
+        """Report a poll's result to the core."""
         in_force = self._above_floor(in_force_watts)
         now = self.clock()
         self.actuator.set_driver_busy(is_busy=self.writer.is_driver_busy)

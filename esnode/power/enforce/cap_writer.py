@@ -41,6 +41,7 @@ from esnode.readings.limits import UNLISTED, UNSUPPORTED, EnforcedLimit, Limit
 log = structlog.get_logger("esnode.power")
 
 POLL_SECONDS = 0.1
+"""The interval between polls while a reduction is awaited."""
 THREADS_MAX = 8
 """More than one, because a cancelled call keeps its thread until the setter answers."""
 RECENT_NOTICES_MAX = 200
@@ -63,7 +64,12 @@ class DeviceNotice:
 
 
 class CapWriter:
-    """Reads and writes this node's power limits."""
+    """Reads and writes this node's power limits.
+
+    `devices` decides which limits are safe, and the setter writes them. This class does the I/O
+    between the two: it records every request before it is sent, and every outcome and poll
+    afterwards. Setter failures raise no exception; they set `error`, and make the cap unknown.
+    """
 
     def __init__(
         self,
@@ -88,6 +94,7 @@ class CapWriter:
         self.error: str | None = None
         """The current setter error, if any."""
         self.journal_fault: str | None = None
+        """Why the setter's journal cannot be written. While it is set, no limit is raised."""
         self._written_seconds = 0.0
         self.poll_seconds = 0.0
         """The duration of the last poll."""
@@ -96,21 +103,21 @@ class CapWriter:
         self.before_write: Callable[[], Awaitable[None]] | None = None
         """Persists which limits are this agent's."""
         self.is_any_missing = False
+        """A device did not respond to the last discovery, or its range is unknown."""
         self.nvml_problem = ""
         """Describes a GPU on the bus that cannot be capped because NVML is missing."""
-        """A device did not respond to the last discovery, or its range is unknown."""
 
     @property
     def standing(self) -> tuple[str, ...]:
         """Current setter and device problems."""
-        given_up = (
+        contested = (
             line
             for device, line in self._contested.items()
             if self.devices.external_writers.is_given_up(device)
         )
-        problems = [line for line in (self.error, self.busy_reason, self._journal_line) if line]
+        problems = [line for line in (self.error, self.busy_reason, self._journal_problem) if line]
         problems += self.devices.refused_reductions()
-        return (*problems, *given_up, *self.devices.draws.compliance.alarms)
+        return (*problems, *contested, *self.devices.draws.compliance.alarms)
 
     @property
     def busy_reason(self) -> str:
@@ -118,7 +125,7 @@ class CapWriter:
         return _DRIVER_BUSY if self.is_driver_busy else ""
 
     @property
-    def _journal_line(self) -> str:
+    def _journal_problem(self) -> str:
         return "" if self.journal_fault is None else f"power setter: {self.journal_fault}"
 
     def track_originals(self, store: OriginalStore) -> None:
@@ -133,31 +140,37 @@ class CapWriter:
 
     async def discover(self) -> tuple[str, ...]:
         """Discover devices and return the reasons why any cannot be limited."""
-        reply = await self._ask(ListRanges())
+        reply = await self._request(ListRanges())
         self.is_any_missing = True
-        if isinstance(reply, RangesListed):
-            lost = {
-                absence.what: absence.reason
-                for absence in reply.absent
-                if absence.what.startswith("gpu:")
-            }
-            self.devices.found(reply.ranges, lost=lost)
-            self.devices.set_unlisted(self._unlisted(reply.absent))
-            self.nvml_problem = ""
-            if any(absence.code == ReasonCode.NVML_MISSING for absence in reply.absent):
-                supported = [a for a in reply.absent if not a.what.startswith(UNSUPPORTED)]
-                self.nvml_problem = next(self._unlisted(supported), "")
-            self.is_any_missing = bool(self.devices.unbounded)
-            await self.poll()
-            others = (a for a in reply.absent if not a.what.startswith((UNLISTED, UNSUPPORTED)))
-            return (*self.devices.unlisted, *(f"{a.what}: {a.reason}" for a in others))
-        return () if self.error is None else (self.error,)
+        if not isinstance(reply, RangesListed):
+            return () if self.error is None else (self.error,)
+        absent = reply.absent
+        lost = {
+            absence.what: absence.reason for absence in absent if absence.what.startswith("gpu:")
+        }
+        self.devices.found(reply.ranges, lost=lost)
+        self.devices.set_unlisted(self._unlisted(absent))
+        self.nvml_problem = ""
+        if any(absence.code == ReasonCode.NVML_MISSING for absence in absent):
+            supported = [absence for absence in absent if not absence.what.startswith(UNSUPPORTED)]
+            self.nvml_problem = next(self._unlisted(supported), "")
+        self.is_any_missing = bool(self.devices.unbounded)
+        await self.poll()
+        other_reasons = (
+            f"{absence.what}: {absence.reason}"
+            for absence in absent
+            if not absence.what.startswith((UNLISTED, UNSUPPORTED))
+        )
+        return (*self.devices.unlisted, *other_reasons)
 
     def _unlisted(self, absent: Sequence[Absence]) -> Iterator[str]:
         """Describe the accelerators on the bus that are neither limited nor accounted for."""
-        driver_error = next((f" ({a.reason})" for a in absent if a.what == "limits:gpu"), "")
+        driver_error = next(
+            (f" ({absence.reason})" for absence in absent if absence.what == "limits:gpu"), ""
+        )
         for absence in absent:
-            if absence.what.partition(":")[2] in self._ignored:
+            _, _, address = absence.what.partition(":")
+            if address in self._ignored:
                 continue
             if absence.what.startswith(UNLISTED):
                 yield absence.reason + driver_error
@@ -176,28 +189,30 @@ class CapWriter:
             return False
         limits = devices.test_reductions()
         await self.write(limits, "testing whether the hardware accepts a lower limit again")
-        end = self._clock() + max(APPLY_SECONDS_MIN, devices.settle_seconds)
+        deadline = self._clock() + max(APPLY_SECONDS_MIN, devices.settle_seconds)
         while True:
             started_at = self._clock()
             seen(await self.poll(), started_at)
-            shown = [devices.upper_bound_watts(limit.device) for limit in limits]
-            if all(w is not None and w <= one.watts for w, one in zip(shown, limits, strict=True)):
+            if all(self._is_applied(limit) for limit in limits):
                 return True
-            if devices.refused_reductions() or is_overtaken() or self._clock() >= end:
+            if devices.refused_reductions() or is_overtaken() or self._clock() >= deadline:
                 return False
             await self._sleep(POLL_SECONDS)
 
     async def poll(self) -> int | None:
         """Poll device limits and return the enforced cap, or None if unknown."""
         started_at = self._clock()
-        reply = await self._ask(ReadLimits())
+        reply = await self._request(ReadLimits())
         self.poll_seconds = self._clock() - started_at
         if not isinstance(reply, LimitsRead):
             self.is_driver_busy = False
             return None
-        late = {one.what for one in reply.absent if one.code == ReasonCode.TIMED_OUT}
-        gpus = self.devices.gpu_names if late else ()
-        self.is_driver_busy = len(gpus) > 1 and all(f"limit:{gpu}" in late for gpu in gpus)
+        timed_out = {
+            absence.what for absence in reply.absent if absence.code == ReasonCode.TIMED_OUT
+        }
+        gpus = self.devices.gpu_names if timed_out else ()
+        # If all of several GPUs time out, the driver is at fault and not a device.
+        self.is_driver_busy = len(gpus) > 1 and all(f"limit:{gpu}" in timed_out for gpu in gpus)
         if self.is_driver_busy:
             self.devices.forget_timeouts()
         findings = self.devices.seen(reply.limits, self._clock())
@@ -209,7 +224,7 @@ class CapWriter:
 
     async def read(self, device: str = "") -> tuple[EnforcedLimit, ...]:
         """Return the devices' limits and draw without acting on them; empty after a failure."""
-        reply = await self._ask(ReadLimits(device=device))
+        reply = await self._request(ReadLimits(device=device))
         return reply.limits if isinstance(reply, LimitsRead) else ()
 
     async def set_cap(
@@ -226,12 +241,12 @@ class CapWriter:
         `is_overtaken` reports that a lower cap is pending.
         """
         self.devices.set_cap(cap_watts)
-        await self._order(reason)
+        await self._write_plan(reason)
         # The result counts as a poll. A write's read-back is not enough: it omits the other
         # devices, and a lower BMC limit hides a write that was ignored.
         await self.poll()
-        end = self._clock() + max(APPLY_SECONDS_MIN, self.devices.settle_seconds)
-        while not (self._is_enforced(cap_watts) or is_overtaken() or self._clock() >= end):
+        deadline = self._clock() + max(APPLY_SECONDS_MIN, self.devices.settle_seconds)
+        while not (self._is_enforced(cap_watts) or is_overtaken() or self._clock() >= deadline):
             await self._sleep(POLL_SECONDS)
             started_at = self._clock()
             seen(await self.poll(), started_at)
@@ -239,25 +254,31 @@ class CapWriter:
 
     async def arrange(self, reason: str, source: str = "rack") -> None:
         """Rebalance device limits after a change in load or claims."""
-        await self._order(reason, source)
+        await self._write_plan(reason, source)
 
     async def set_clock_limit(self, device: str, megahertz: int | None) -> ClockLimitResult:
         """Cap a GPU's SM clock; None removes the cap."""
-        reply = await self._ask(SetClockLimit(device=device, megahertz=megahertz))
+        reply = await self._request(SetClockLimit(device=device, megahertz=megahertz))
         if isinstance(reply, ClockLimitResult):
             return reply
         return ClockLimitResult(error=self.error or "unexpected reply from the power setter")
+
+    def _is_applied(self, limit: Limit) -> bool:
+        upper_watts = self.devices.upper_bound_watts(limit.device)
+        return upper_watts is not None and upper_watts <= limit.watts
 
     def _is_enforced(self, cap_watts: int) -> bool:
         in_force = self.devices.in_force_watts
         return in_force is not None and in_force <= cap_watts
 
-    async def _order(self, reason: str, source: str = "rack") -> None:
+    async def _write_plan(self, reason: str, source: str = "rack") -> None:
+        """Write the limits that the planner allows now."""
         if self.is_driver_busy:
             return  # read the limits again before changing any
         devices = self.devices
         now = self._clock()
         limits = devices.plan(now, can_raise=self.journal_fault is None)
+        # Only a request can show that the journal works again, so send one even if it is empty.
         is_retry = self.journal_fault and now - self._written_seconds >= _JOURNAL_RETRY_SECONDS
         if limits or is_retry:
             is_optional = not limits or devices.is_within_bounds
@@ -272,18 +293,20 @@ class CapWriter:
 
     async def _send(self, request: SetLimits) -> None:
         self._written_seconds = self._clock()
+        # Record the request first: the write may apply even if no reply arrives.
         self.devices.asked(request.limits, self._written_seconds)
         if self.before_write is not None:
             await self.before_write()
-        reply = await self._ask(request)
+        reply = await self._request(request)
         if isinstance(reply, LimitsSet):
             self.devices.answered(reply.outcomes, self._clock())
-            was_fine = self.journal_fault is None
+            was_journal_working = self.journal_fault is None
             self.journal_fault = reply.journal_fault
-            if was_fine and self._journal_line:
-                self._notify(DeviceNotice(line=self._journal_line, is_alarm=True))
+            if was_journal_working and self._journal_problem:
+                self._notify(DeviceNotice(line=self._journal_problem, is_alarm=True))
 
-    async def _ask(self, request: Request) -> Reply | None:
+    async def _request(self, request: Request) -> Reply | None:
+        """Send a request to the setter; return None if the setter is unavailable."""
         try:
             reply = await self._call_setter(request)
         except SetterUnavailable as error:

@@ -33,7 +33,7 @@ class OriginalStore:
 
     def __init__(self, folder: Path, boot_id: str) -> None:
         self._path = folder / _FILE
-        self._turn = trio.Lock()
+        self._lock = trio.Lock()
         self._limiter = trio.CapacityLimiter(1)
         self._saved = b""
         try:
@@ -42,8 +42,10 @@ class OriginalStore:
             stored = _Document(is_untracked=True)
         gate = read_gate(folder)
         was_capped = has_budget_limits(folder) or gate.get("is_governed") is True
+        # A newer agent's file cannot be trusted, and an older agent did not update the file.
         was_rolled_back = stored.format > 1 or (bool(gate) and "has_originals" not in gate)
         is_same_boot = gate.get("boot_id", boot_id) == boot_id
+        # A reboot resets the limits, so unrecorded ones can only be from this boot.
         is_untracked = (stored.is_untracked or was_rolled_back) and was_capped and is_same_boot
         self.originals = OriginalLimits(
             {} if was_rolled_back and not is_untracked else stored.devices,
@@ -59,11 +61,12 @@ class OriginalStore:
 
     async def save(self) -> None:
         """Write the records if they changed. Concurrent calls return in the order of calling."""
-        async with self._turn:
+        async with self._lock:
             originals = self.originals
             document = _Document(is_untracked=originals.is_untracked, devices=originals.records)
             data = msgspec.json.encode(document)
-            if data == self._saved or self._limiter.borrowed_tokens:
+            is_writing = self._limiter.borrowed_tokens > 0  # an abandoned write has not returned
+            if data == self._saved or is_writing:
                 return
             with trio.move_on_after(_WAIT_SECONDS):
                 await trio.to_thread.run_sync(
@@ -76,5 +79,7 @@ class OriginalStore:
             self._path.parent.mkdir(mode=0o700, exist_ok=True)
             with open(os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
                 size = max(len(data), os.fstat(file.fileno()).st_size)
-                file.write(data.ljust(size + -size % _BLOCK_BYTES))
+                # Pad with spaces over the old content, and up to a whole block.
+                padding = -size % _BLOCK_BYTES
+                file.write(data.ljust(size + padding))
             self._saved = data

@@ -1,1 +1,1 @@
-"""Step 2: what the node asks of its rack, and how its cap is split over its devices. No I/O."""
+"""Step 2: the node's demand on its rack, and the split of its cap over its devices. No I/O."""

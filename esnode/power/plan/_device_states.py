@@ -1,7 +1,22 @@
-"""What is known about each device's limit: read, written, claimed and still settling. No I/O."""
+"""Tracks each device's power limit: as read, as written, as claimed and while settling. No I/O.
+
+Terms:
+
+- The *enforced* limit is the one that the device applies. The *requested* limit is the last one
+  that its driver accepted. They differ while a change is applied, or under a lower BMC limit.
+- The *upper bound* is the higher of the two.
+- The *settle time* is how long a device may still draw at a limit after it was replaced.
+- The *peak* is the highest limit that a device has had within the settle time.
+- A device is *contested* if another program keeps raising its limit, and *locked* if it is a CPU
+  that rejects limits. Neither is *settable*: each counts at the most that it may draw.
+
+Invariant: no device is counted below what it may draw. A raise counts from the moment it is
+requested, and a reduction only once it is read back. An unknown limit counts as the maximum, or
+makes the node's cap unknown.
+"""
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.base.structs import replace
 from esnode.power.measure._chassis import NodeChassis
@@ -23,8 +38,24 @@ if TYPE_CHECKING:
     from esnode.power.plan.originals import OriginalLimits
 
 
+class _TimedLimit(NamedTuple):
+    """A limit, and the end of its settle time."""
+
+    until_seconds: float
+    watts: int
+
+
 class DeviceStates:
-    """State of all power-limited devices on this node."""
+    """The state of all power-limited devices on this node.
+
+    The cap writer reports discoveries, polls, writes and their outcomes. Controllers add claims,
+    and telemetry adds loads. From these, `parts` describes the devices for `split`, and
+    `in_force_watts` gives the cap that the hardware enforces now.
+
+    Three collaborators follow devices that misbehave: `external_writers` (another program changes a
+    limit), `draws` (a device exceeds its limit) and `_raises` (a device rejects raises). The
+    subclass `DeviceViews` adds descriptions, and `PowerDevices` adds planning.
+    """
 
     def __init__(
         self,
@@ -46,18 +77,22 @@ class DeviceStates:
         )
         self.idle_draws = IdleDraws()
         self.external_writers = external_writers
+
         self._ranges: dict[str, LimitRange] = {}
         self._limits: dict[str, EnforcedLimit] = {}
-        self._peaks: dict[str, list[tuple[float, int]]] = {}
-        self._reductions: dict[str, list[tuple[float, int]]] = {}
-        """(settle deadline, watts) of accepted reductions that have not been read back yet."""
+        self._peaks: dict[str, list[_TimedLimit]] = {}
+        """Each device's recent limits, which may still affect its draw. Highest first."""
+        self._reductions: dict[str, list[_TimedLimit]] = {}
+        """Accepted reductions that have not been read back yet, oldest first."""
         self.draws = DrawTracker(settle_seconds)
         self._refusals: dict[str, LimitRefused] = {}
         self._lowest_known_watts: dict[str, int] = {}
         """The lowest limit that each device may have, from the last read and the writes since."""
         self._raises = RejectedRaises()
         self._gpus: Mapping[str, bool] = {}
+        """Whether each GPU reports that it supports no limits."""
         self._lost: Mapping[str, str] = {}
+        """The reason for each GPU that did not respond to the last discovery."""
         self._unknown_limits: Iterable[str] = ()
         self.unlisted: tuple[str, ...] = ()
         """One message per accelerator that this node has, but no driver lists."""
@@ -94,7 +129,11 @@ class DeviceStates:
         Without a node cap, only claimed devices are written, and they move up or down to the claim.
         A source must therefore never claim more than the original limit.
         """
-        others = {key: claim for key, claim in self._claims.items() if key[0] is not source}
+        others = {
+            (owner, device): claim
+            for (owner, device), claim in self._claims.items()
+            if owner is not source
+        }
         self._claims = others | {(source, device): claim for device, claim in claims.items()}
 
     @property
@@ -127,8 +166,8 @@ class DeviceStates:
         """One message per GPU with unbounded draw. Any such GPU leaves the node unbounded."""
         lost = (f"{gpu}: not responding ({reason})" for gpu, reason in self._lost.items())
         uncounted = self._uncapped_load.uncounted(self._gpus, self._ranges)
-        # This tells a preview that the gate would stay closed. Under a cap, such a GPU keeps the
-        # limit that it has accepted, so the others need not fall to their lowest.
+        # Without a cap, this shows in a preview that the gate would stay closed. Under a cap, such
+        # a GPU keeps the limit that it has accepted, so the others need not fall to their lowest.
         unreadable = (
             f"{gpu}: its power limit cannot be read"
             for gpu in (self._unknown_limits if self.cap_watts is None else ())
@@ -146,14 +185,15 @@ class DeviceStates:
 
         With `only_uncapped`, omit GPUs that still enforce an earlier limit of this agent.
         """
-        lines = []
-        for device, refused in self._refusals.items():
-            shows = self.upper_bound_watts(device) or 0
-            is_capped = shows <= (self.external_writers.ours_watts(device) or 0)
-            is_reduction = self._ranges[device].kind == "gpu" and refused.asked_watts < shows
-            if is_reduction and not refused.is_postponed and not (only_uncapped and is_capped):
-                lines.append(f"{device}: the driver refused a lower power limit: {refused.reason}")
-        return tuple(lines)
+        messages = []
+        for device, refusal in self._refusals.items():
+            upper_watts = self.upper_bound_watts(device) or 0
+            is_capped = upper_watts <= (self.external_writers.ours_watts(device) or 0)
+            is_reduction = self._ranges[device].kind == "gpu" and refusal.asked_watts < upper_watts
+            if not is_reduction or refusal.is_postponed or (only_uncapped and is_capped):
+                continue
+            messages.append(f"{device}: the driver refused a lower power limit: {refusal.reason}")
+        return tuple(messages)
 
     @property
     def is_any_settable(self) -> bool:
@@ -207,6 +247,7 @@ class DeviceStates:
         }
 
     def _with_idle_draw(self, part: NodePart) -> NodePart:
+        """Raise a device's minimum to cover an idle draw that is slightly above it."""
         minimum = self._ranges[part.range.device].minimum_watts
         idle = self.idle_draws.watts(part.range.device)
         if idle is None or idle <= minimum or not _is_near_minimum(minimum, idle):
@@ -220,14 +261,14 @@ class DeviceStates:
         """`highest_watts` if no module had a limit; None without modules."""
         if (chassis := self.chassis).load_watts_max is None:
             return None
-        free = tuple(self._part(entry, is_free=True) for entry in self._ranges.values())
-        return maximum_watts(free, replace(chassis, load_watts_max=None))
+        unclaimed = tuple(self._part(entry, ignore_claims=True) for entry in self._ranges.values())
+        return maximum_watts(unclaimed, replace(chassis, load_watts_max=None))
 
     @property
     def highest_watts(self) -> int:
         """Maximum node draw, ignoring this agent's claims."""
-        free = tuple(self._part(entry, is_free=True) for entry in self._ranges.values())
-        return maximum_watts(free, self.chassis)
+        unclaimed = tuple(self._part(entry, ignore_claims=True) for entry in self._ranges.values())
+        return maximum_watts(unclaimed, self.chassis)
 
     @property
     def in_force_watts(self) -> int | None:
@@ -244,6 +285,7 @@ class DeviceStates:
             return None
         chassis = self.chassis
         bound = chassis.inlet_watts(chassis.rest_watts + limits_watts)
+        # Limits below the cap are reported as the whole cap, because rebalancing may raise them.
         return bound if self.cap_watts is None else max(bound, self.cap_watts)
 
     @property
@@ -251,32 +293,34 @@ class DeviceStates:
         """Whether the limits are this agent's, and meet the node's cap and every claim."""
         if self.cap_watts is None or self.in_force_watts != self.cap_watts:
             return False
-        return all(
-            (self.pending_lower_watts(device) or self.upper_bound_watts(device) or 0)
-            <= min(
-                self._allowed(entry).maximum_watts, self.external_writers.ours_watts(device) or 0
-            )
-            for device, entry in self._ranges.items()
-            if not self._is_locked(entry)
-        )
+        for device, limits in self._ranges.items():
+            if self._is_locked(limits):
+                continue
+            watts = self.pending_lower_watts(device) or self.upper_bound_watts(device) or 0
+            written_watts = self.external_writers.ours_watts(device) or 0
+            if watts > min(self._allowed(limits).maximum_watts, written_watts):
+                return False
+        return True
 
     @property
     def is_held_above(self) -> bool:
         """Whether an external writer holds devices too high for the others to compensate."""
-        given_up = any(map(self.external_writers.is_given_up, self._ranges))
-        return given_up and self.cap_watts is not None and self.lowest_watts > self.cap_watts
+        is_any_contested = any(map(self.external_writers.is_given_up, self._ranges))
+        return (
+            is_any_contested and self.cap_watts is not None and self.lowest_watts > self.cap_watts
+        )
 
     def drawn_watts(self, now: float) -> int | None:
         """Bound the draw, counting noncompliant devices as measured; None if all comply."""
         drawn = {device: self.draws.compliance.drawn_watts(device, now) for device in self._ranges}
         if not any(drawn.values()):
             return None
-        counted = tuple(
-            replace(part, enforced_watts=max(part.enforced_watts, drawn[part.range.device] or 0))
-            if part.enforced_watts is not None
-            else part
-            for part in self.parts()
-        )
+        counted = []
+        for part in self.parts():
+            if part.enforced_watts is not None:
+                watts = max(part.enforced_watts, drawn[part.range.device] or 0)
+                part = replace(part, enforced_watts=watts)
+            counted.append(part)
         return bound_watts(counted, self.chassis)
 
     @property
@@ -286,32 +330,37 @@ class DeviceStates:
 
     def seen(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
         """Record polled limits and return new findings about external writers."""
-        known = [
-            self._with_throttle_flag(entry) for entry in limits if entry.device in self._ranges
-        ]
-        for entry in known:
-            self._note_current(entry.device, now)
-            if was_lowered_unconfirmed(self._limits.get(entry.device), entry):
+        polls = [self._with_throttle_flag(poll) for poll in limits if poll.device in self._ranges]
+        for poll in polls:
+            self._note_current(poll.device, now)
+            if was_lowered_unconfirmed(self._limits.get(poll.device), poll):
                 self.lowered_seconds = now
-            self._limits[entry.device] = entry
-            if watts := entry.requested_watts or entry.enforced_watts:
-                self._lowest_known_watts[entry.device] = watts
-            self._uncapped_load.record_module(entry)
-            if self.originals and entry.enforced_watts is not None:
-                requested = entry.requested_watts or entry.enforced_watts
-                self.originals.seen(self._ranges[entry.device], requested, now)
-            reductions = self._reductions.pop(entry.device, None)
-            if reductions and self.pending_lower_watts(entry.device):
-                shows = entry.shows_watts or 0
-                self._reductions[entry.device] = [one for one in reductions if one[1] < shows]
-            minimum = self._ranges[entry.device].minimum_watts
-            self.draws.compliance.limited(entry.device, entry.shows_watts, now, minimum)
-            self.draws.compliance.averaged(entry.device, entry.mean_draw_watts, now)
-        self.draws.seen(known, now)
-        return self.external_writers.detect(known, now)
+            self._limits[poll.device] = poll
+            if watts := poll.requested_watts or poll.enforced_watts:
+                self._lowest_known_watts[poll.device] = watts
+            self._uncapped_load.record_module(poll)
+            if self.originals and poll.enforced_watts is not None:
+                requested = poll.requested_watts or poll.enforced_watts
+                self.originals.seen(self._ranges[poll.device], requested, now)
+            reductions = self._reductions.pop(poll.device, None)
+            if reductions and self.pending_lower_watts(poll.device):
+                # Only the reductions that this poll does not confirm remain pending.
+                upper_watts = poll.shows_watts or 0
+                self._reductions[poll.device] = [
+                    reduction for reduction in reductions if reduction.watts < upper_watts
+                ]
+            minimum = self._ranges[poll.device].minimum_watts
+            self.draws.compliance.limited(poll.device, poll.shows_watts, now, minimum)
+            self.draws.compliance.averaged(poll.device, poll.mean_draw_watts, now)
+        self.draws.seen(polls, now)
+        return self.external_writers.detect(polls, now)
 
     def _with_throttle_flag(self, poll: EnforcedLimit) -> EnforcedLimit:
-        """Take a missing flag from telemetry: a job with gaps is throttled well below its limit."""
+        """Fill in a poll's missing throttle flag from telemetry.
+
+        A job with idle gaps is throttled while it draws well below its limit, so the flag is taken
+        for any device that draws at least half of its limit.
+        """
         if poll.is_held_back is not None or 2 * (poll.draw_watts or 0) < (poll.enforced_watts or 0):
             return poll
         load = self.draws.snapshot_loads.get(poll.device)
@@ -319,7 +368,11 @@ class DeviceStates:
 
     def forget_timeouts(self) -> None:
         """Stop reporting the writes that a busy driver left unanswered as refusals."""
-        self._refusals = {d: one for d, one in self._refusals.items() if not one.is_result_unknown}
+        self._refusals = {
+            device: refusal
+            for device, refusal in self._refusals.items()
+            if not refusal.is_result_unknown
+        }
 
     def asked(self, limits: Iterable[Limit], now: float) -> None:
         """Record limits about to be written. Raises count from this moment."""
@@ -335,9 +388,9 @@ class DeviceStates:
         for outcome in outcomes:
             device = outcome.device
             before = self._limits.get(outcome.device)
-            shows = self.upper_bound_watts(device)
+            upper_watts = self.upper_bound_watts(device)
             self._note_current(device, now)  # the old limit may have applied until now
-            is_raise = shows is not None and outcome.asked_watts > shows
+            is_raise = upper_watts is not None and outcome.asked_watts > upper_watts
             if isinstance(outcome, LimitRefused):
                 self._refusals[device] = outcome
                 self._reductions.pop(device, None)
@@ -345,11 +398,12 @@ class DeviceStates:
                 if is_raise:
                     self._raises.refused(device, now, is_postponed=outcome.is_postponed)
                 requested = None if before is None else before.requested_watts
-                known = self._lowest_known_watts.get(device, outcome.asked_watts)
-                self._lowest_known_watts[device] = min(known, outcome.asked_watts)
+                # A failed write may have applied all the same.
+                lowest_watts = self._lowest_known_watts.get(device, outcome.asked_watts)
+                self._lowest_known_watts[device] = min(lowest_watts, outcome.asked_watts)
             else:
                 self._refusals.pop(device, None)
-                is_lowering = shows is not None and outcome.asked_watts < shows
+                is_lowering = upper_watts is not None and outcome.asked_watts < upper_watts
                 if is_raise or is_lowering:
                     self.draws.settling.limited(
                         device, outcome.asked_watts, is_lowering=is_lowering, now=now
@@ -359,7 +413,8 @@ class DeviceStates:
                 self._note_accepted(device, outcome.asked_watts, is_lowering=is_lowering, now=now)
                 if is_raise:
                     self._raises.took(device)
-                requested = self._lowest_known_watts[device] = outcome.asked_watts
+                requested = outcome.asked_watts
+                self._lowest_known_watts[device] = requested
                 self.external_writers.wrote(device, requested, now)
             self._limits[device] = EnforcedLimit(
                 device=device, enforced_watts=outcome.enforced_watts, requested_watts=requested
@@ -389,6 +444,7 @@ class DeviceStates:
         return self.originals.watts(device) if self.originals else None
 
     def _is_locked(self, limits: LimitRange) -> bool:
+        """Whether the device is a CPU that has rejected its last limit."""
         refused = self._refusals.get(limits.device)
         return limits.kind == "cpu" and refused is not None and not refused.is_postponed
 
@@ -396,22 +452,29 @@ class DeviceStates:
         return not (self.external_writers.is_given_up(limits.device) or self._is_locked(limits))
 
     def _part(
-        self, limits: LimitRange, *, is_free: bool = False, is_obeyed: bool = False
+        self, limits: LimitRange, *, ignore_claims: bool = False, ignore_contest: bool = False
     ) -> NodePart:
+        """Describe a device for `split`.
+
+        `ignore_claims` omits this agent's claims and the original limit. `ignore_contest` treats a
+        contested device as settable.
+        """
         device = limits.device
         is_locked = self._is_locked(limits)
         demand = self.draws.demand_watts(device)
-        if (self.external_writers.is_given_up(device) and not is_obeyed) or is_locked:
+        if (self.external_writers.is_given_up(device) and not ignore_contest) or is_locked:
+            # The limit is beyond this agent's control, so count the most that it may become.
             found = max(limits.minimum_watts, self._enforced(device) or limits.maximum_watts)
             raised = self.external_writers.raised_watts(device)  # may be set again at any moment
-            shows = self.upper_bound_watts(device) or limits.maximum_watts
-            most = limits.maximum_watts if is_locked else max(found, raised, shows)
-            counted = replace(limits, maximum_watts=max(limits.minimum_watts, most))
+            upper = self.upper_bound_watts(device) or limits.maximum_watts
+            worst = limits.maximum_watts if is_locked else max(found, raised, upper)
+            counted = replace(limits, maximum_watts=max(limits.minimum_watts, worst))
             return NodePart(
                 range=counted, demand_watts=demand, is_settable=False, enforced_watts=found
             )
-        allowed = self._allowed(limits, is_free=is_free)
+        allowed = self._allowed(limits, ignore_claims=ignore_claims)
         if (lowest := self.draws.compliance.lowest_draw_watts(device)) is not None:
+            # The device cannot reach its minimum limit, so it needs the watts that it draws.
             highest = max(lowest, allowed.maximum_watts)
             allowed = replace(allowed, minimum_watts=lowest, maximum_watts=highest)
         return NodePart(
@@ -424,39 +487,40 @@ class DeviceStates:
             requested_watts=self.pending_lower_watts(device),
         )
 
-    def _allowed(self, limits: LimitRange, *, is_free: bool = False) -> LimitRange:
+    def _allowed(self, limits: LimitRange, *, ignore_claims: bool = False) -> LimitRange:
         """Narrow a range to the lowest claim and the original limit."""
-        claims = self._claims_on(limits.device, is_free=is_free)
+        claims = self._claims_on(limits.device, ignore_claims=ignore_claims)
         original = self.original_watts(limits.device)
         may_exceed = self._may_exceed_originals and not (
             self.policy.is_frozen or self.policy.keeps_originals
         )
-        if original is not None and original < limits.maximum_watts and not (is_free or may_exceed):
+        is_original_binding = not (ignore_claims or may_exceed)
+        if is_original_binding and original is not None and original < limits.maximum_watts:
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=original))
-        if module_watts := self._uncapped_load.module_watts(
-            limits.device
-        ):  # a higher limit would be wasted
+        if module_watts := self._uncapped_load.module_watts(limits.device):
+            # The module's own limit binds first, so a higher limit would waste watts.
             watts = max(module_watts, limits.minimum_watts)
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=watts))
         return narrow(limits, arbitrate(claims)) if claims else limits
 
     def _claims_on(
-        self, device: str, *, is_free: bool = False, is_capped: bool = True
+        self, device: str, *, ignore_claims: bool = False, is_capped: bool = True
     ) -> list[LimitClaim]:
         """Return claims from this agent, external writers and the device's rejected raises.
 
         A BMC enforces its own limit. Only a node cap follows it, to use the watts above elsewhere.
         """
-        ours = () if is_free else self._claims.items()
-        claims = [claim for (_, claimed), claim in ours if claimed == device]
-        foreign = self._foreign_ceiling_watts(device)
-        if foreign and (is_capped or not self.external_writers.is_ceiling_out_of_band(device)):
-            claims.append(LimitClaim(source=ClaimSource.OTHER, watts=foreign))
+        own_claims = () if ignore_claims else self._claims.items()
+        claims = [claim for (_, claimed), claim in own_claims if claimed == device]
+        ceiling = self._foreign_ceiling_watts(device)
+        if ceiling and (is_capped or not self.external_writers.is_ceiling_out_of_band(device)):
+            claims.append(LimitClaim(source=ClaimSource.OTHER, watts=ceiling))
         if (
             self._raises.is_refusing(device)
-            and (shows := self.upper_bound_watts(device)) is not None
+            and (upper_watts := self.upper_bound_watts(device)) is not None
         ):
-            claims.append(LimitClaim(source=ClaimSource.DEVICE, watts=shows + TRY_WATTS))
+            # The watts that the device cannot take go to the others, except for a probe.
+            claims.append(LimitClaim(source=ClaimSource.DEVICE, watts=upper_watts + TRY_WATTS))
         return claims
 
     def _foreign_ceiling_watts(self, device: str) -> int | None:
@@ -487,15 +551,18 @@ class DeviceStates:
         return limit.requested_watts if limit.requested_watts < limit.enforced_watts else None
 
     def _note_accepted(self, device: str, watts: int, *, is_lowering: bool, now: float) -> None:
+        """Update the pending reductions after an accepted write. Any other write ends them."""
         earlier = self._reductions.pop(device, [])
         if is_lowering:
-            lower = [entry for entry in earlier if entry[1] >= watts]
-            self._reductions[device] = [*lower, (now + self.settle_seconds, watts)]
+            pending = [reduction for reduction in earlier if reduction.watts >= watts]
+            self._reductions[device] = [*pending, _TimedLimit(now + self.settle_seconds, watts)]
 
     def _settling_watts(self, device: str, now: float) -> int | None:
         """Return the accepted lower limit, unless the device is late in applying it."""
         reductions = self._reductions.get(device)
-        return reductions[-1][1] if reductions and now <= reductions[0][0] else None
+        if reductions and now <= reductions[0].until_seconds:
+            return reductions[-1].watts
+        return None
 
     def _note_current(self, device: str, now: float) -> None:
         """Count the current limit for one more settle time.
@@ -507,17 +574,21 @@ class DeviceStates:
         )
 
     def _note_peak(self, device: str, watts: int | None, now: float) -> None:
+        """Count a limit for one settle time from now; an unknown one as the maximum."""
         if watts is None:
             watts = self._ranges[device].maximum_watts
-        retained = [
-            entry for entry in self._peaks.get(device, []) if entry[0] > now and entry[1] > watts
+        higher = [
+            peak
+            for peak in self._peaks.get(device, [])
+            if peak.until_seconds > now and peak.watts > watts
         ]
-        self._peaks[device] = [*retained, (now + self.settle_seconds, watts)]
+        self._peaks[device] = [*higher, _TimedLimit(now + self.settle_seconds, watts)]
 
     def _peak(self, device: str, now: float) -> int:
         """Return the highest limit that may still affect the draw."""
-        shows = self.upper_bound_watts(device)
-        if shows is None:
-            shows = self._ranges[device].maximum_watts
-        shows = max(shows, self.draws.compliance.lowest_draw_watts(device) or 0)
-        return max([shows, *(watts for until, watts in self._peaks.get(device, []) if until > now)])
+        upper_watts = self.upper_bound_watts(device)
+        if upper_watts is None:
+            upper_watts = self._ranges[device].maximum_watts
+        lowest_draw_watts = self.draws.compliance.lowest_draw_watts(device) or 0
+        unsettled = (peak.watts for peak in self._peaks.get(device, []) if peak.until_seconds > now)
+        return max(upper_watts, lowest_draw_watts, *unsettled)

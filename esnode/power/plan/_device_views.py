@@ -1,4 +1,4 @@
-"""Explains each device's limit: who set it, and what holds it there. No I/O."""
+"""Explains each device's limit: which program set it, and which bound holds it. No I/O."""
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.demand.serving_reserve import ReserveView
@@ -35,22 +35,25 @@ class DeviceViews(DeviceStates):
 
     def views(self) -> tuple[DeviceView, ...]:
         """Return the devices' state for display."""
-        return tuple(
-            DeviceView(
-                range=limits,
-                enforced_watts=self._enforced(device),
-                draw_watts=None if (load := self.draws.newest(device)) is None else load.draw_watts,
-                set_by=self._set_by(device),
-                limited_by=self._limited_by(device),
-                held_by=self._held_by(device),
-                original_watts=self.original_watts(device),
-                lowest_draw_watts=self.draws.compliance.lowest_draw_watts(device),
-                reserve=one.view if (one := self.draws.reserves.get(device)) else None,
-                is_given_up=self.external_writers.is_given_up(device),
-                is_refusing=self._raises.is_refusing(device),
-                refusal=self._refusals[device].reason if device in self._refusals else "",
-            )
-            for device, limits in self._ranges.items()
+        return tuple(self._view(device, limits) for device, limits in self._ranges.items())
+
+    def _view(self, device: str, limits: LimitRange) -> DeviceView:
+        load = self.draws.newest(device)
+        reserve = self.draws.reserves.get(device)
+        refusal = self._refusals.get(device)
+        return DeviceView(
+            range=limits,
+            enforced_watts=self._enforced(device),
+            draw_watts=None if load is None else load.draw_watts,
+            set_by=self._set_by(device),
+            limited_by=self._limited_by(device),
+            held_by=self._held_by(device),
+            original_watts=self.original_watts(device),
+            lowest_draw_watts=self.draws.compliance.lowest_draw_watts(device),
+            reserve=reserve.view if reserve else None,
+            is_given_up=self.external_writers.is_given_up(device),
+            is_refusing=self._raises.is_refusing(device),
+            refusal="" if refusal is None else refusal.reason,
         )
 
     def limit_source(self, device: str) -> str:
@@ -68,6 +71,7 @@ class DeviceViews(DeviceStates):
         return claim.source.text if claim and enforced and claim.watts <= enforced else None
 
     def _held_by(self, device: str) -> str | None:
+        """Return the bound that keeps a device at its limit; see `DeviceView.held_by`."""
         limit = self._limits.get(device)
         limits = self._ranges[device]
         if limit is None or limit.enforced_watts is None:
@@ -76,13 +80,17 @@ class DeviceViews(DeviceStates):
             return "vendor"
         enforced = limit.enforced_watts
         writers = self.external_writers
-        is_known = writers.ours_watts(device) is None or writers.ceiling_watts(device) == enforced
-        if enforced < (limit.requested_watts or 0) and is_known:  # else a raise is on its way
+        # A limit below the requested one is the BMC's, unless a raise is still being applied.
+        has_settled = (
+            writers.ours_watts(device) is None or writers.ceiling_watts(device) == enforced
+        )
+        if enforced < (limit.requested_watts or 0) and has_settled:
             return "bmc"
         claim = self.lowest_claim(device)
         if claim and claim.watts <= enforced:
             return claim.source.text
-        if (self._uncapped_load.module_watts(device) or enforced + 1) <= enforced:
+        module_watts = self._uncapped_load.module_watts(device)
+        if module_watts and module_watts <= enforced:
             return "module"
         original = self.original_watts(device) or limits.maximum_watts
         if enforced != original and not writers.is_given_up(device):
@@ -96,13 +104,14 @@ class DeviceViews(DeviceStates):
             return "unknown"
         if limits.is_set_by_firmware:
             return "firmware"
-        is_others = self.external_writers.is_given_up(
-            device
-        ) or self.external_writers.ceiling_watts(device)
-        is_others = is_others or self._held_by(device) == "site"
-        if not is_others and self.external_writers.ours_watts(device) in (
-            limit.enforced_watts,
-            limit.requested_watts,  # still being applied
-        ):
+        writers = self.external_writers
+        is_external = (
+            writers.is_given_up(device)
+            or writers.ceiling_watts(device)
+            or self._held_by(device) == "site"
+        )
+        # The requested limit counts too, because it may still be being applied.
+        current_watts = (limit.enforced_watts, limit.requested_watts)
+        if not is_external and writers.ours_watts(device) in current_watts:
             return "esnode"
         return "default" if limit.enforced_watts == limits.default_watts else "other"

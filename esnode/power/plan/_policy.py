@@ -1,4 +1,4 @@
-"""Everything but readings and claims that decides how a node plans its limits."""
+"""The inputs of the device planner, other than readings and claims."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import field

@@ -1,6 +1,10 @@
 """Arbitrates claims on a device's power limit: the lowest wins.
 
-`split` divides the node cap within the narrowed ranges, so a claim can only lower a limit.
+A *claim* is an upper bound that one source, such as thermal control or a job, puts on one device's
+limit.
+
+Invariant: a claim can only lower a limit. `narrow` shrinks the device's range, and `split` divides
+the node's cap within the narrowed ranges, so no claim can break the cap.
 """
 
 from collections.abc import Iterable

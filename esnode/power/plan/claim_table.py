@@ -72,7 +72,12 @@ class GpuLimit:
 
 
 class LimitTable:
-    """All claims on this node's GPUs."""
+    """All claims on this node's GPUs.
+
+    A source changes a claim with `claim` or `release`, persists that, and calls `commit`. Only then
+    does `bounds` show the change, so a crash cannot leave a limit that no file explains. `finish`
+    removes a released claim once its GPU is back at the target.
+    """
 
     def __init__(self) -> None:
         self.gpus: dict[str, GpuLimit] = {}
@@ -98,7 +103,7 @@ class LimitTable:
         The files of older agents can disagree; the highest original is then the earliest.
         """
         row = self.gpus.setdefault(gpu, GpuLimit(found_watts=original))
-        if source not in row.claims:  # else only the controller restarted, not the agent
+        if source not in row.claims:  # otherwise only the controller restarted, not the agent
             row.found_watts = max(filter(None, (row.found_watts, original)), default=None)
             resumed_watts = None if row.is_observed else lowest_watts
             row.claims[source] = Claim(
@@ -134,14 +139,19 @@ class LimitTable:
         found = device.upper_watts
         row.is_observed = True
         row.external_watts = None if device.is_ceiling_out_of_band else device.ceiling_watts
-        resumed = [c.resumed_watts for c in row.claims.values() if c.resumed_watts is not None]
+        resumed = [
+            claim.resumed_watts for claim in row.claims.values() if claim.resumed_watts is not None
+        ]
+        # Rule 4: no persisted claim explains such a low limit.
         if resumed and found < min(resumed):
             row.found_watts = min(found, row.found_watts or found)
         for claim in row.claims.values():
             if claim.resumed_watts is not None and claim.committed is not None:
+                # Rule 5: a resumed claim must not raise the limit that the device has now.
                 claim.watts = min(claim.watts, found)
                 claim.resumed_watts = None
-                claim.committed = min(claim.committed[0], found), claim.committed[1]
+                committed_watts, is_released = claim.committed
+                claim.committed = (min(committed_watts, found), is_released)
 
     def is_unverified(self, gpu: str) -> bool:
         """Whether a restored claim has yet to be compared with the device."""
@@ -162,7 +172,8 @@ class LimitTable:
         row = self.gpus[gpu]
         claim = row.claims[source]
         target = arbitrate(self.bounds(gpu, has_budget=has_budget))
-        if target is None or not claim.is_released or claim.committed != (claim.watts, True):
+        is_release_committed = claim.is_released and claim.committed == (claim.watts, True)
+        if target is None or not is_release_committed:
             return ""
         if has_budget:
             outcome = "the rack power allocation applies again"

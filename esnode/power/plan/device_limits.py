@@ -29,7 +29,13 @@ _STEP_WATTS_MIN = 25
 
 
 class PowerDevices(DeviceViews):
-    """Plans the limits of all power-limited devices on this node."""
+    """Plans the limits of all power-limited devices on this node.
+
+    `plan` splits the cap into a target for each device, and returns the writes that are safe now:
+    every reduction, and as much of each raise as the settled reductions have made room for. The
+    caller writes them, reports the outcomes and calls `plan` again. `DeviceStates` defines the
+    terms.
+    """
 
     def __init__(
         self,
@@ -61,44 +67,59 @@ class PowerDevices(DeviceViews):
         """Return the limits that can safely be written now to approach the cap."""
         self.is_raise_waiting = False
         if self.cap_watts is None:
-            return self._claimed(now)
-        cap_watts = min(self.cap_watts, self.lowest_watts) if self.unbounded else self.cap_watts
+            return self._plan_without_cap(now)
+        cap_watts = self.cap_watts
+        if self.unbounded:
+            # One device's draw has no bound, so the others get their lowest limits.
+            cap_watts = min(cap_watts, self.lowest_watts)
         parts = self.parts()
         chassis = self.chassis
         if not can_raise and not self.is_within_bounds:  # lower no more than the cap needs
             parts = tuple(map(_without_raise, parts))
         settable = [part for part in parts if part.is_settable]
-        room = (
+        # The watts that stay free even if every device draws at its peak.
+        room_watts = (
             chassis.allowed_load_watts(cap_watts)
             - chassis.rest_watts
             - sum(part.range.maximum_watts for part in parts if not part.is_settable)
             - sum(self._peak(part.range.device, now) for part in settable)
         )
-        targets: list[Limit] = []
+        immediate: list[Limit] = []
+        # Raises are collected apart, because together they must fit into `room_watts`.
         raises: list[Limit] = []
         for part, limit in zip(settable, self._split(cap_watts, parts), strict=True):
-            shows = self.upper_bound_watts(limit.device)
-            limit = self._to_write(limit)
-            if shows is not None and limit.watts >= shows:
+            upper_watts = self.upper_bound_watts(limit.device)
+            limit = self._writable_limit(limit)
+            if upper_watts is not None and limit.watts >= upper_watts:
                 if self._raises.is_resting(limit.device, now):
                     continue
                 if self._raises.is_to_try(limit.device, now):  # bypass the deadband
-                    limit = replace(limit, watts=min(shows + TRY_WATTS, part.range.maximum_watts))
-                    limit = self._to_write(limit)
-            if shows is None:
-                targets.append(self._set_unseen(limit, room + self._peak(limit.device, now)))
+                    limit = replace(
+                        limit, watts=min(upper_watts + TRY_WATTS, part.range.maximum_watts)
+                    )
+                    limit = self._writable_limit(limit)
+            if upper_watts is None:
+                immediate.append(
+                    self._limit_for_unreadable(limit, room_watts + self._peak(limit.device, now))
+                )
             elif limit.watts == self._settling_watts(limit.device, now):
                 continue  # already accepted
-            elif limit.watts < shows or (
-                limit.watts == shows
-                and (self._settling_watts(limit.device, now) or self._is_unowned(limit))
-            ):
-                targets.append(limit)
-            elif limit.watts > shows:
+            elif limit.watts < upper_watts:
+                immediate.append(limit)
+            elif limit.watts > upper_watts:
                 raises.append(limit)
-        return (*targets, *self._fit(raises, room, now), *self._lowered_again(cap_watts))
+            elif self._settling_watts(limit.device, now) or self._is_unowned(limit):
+                # The device is at its target. Write it to cancel a pending reduction, or to
+                # make the limit this agent's.
+                immediate.append(limit)
+        return (
+            *immediate,
+            *self._fit_raises(raises, room_watts, now),
+            *self._contested_reductions(cap_watts),
+        )
 
     def _split(self, cap_watts: int, parts: tuple[NodePart, ...]) -> tuple[Limit, ...]:
+        """Divide the cap by demand, or equally if the policy says so."""
         if not (self.policy.is_frozen or self.policy.is_static):
             return self._cached_split(cap_watts, parts, self.chassis)
         highest = {device: entry.maximum_watts for device, entry in self._ranges.items()}
@@ -125,7 +146,7 @@ class PowerDevices(DeviceViews):
             if part.is_settable and part.enforced_watts:
                 watts = min(part.requested_watts or part.enforced_watts, part.range.maximum_watts)
                 watts = max(part.range.minimum_watts, watts - 1)
-                limits.append(self._to_write(Limit(device=part.range.device, watts=watts)))
+                limits.append(self._writable_limit(Limit(device=part.range.device, watts=watts)))
         return tuple(limits)
 
     def restored_limits(self) -> tuple[Limit, ...]:
@@ -141,24 +162,29 @@ class PowerDevices(DeviceViews):
 
     def _is_unowned(self, limit: Limit) -> bool:
         """Whether another program set this limit, so that it must be rewritten to be watched."""
-        ours = self.external_writers.ours_watts(limit.device)
+        written_watts = self.external_writers.ours_watts(limit.device)
         is_writable = limit.watts >= self._ranges[limit.device].minimum_watts
-        return is_writable and (ours is None or ours < limit.watts)
+        return is_writable and (written_watts is None or written_watts < limit.watts)
 
-    def _to_write(self, limit: Limit) -> Limit:
-        """Keep a device that cannot draw less than its part at its minimum, to notice a change."""
+    def _writable_limit(self, limit: Limit) -> Limit:
+        """Return the limit to write for a planned one.
+
+        A device that cannot reach its minimum limit is planned at the lowest draw that it has
+        shown. It is written its minimum all the same, so that a fall in its draw is noticed.
+        """
         if limit.watts > (self.draws.compliance.lowest_draw_watts(limit.device) or 0):
             return limit
         return replace(limit, watts=self._allowed(self._ranges[limit.device]).minimum_watts)
 
-    def _fit(self, raises: list[Limit], room_watts: int, now: float) -> list[Limit]:
+    def _fit_raises(self, raises: list[Limit], room_watts: int, now: float) -> list[Limit]:
         """Scale raises to the watts that have settled, so that a job's GPUs rise together."""
         peaks = [self._peak(limit.device, now) for limit in raises]
         extras = [max(0, limit.watts - peak) for limit, peak in zip(raises, peaks, strict=True)]
         if sum(extras) <= room_watts or not raises:
             return raises
         self.is_raise_waiting = True
-        if room_watts < 0:  # not even within a device's own peak: others may be at theirs
+        if room_watts < 0:
+            # Not even a raise within a device's own peak is safe: the others may be at theirs.
             return []
         scaled = (
             replace(limit, watts=min(limit.watts, peak + extra * room_watts // sum(extras)))
@@ -171,29 +197,27 @@ class PowerDevices(DeviceViews):
             or limit.watts - (self.upper_bound_watts(limit.device) or 0) >= _STEP_WATTS_MIN
         ]
 
-    def _set_unseen(self, limit: Limit, room_watts: int) -> Limit:
-        """For an unreadable device, exceed our last limit only if there is headroom."""
-        ours = (
-            self.external_writers.ours_watts(limit.device)
-            or self._ranges[limit.device].minimum_watts
-        )
-        ours = min(ours, self._lowest_known_watts.get(limit.device, ours))  # a failed write applied
+    def _limit_for_unreadable(self, limit: Limit, room_watts: int) -> Limit:
+        """Plan a device whose limit is unreadable: exceed its last limit only within the room."""
         lowest = self._ranges[limit.device].minimum_watts
-        return replace(limit, watts=min(limit.watts, max(ours, room_watts, lowest)))
+        last_watts = self.external_writers.ours_watts(limit.device) or lowest
+        # A reduction that was reported as failed may have applied.
+        last_watts = min(last_watts, self._lowest_known_watts.get(limit.device, last_watts))
+        return replace(limit, watts=min(limit.watts, max(last_watts, room_watts, lowest)))
 
-    def _lowered_again(self, cap_watts: int) -> list[Limit]:
+    def _contested_reductions(self, cap_watts: int) -> list[Limit]:
         """Return the periodic reductions due for contested devices, at their normal split."""
         if not any(map(self.external_writers.is_to_lower, self._ranges)):
             return []
-        free = tuple(self._part(entry, is_obeyed=True) for entry in self._ranges.values())
+        parts = tuple(self._part(entry, ignore_contest=True) for entry in self._ranges.values())
         return [
             limit
-            for limit in map(self._to_write, self._split(cap_watts, free))
+            for limit in map(self._writable_limit, self._split(cap_watts, parts))
             if self.external_writers.is_to_lower(limit.device)
             and limit.watts < (self.upper_bound_watts(limit.device) or 0)
         ]
 
-    def _claimed(self, now: float) -> tuple[Limit, ...]:
+    def _plan_without_cap(self, now: float) -> tuple[Limit, ...]:
         """Return limits for claimed devices only, for use without a node cap."""
         targets: list[Limit] = []
         for device in dict.fromkeys(device for _, device in self._claims):
@@ -202,24 +226,26 @@ class PowerDevices(DeviceViews):
             if limits is None or claim is None:
                 continue
             watts = min(max(claim.watts, limits.minimum_watts), limits.maximum_watts)
-            shows = self.upper_bound_watts(device)
-            is_raise = shows is not None and watts > shows
+            upper_watts = self.upper_bound_watts(device)
+            is_raise = upper_watts is not None and watts > upper_watts
             if self.external_writers.is_given_up(device) and (
                 is_raise or not self.external_writers.is_to_lower(device)
             ):
-                continue
-            if watts == shows and self.external_writers.ours_watts(device) is not None:
-                continue  # skip only limits we wrote, so that external changes are detected
+                continue  # a contested device gets only its periodic reduction
+            if watts == upper_watts and self.external_writers.ours_watts(device) is not None:
+                continue  # a limit that is not yet ours is written, to detect later changes
             if not (is_raise and self._raises.is_resting(device, now)):
                 targets.append(Limit(device=device, watts=watts))
         return tuple(targets)
 
     def _lasting_claims(self, device: str) -> list[LimitClaim]:
+        """Return the claims that outlast a node cap: all but the bound on rejected raises."""
         claims = self._claims_on(device, is_capped=False)
         return [claim for claim in claims if claim.source is not ClaimSource.DEVICE]
 
 
 def _without_raise(part: NodePart) -> NodePart:
+    """Narrow a device's range so that `split` cannot raise its limit."""
     watts = part.requested_watts or part.enforced_watts
     if watts is None or not part.is_settable:
         return part

@@ -1,4 +1,8 @@
-"""Applies the one estimate of a node's draw to the reserve, the peak and the node's reports.
+"""Estimates a node's draw for the reserve, for feedback under a peak and for the node's reports.
+
+The *reserve* is the power set aside for load that no limit controls, such as fans and memory. Under
+a *peak*, the caps may add up to more than the budget, and *feedback* from the measured draw keeps
+the rack within the budget.
 
 The estimate comes from the first plausible source: the node's own meter, its part of the rack's
 meter, or its devices' draw plus the whole reserve. The last assumes no more than a strict budget.
@@ -24,7 +28,12 @@ if TYPE_CHECKING:
 
 
 class NodeDrawTracker:
-    """Tracks the node's draw from snapshots."""
+    """Tracks the node's draw from snapshots.
+
+    `observe` returns the most likely draw, for display, and sets two figures for control:
+    `feedback_watts`, which errs upwards, and `bound_watts`, which uses no meter. `meter` checks the
+    node's own meter, and `_rack_share` takes the node's part of the rack's.
+    """
 
     def __init__(self) -> None:
         self.meter = NodeMeterCheck()
@@ -33,16 +42,19 @@ class NodeDrawTracker:
         self.feedback_source: FeedbackSource | None = None
         self.rack_sample: RackSample | None = None
         """The caller sets this before each snapshot; None if the rack has no meter."""
-        self._rack = RackShare()
+        self._rack_share = RackShare()
         self._line: NodeLine | None = None
+        """The node's draw as a linear function of its GPUs' draw, according to the rack's meter."""
         self._cpu_watts = 0.0
         self.bound_watts: float | None = None
         """The devices' draw plus the whole reserve, at the inlet."""
         self.unused_reserve_watts = 0
+        """The part of the reserve that the estimate shows to be unused."""
         self._unread_watts = 0
         """The limits of the CPUs that report no draw."""
-        self._settled: tuple[int, float] | None = None
-        """The settled cap and when it was first observed."""
+        self._settled_cap_watts: int | None = None
+        self._settled_since_seconds = inf
+        """When the settled cap was first observed; infinite while no cap is settled."""
 
     def observe(
         self, snapshot: Snapshot, devices: PowerDevices, *, is_settled: bool, now: float
@@ -62,7 +74,7 @@ class NodeDrawTracker:
         unread = [part for part in parts if part.range.device not in draws]
         total = None
         if parts and all(part.range.kind == "cpu" for part in unread):
-            total = _total(snapshot, draws)
+            total = _devices_draw(snapshot, draws)
         estimate = self.meter.estimate(
             self.meter.select(snapshot.power),
             total,
@@ -70,12 +82,14 @@ class NodeDrawTracker:
             highest_watts=devices.highest_watts,
             now=now,
         )
+
         unread_watts = sum(part.enforced_watts or part.range.maximum_watts for part in unread)
         self._unread_watts = unread_watts
         gpu_watts = sum(draws.get(gpu.uuid, 0.0) for gpu in snapshot.gpus)
         self._cpu_watts = sum(draws.values()) - gpu_watts
         if estimate is None or total is None:
             return self._observe_unmetered(snapshot, devices, total, gpu_watts, now)
+
         self._correct_reserve(devices, total, unread_watts, is_settled=is_settled, now=now)
         chassis = devices.chassis
         self.bound_watts = chassis.efficiency.wall_watts(
@@ -99,16 +113,19 @@ class NodeDrawTracker:
         now: float,
     ) -> NodeDraw:
         """Without a usable node meter, follow the rack's meter, or else the whole reserve."""
-        line = self._line = self._rack.update(self.rack_sample, now)
+        line = self._rack_share.update(self.rack_sample, now)
+        self._line = line
         if total is None or total.age_seconds > AGE_SECONDS_MAX:
-            self.feedback_source = self.feedback_watts = None
+            self.feedback_source = None
+            self.feedback_watts = None
             return self._telemetry_draw(snapshot, devices, total)
         chassis = devices.chassis
         # Unlike a node's own meter, the rack's cannot show which node exceeds its reserve.
         # Emergency throttling handles a load beyond all reserves.
-        bound_watts = self.bound_watts = chassis.inlet_watts(
+        bound_watts = chassis.inlet_watts(
             ceil(total.watts) + self._unread_watts + chassis.rest_watts
         )
+        self.bound_watts = bound_watts
         if line is None:
             self._set_feedback("reserve", bound_watts, total, chassis)
             return self._telemetry_draw(snapshot, devices, total)
@@ -151,13 +168,14 @@ class NodeDrawTracker:
     @property
     def rack_meter_problem(self) -> str:
         """Completes "the rack meter ..."; empty if the node uses that meter or its own."""
-        return "" if self.feedback_source == "node_meter" else self._rack.problem
+        return "" if self.feedback_source == "node_meter" else self._rack_share.problem
 
     def tuned_cap_watts(self, devices: PowerDevices, draw_watts: int, now: float) -> int | None:
         """Return the cap under which busy devices would draw this much; None without feedback."""
         if self.feedback_source == "node_meter":
             fit = self.meter.estimator.fit
-            devices_watts = (draw_watts - fit.predict(0.0, now)[0]) / fit.slope
+            base_watts, _ = fit.predict(0.0, now)
+            devices_watts = (draw_watts - base_watts) / fit.slope
         elif self.feedback_source == "rack_meter" and (line := self._line):
             devices_watts = (draw_watts - line.base_watts) / line.slope + self._cpu_watts
         else:
@@ -174,20 +192,24 @@ class NodeDrawTracker:
         period = timing.period_seconds
         delay = timing.delay_seconds
         loads = devices.draws.loads(part.range.device for part in parts)
-        read = {device for device, load in loads.items() if load.draw_watts is not None}
-        busy_watts = sum(part.range.maximum_watts for part in parts if part.range.device in read)
-        unused = None
+        readable = {device for device, load in loads.items() if load.draw_watts is not None}
+        busy_watts = sum(
+            part.range.maximum_watts for part in parts if part.range.device in readable
+        )
+        unused_reserve_watts = None
         if not self.meter.problem and delay is not None:
-            most_watts = sum(part.range.maximum_watts for part in parts) + chassis.rest_watts
+            full_load_watts = sum(part.range.maximum_watts for part in parts) + chassis.rest_watts
             high_watts = sum(estimator.fit.predict(busy_watts, now))
-            unused = max(0, round(chassis.efficiency.wall_watts(most_watts) - high_watts))
+            unused_reserve_watts = max(
+                0, round(chassis.efficiency.wall_watts(full_load_watts) - high_watts)
+            )
         status: NodeMeterStatus = {
             "source": self.meter.source or None,
             "problem": self.meter.problem or None,
             "period_seconds": None if period is None else round(period, 1),
             "delay_seconds": delay,
             "noise_ratio": None if period is None else round(estimator.fit.noise_ratio, 3),
-            "unused_reserve_watts": unused,
+            "unused_reserve_watts": unused_reserve_watts,
         }
         if self.feedback_source == RACK_METER and self._line:
             status["rack_meter_slope"] = round(self._line.slope, 3)
@@ -204,8 +226,9 @@ class NodeDrawTracker:
     ) -> None:
         """Raise the reserve to the uncapped load that the meter proves, and correct any excess."""
         cap_watts = devices.in_force_watts if is_settled and devices.cap_watts else None
-        if cap_watts is None or self._settled is None or self._settled[0] != cap_watts:
-            self._settled = None if cap_watts is None else (cap_watts, now)
+        if cap_watts is None or cap_watts != self._settled_cap_watts:
+            self._settled_cap_watts = cap_watts
+            self._settled_since_seconds = inf if cap_watts is None else now
         evidence = self.meter.estimator.evidence
         efficiency = devices.efficiency
         if evidence is None or total.age_seconds > FRESH_SECONDS:
@@ -213,21 +236,22 @@ class NodeDrawTracker:
         limited_watts = evidence.devices_watts + unread_watts
         rest_watts = max(0.0, efficiency.load_watts(evidence.low_watts) - limited_watts)
         is_covered = rest_watts <= devices.chassis.rest_watts
-        if not is_covered:  # raising the reserve corrects it, so it is no excess over the cap too
+        if not is_covered:
             rest_watts = efficiency.load_watts(evidence.likely_watts) - limited_watts
-        settled_seconds = inf if self._settled is None else self._settled[1]
+        # A reading is compared with the cap only if it was taken under that cap. Load that the
+        # reserve does not cover is corrected by raising the reserve, and must not count twice.
+        is_comparable = is_covered and now - total.age_seconds >= self._settled_since_seconds
         devices.rest.observe(
             draw_watts=efficiency.wall_watts(rest_watts + total.watts),
             devices_watts=total.watts,
-            cap_watts=cap_watts
-            if is_covered and now - total.age_seconds >= settled_seconds
-            else None,
+            cap_watts=cap_watts if is_comparable else None,
             efficiency=efficiency,
             now=now,
         )
 
 
-def _total(snapshot: Snapshot, draws: dict[str, float]) -> DevicesDraw:
+def _devices_draw(snapshot: Snapshot, draws: dict[str, float]) -> DevicesDraw:
+    """Sum the devices' draws, their range and their limits. CPUs count at their present draw."""
     gpus = [gpu for gpu in snapshot.gpus if gpu.uuid in draws and gpu.reading is not None]
     readings = [gpu.reading for gpu in gpus if gpu.reading is not None]
     cpu_watts = sum(draws.values()) - sum(draws[gpu.uuid] for gpu in gpus)
@@ -236,11 +260,12 @@ def _total(snapshot: Snapshot, draws: dict[str, float]) -> DevicesDraw:
     limit = sum_if_complete(
         reading.power_limit_enforced_watts or reading.power_limit_max_watts for reading in readings
     )
+    range_watts = None
+    if lowest is not None and highest is not None:
+        range_watts = (lowest + cpu_watts, highest + cpu_watts)
     return DevicesDraw(
         watts=sum(draws.values()),
         age_seconds=max((gpu.age_seconds or 0.0 for gpu in gpus), default=0.0),
-        range_watts=None
-        if lowest is None or highest is None
-        else (lowest + cpu_watts, highest + cpu_watts),
+        range_watts=range_watts,
         limit_watts=inf if limit is None else limit + cpu_watts,
     )

@@ -20,7 +20,9 @@ from cluster.base.structs import dataclass
 from esnode.readings.limits import EnforcedLimit, LimitRefused
 
 LOWERINGS_MAX = 3
+"""How often a higher limit is reverted before the device counts as contested."""
 QUIET_SECONDS = 600.0
+"""How long it takes for the count of reversions, and an unseen out-of-band ceiling, to expire."""
 LOWER_GIVEN_UP_SECONDS = 60.0
 """Interval between reductions of a contested device; slow, to avoid thrashing."""
 SETTLE_SECONDS = 2.0
@@ -59,12 +61,12 @@ class ExternallyRaised:
     @property
     def reason(self) -> str:
         """Message for the audit log."""
-        of_how_many = f"{self.attempt_count} of {LOWERINGS_MAX}"
+        progress = f"{self.attempt_count} of {LOWERINGS_MAX}"
         if self.attempt_count > LOWERINGS_MAX:
-            of_how_many = f"from now on every {LOWER_GIVEN_UP_SECONDS:g} s"
+            progress = f"from now on every {LOWER_GIVEN_UP_SECONDS:g} s"
         return (
             f"an unknown writer raised the limit from {self.watts} W to {self.found_watts} W: "
-            f"lowered again ({of_how_many})"
+            f"lowered again ({progress})"
         )
 
 
@@ -113,9 +115,13 @@ Finding = ExternallyLowered | ExternallyRaised | LimitReset | LimitContested
 @dataclass(slots=True, eq=False)
 class _DeviceState:
     ours_watts: int
+    """The last limit of this agent that the device accepted."""
     quiet_until_seconds: float
+    """The device is not checked before this time, while a write settles."""
     attempt_count: int = 0
+    """How often a higher limit has been reverted."""
     disturbed_at_seconds: float | None = None
+    """When a higher limit was last seen."""
     is_given_up: bool = False
     raised_watts: int = 0
     """Highest external limit since the attempt count was reset."""
@@ -134,194 +140,203 @@ class _DeviceState:
 
 
 class ExternalWriters:
-    """Detects power limits that this agent did not set."""
+    """Detects power limits that this agent did not set.
+
+    The caller reports each write and its outcome, and passes each poll to `detect`. This class
+    writes nothing: the planner reads `ceiling_watts` and the contested state, and acts on them.
+    """
 
     def __init__(self, *, settle_seconds: float = SETTLE_SECONDS) -> None:
         self._settle_seconds = settle_seconds
-        self._watches: dict[str, _DeviceState] = {}
+        self._states: dict[str, _DeviceState] = {}
 
     def wrote(self, device: str, watts: int, now: float) -> None:
         """Record that the device accepted our limit."""
         quiet_until = now + self._settle_seconds
-        watch = self._watches.get(device)
-        if watch is None:
-            self._watches[device] = _DeviceState(watts, quiet_until)
+        state = self._states.get(device)
+        if state is None:
+            self._states[device] = _DeviceState(watts, quiet_until)
         else:
-            watch.ours_watts = watts
-            watch.quiet_until_seconds = quiet_until
-            watch.is_to_lower = watch.is_out_of_sight = watch.is_released = False
-            watch.asked_watts.clear()
+            state.ours_watts = watts
+            state.quiet_until_seconds = quiet_until
+            state.is_to_lower = False
+            state.is_out_of_sight = False
+            state.is_released = False
+            state.asked_watts.clear()
 
     def ours_watts(self, device: str) -> int | None:
         """Return the last limit of ours that the device accepted, if any."""
-        watch = self._watches.get(device)
-        return None if watch is None else watch.ours_watts
+        state = self._states.get(device)
+        return None if state is None else state.ours_watts
 
     def asked(self, device: str, watts: int) -> None:
         """Record a pending write, which may take effect even if no reply arrives."""
-        if (watch := self._watches.get(device)) is not None:
-            watch.asked_watts.add(watts)
+        if (state := self._states.get(device)) is not None:
+            state.asked_watts.add(watts)
 
     def refused(self, refusal: LimitRefused) -> None:
         """Record a failed write. One that timed out may still apply, whatever was read back."""
-        watch = self._watches.get(refusal.device)
-        requested_watts = refusal.asked_watts
-        is_rejected = not refusal.is_result_unknown and refusal.enforced_watts not in (
-            None,
-            requested_watts,
-        )
-        if watch is not None and (refusal.is_postponed or is_rejected):
-            watch.asked_watts.discard(requested_watts)
-        if watch is not None and not (refusal.is_postponed or watch.is_given_up):
-            watch.attempt_count = 0  # the limit is still high because the correction failed
+        state = self._states.get(refusal.device)
+        if state is None:
+            return
+        shows_other_limit = refusal.enforced_watts not in (None, refusal.asked_watts)
+        is_rejected = shows_other_limit and not refusal.is_result_unknown
+        if refusal.is_postponed or is_rejected:
+            state.asked_watts.discard(refusal.asked_watts)
+        if not (refusal.is_postponed or state.is_given_up):
+            state.attempt_count = 0  # the limit is still high because the correction failed
 
     def detect(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
         """Return new findings for the caller to act on and audit."""
         findings: list[Finding] = []
         for limit in limits:
-            watch = self._watches.get(limit.device)
-            if watch is None:
+            state = self._states.get(limit.device)
+            if state is None:
                 continue
             if limit.enforced_watts is None:
-                watch.is_out_of_sight = True
+                state.is_out_of_sight = True
                 continue
-            if now < watch.quiet_until_seconds:
+            if now < state.quiet_until_seconds:
                 continue
-            found = _last_asked(limit)
-            if found != watch.ours_watts and found in watch.asked_watts:
+            found = _last_requested_watts(limit)
+            if found != state.ours_watts and found in state.asked_watts:
                 self.wrote(limit.device, found, now)  # the reply was lost or late
                 continue
-            watch.is_to_lower = False
+            state.is_to_lower = False
             finding: Finding | None
-            if _is_unattributed(watch, limit.enforced_watts):
-                finding = self._take_back(watch, limit.device, limit.enforced_watts, now)
-            elif limit.enforced_watts > watch.ours_watts:
+            if _is_unattributed(state, limit.enforced_watts):
+                finding = self._request_rewrite(state, limit.device, limit.enforced_watts, now)
+            elif limit.enforced_watts > state.ours_watts:
                 # A lower BMC limit can hide the request, and be lifted at any time.
-                watch.raised_watts = max(watch.raised_watts, limit.requested_watts or 0)
-                finding = self._classify_higher(watch, limit.device, limit.enforced_watts, now)
+                state.raised_watts = max(state.raised_watts, limit.requested_watts or 0)
+                finding = self._classify_higher(state, limit.device, limit.enforced_watts, now)
             else:
-                watch.is_out_of_sight = watch.is_released = False
-                finding = _classify_lower(watch, limit, limit.enforced_watts, now)
-                _expire_attempts(watch, now)
+                state.is_out_of_sight = False
+                state.is_released = False
+                finding = _classify_lower(state, limit, limit.enforced_watts, now)
+                _expire_attempts(state, now)
             if finding is not None:
                 findings.append(finding)
         return tuple(findings)
 
     def ceiling_watts(self, device: str) -> int | None:
         """Return the lower external limit being respected, if any."""
-        watch = self._watches.get(device)
-        return None if watch is None else watch.ceiling_watts
+        state = self._states.get(device)
+        return None if state is None else state.ceiling_watts
 
     def is_ceiling_out_of_band(self, device: str) -> bool:
         """Whether the hardware enforces the ceiling and may lift it without notice."""
-        watch = self._watches.get(device)
-        return watch is not None and watch.is_ceiling_out_of_band
+        state = self._states.get(device)
+        return state is not None and state.is_ceiling_out_of_band
 
     def is_given_up(self, device: str) -> bool:
         """Whether the device is contested and only lowered periodically."""
-        watch = self._watches.get(device)
-        return watch is not None and watch.is_given_up
+        state = self._states.get(device)
+        return state is not None and state.is_given_up
 
     def raised_watts(self, device: str) -> int:
         """Return a contested device's highest external limit; 0 for other devices."""
-        watch = self._watches.get(device)
-        return watch.raised_watts if watch is not None and watch.is_given_up else 0
+        state = self._states.get(device)
+        return state.raised_watts if state is not None and state.is_given_up else 0
 
     def is_to_lower(self, device: str) -> bool:
         """Whether a contested device is due for its periodic reduction."""
-        watch = self._watches.get(device)
-        return watch is not None and watch.is_given_up and watch.is_to_lower
+        state = self._states.get(device)
+        return state is not None and state.is_given_up and state.is_to_lower
 
     def forget(self, device: str) -> None:
         """Stop watching a device that this agent no longer limits."""
-        self._watches.pop(device, None)
+        self._states.pop(device, None)
 
     def release(self, device: str) -> None:
         """Forget external writes because an operator released the device."""
-        watch = self._watches.get(device)
-        if watch is not None:
-            watch.ceiling_watts = None
-            watch.is_released = True
-            _forget_attempts(watch)
+        state = self._states.get(device)
+        if state is not None:
+            state.ceiling_watts = None
+            state.is_released = True
+            _forget_attempts(state)
 
-    def _take_back(self, watch: _DeviceState, device: str, found_watts: int, now: float) -> Finding:
+    def _request_rewrite(
+        self, state: _DeviceState, device: str, found_watts: int, now: float
+    ) -> Finding:
         """Request a rewrite. The flags clear only on success, so failures are retried."""
-        watch.quiet_until_seconds = now + self._settle_seconds
-        watch.is_to_lower = True
-        return LimitReset(device=device, ours_watts=watch.ours_watts, found_watts=found_watts)
+        state.quiet_until_seconds = now + self._settle_seconds
+        state.is_to_lower = True
+        return LimitReset(device=device, ours_watts=state.ours_watts, found_watts=found_watts)
 
     def _classify_higher(
-        self, watch: _DeviceState, device: str, found_watts: int, now: float
+        self, state: _DeviceState, device: str, found_watts: int, now: float
     ) -> Finding | None:
-        watch.ceiling_watts = None
-        watch.disturbed_at_seconds = now
-        watch.raised_watts = max(watch.raised_watts, found_watts)
-        if watch.attempt_count >= LOWERINGS_MAX and not watch.is_given_up:
-            watch.is_given_up = True
+        """Apply rule 2 to a limit above this agent's."""
+        state.ceiling_watts = None
+        state.disturbed_at_seconds = now
+        state.raised_watts = max(state.raised_watts, found_watts)
+        if state.attempt_count >= LOWERINGS_MAX and not state.is_given_up:
+            state.is_given_up = True
             return LimitContested(
-                device=device, ours_watts=watch.ours_watts, found_watts=found_watts
+                device=device, ours_watts=state.ours_watts, found_watts=found_watts
             )
-        if watch.is_given_up:
-            if now - watch.lowered_seconds < LOWER_GIVEN_UP_SECONDS:
+        if state.is_given_up:
+            if now - state.lowered_seconds < LOWER_GIVEN_UP_SECONDS:
                 return None
-            watch.is_to_lower = True
-        watch.lowered_seconds = now
-        watch.attempt_count += 1
+            state.is_to_lower = True
+        state.lowered_seconds = now
+        state.attempt_count += 1
         # Do not count the same raise again while the correction settles.
-        watch.quiet_until_seconds = now + self._settle_seconds
+        state.quiet_until_seconds = now + self._settle_seconds
         return ExternallyRaised(
             device=device,
-            watts=watch.ours_watts,
+            watts=state.ours_watts,
             found_watts=found_watts,
-            attempt_count=watch.attempt_count,
+            attempt_count=state.attempt_count,
         )
 
 
-def _last_asked(limit: EnforcedLimit) -> int | None:
+def _last_requested_watts(limit: EnforcedLimit) -> int | None:
     """Return the limit last requested by any writer, or else the enforced limit."""
     return limit.enforced_watts if limit.requested_watts is None else limit.requested_watts
 
 
-def _is_unattributed(watch: _DeviceState, found_watts: int) -> bool:
+def _is_unattributed(state: _DeviceState, found_watts: int) -> bool:
     """Whether a changed limit is due to a driver reload or release, not to another writer."""
-    if watch.is_released:
-        return found_watts != watch.ours_watts
-    return watch.is_out_of_sight and found_watts > watch.ours_watts
+    if state.is_released:
+        return found_watts != state.ours_watts
+    return state.is_out_of_sight and found_watts > state.ours_watts
 
 
 def _classify_lower(
-    watch: _DeviceState, limit: EnforcedLimit, found_watts: int, now: float
+    state: _DeviceState, limit: EnforcedLimit, found_watts: int, now: float
 ) -> Finding | None:
-    if found_watts == watch.ours_watts:
-        is_old = now - watch.ceiling_seen_seconds >= QUIET_SECONDS
-        if watch.ceiling_watts is not None and (
-            found_watts > watch.ceiling_watts or (watch.is_ceiling_out_of_band and is_old)
-        ):
-            watch.ceiling_watts = None
+    """Apply rule 1 to a limit at or below this agent's. Return a finding for a new ceiling."""
+    if found_watts == state.ours_watts:
+        is_lifted = state.ceiling_watts is not None and found_watts > state.ceiling_watts
+        is_old = now - state.ceiling_seen_seconds >= QUIET_SECONDS
+        if is_lifted or (state.is_ceiling_out_of_band and is_old):
+            state.ceiling_watts = None
         return None
-    is_out_of_band = limit.requested_watts == watch.ours_watts
-    is_known = watch.ceiling_watts == found_watts
-    watch.ceiling_watts = found_watts
-    watch.is_ceiling_out_of_band = is_out_of_band
-    watch.ceiling_seen_seconds = now
+    is_out_of_band = limit.requested_watts == state.ours_watts
+    is_known = state.ceiling_watts == found_watts
+    state.ceiling_watts = found_watts
+    state.is_ceiling_out_of_band = is_out_of_band
+    state.ceiling_seen_seconds = now
     if is_known:
         return None
     return ExternallyLowered(
         device=limit.device,
-        ours_watts=watch.ours_watts,
+        ours_watts=state.ours_watts,
         found_watts=found_watts,
         is_out_of_band=is_out_of_band,
     )
 
 
-def _expire_attempts(watch: _DeviceState, now: float) -> None:
-    disturbed = watch.disturbed_at_seconds
+def _expire_attempts(state: _DeviceState, now: float) -> None:
+    disturbed = state.disturbed_at_seconds
     if disturbed is not None and now - disturbed >= QUIET_SECONDS:
-        _forget_attempts(watch)
+        _forget_attempts(state)
 
 
-def _forget_attempts(watch: _DeviceState) -> None:
-    watch.attempt_count = 0
-    watch.is_given_up = False
-    watch.raised_watts = 0
-    watch.disturbed_at_seconds = None
+def _forget_attempts(state: _DeviceState) -> None:
+    state.attempt_count = 0
+    state.is_given_up = False
+    state.raised_watts = 0
+    state.disturbed_at_seconds = None

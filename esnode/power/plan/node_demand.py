@@ -22,9 +22,11 @@ from esnode.power.plan.split import NodePart, maximum_watts
 from esnode.readings.snapshot import Snapshot
 
 _LEVEL_SECONDS = 4.0
+"""The time constant with which the fair level is averaged."""
 _LEVEL_RATIO_MIN = 0.15
 """Near the lowest limits, the gain would be a ratio of two tiny numbers."""
 _CHANGE_RATIO = 0.025
+"""Smaller changes of demand and gain are not reported, so that noise moves no watts."""
 
 
 class _SchedulerHooks(Protocol):
@@ -33,7 +35,11 @@ class _SchedulerHooks(Protocol):
 
 
 class NodeDemandEstimator:
-    """Tracks the node's draw and estimates its demand."""
+    """Tracks the node's draw and estimates its demand.
+
+    Each snapshot updates the devices' loads and `draw`. The report to the rack is computed on
+    request from the devices' demands, and changes only when they change notably.
+    """
 
     def __init__(self, priority: int = 1, promised_watts: Callable[[], int] = lambda: 0) -> None:
         self.power_class: Callable[[], tuple[int, str]] = lambda: (priority, "")
@@ -41,6 +47,7 @@ class NodeDemandEstimator:
         self.gpu_gangs: Callable[[], Mapping[str, str] | None] = lambda: None
         """Returns the gang of each GPU in one; None if the node's gang has all. Must not block."""
         self._level: tuple[float, float] | None = None
+        """The averaged fair level, and the time of its last update."""
         self._reported = (0, 1.0)
         """The last demand and gain."""
         self._gpu_model = ""
@@ -71,9 +78,9 @@ class NodeDemandEstimator:
             gangs = {gpu.uuid: gang for gpu in snapshot.gpus if gang}
         devices.draws.set_uses(gpu_uses(snapshot, gangs))
         self._gpu_model = gang and model_digest(snapshot)
-        lines = devices.loaded(device_loads(snapshot), now)
+        alarms = devices.loaded(device_loads(snapshot), now)
         self.draw = self.tracker.observe(snapshot, devices, is_settled=is_settled, now=now)
-        return lines
+        return alarms
 
     def wants(
         self,
@@ -97,15 +104,17 @@ class NodeDemandEstimator:
             cap_watts = chassis.efficiency.wall_watts(sum(limits) + chassis.rest_watts)
             return min(maximum, max(0.0, cap_watts - floor_watts))
 
-        level = self._smooth_level(1.0 if fair_watts is None else fair_watts / (maximum or 1), now)
+        fair_ratio = 1.0 if fair_watts is None else fair_watts / (maximum or 1)
+        level = self._smooth_level(fair_ratio, now)
         demands = list(map(_demand_watts, parts))
         busy_limits = [_limit_at_level(part, level) for part in parts]
-        wanted = above_floor(demands)
-        usable = above_floor(map(min, demands, busy_limits))
+        wanted_watts = above_floor(demands)
+        usable_watts = above_floor(map(min, demands, busy_limits))
         gain = 1.0  # a demand below the fair level is met in full
-        if usable < wanted:
-            gain = min(1.0, usable / (above_floor(busy_limits) or 1.0))
-        demand, gain = self._steady(wanted, gain, maximum)
+        if usable_watts < wanted_watts:
+            gain = min(1.0, usable_watts / (above_floor(busy_limits) or 1.0))
+        demand, gain = self._apply_hysteresis(wanted_watts, gain, maximum)
+
         promised = self.promised_watts()
         minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
         priority, gang = self.power_class()
@@ -124,15 +133,19 @@ class NodeDemandEstimator:
     def _smooth_level(self, ratio: float, now: float) -> float:
         """Average the fair allocation, as a fraction of the range: it depends on reported gains."""
         ratio = min(1.0, max(_LEVEL_RATIO_MIN, ratio))
-        before, at = self._level or (ratio, now)
-        self._level = (ratio + (before - ratio) * exp((at - now) / _LEVEL_SECONDS), now)
-        return self._level[0]
+        previous, previous_seconds = self._level or (ratio, now)
+        level = ratio + (previous - ratio) * exp((previous_seconds - now) / _LEVEL_SECONDS)
+        self._level = (level, now)
+        return level
 
-    def _steady(self, demand_watts: float, gain: float, maximum: int) -> tuple[int, float]:
+    def _apply_hysteresis(
+        self, demand_watts: float, gain: float, maximum: int
+    ) -> tuple[int, float]:
         """Keep the last reported values until they change notably or reach an end of the range."""
         demand = ceil(demand_watts)
         gain = 1.0 if gain > 1 - _CHANGE_RATIO else round(gain, 2)
         old_demand, old_gain = self._reported
+        # A rise in demand is reported at once; only a small fall is ignored.
         if 0 < demand < maximum and 0 <= old_demand - demand < _CHANGE_RATIO * maximum:
             demand = min(old_demand, maximum)
         if gain < 1.0 and abs(gain - old_gain) < 2 * _CHANGE_RATIO:
@@ -149,6 +162,7 @@ def _limit_at_level(part: NodePart, level: float) -> float:
 
 
 def _demand_watts(part: NodePart) -> float:
+    """Return a device's demand within its range; the maximum if it is unknown."""
     if part.demand_watts is None or not part.is_settable:
         return part.range.maximum_watts
     return min(max(part.demand_watts, part.range.minimum_watts), part.range.maximum_watts)

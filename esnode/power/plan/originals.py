@@ -19,7 +19,9 @@ from esnode.readings.limits import LimitRange
 _STALE_READ_SECONDS = 3.0
 """Concurrent polls can deliver a replaced limit this late."""
 _ROUNDING_WATTS = 1
+"""A driver may report a limit this far from the one that was written."""
 _LIMITS_MAX = 8
+"""The most known limits that are recorded for one device."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,7 +45,7 @@ class _Device:
 
 
 class OriginalLimits:
-    """Tells this agent's limits from everybody else's."""
+    """Distinguishes this agent's limits from those of other programs."""
 
     def __init__(
         self,
@@ -65,14 +67,16 @@ class OriginalLimits:
     @property
     def is_untracked(self) -> bool:
         """Whether rule 5 has yet to be applied."""
-        return self._is_untracked and not any(one.seen_watts for one in self._devices.values())
+        return self._is_untracked and not any(state.seen_watts for state in self._devices.values())
 
     @property
     def records(self) -> dict[str, OriginalRecord]:
         """The state to persist."""
         return {
-            device: OriginalRecord(original_watts=one.original_watts, known_watts=tuple(one.known))
-            for device, one in self._devices.items()
+            device: OriginalRecord(
+                original_watts=state.original_watts, known_watts=tuple(state.known)
+            )
+            for device, state in self._devices.items()
         }
 
     def watts(self, device: str) -> int | None:
@@ -98,7 +102,8 @@ class OriginalLimits:
         state.known.pop(watts, None)
         state.known[watts] = inf
         if len(state.known) > _LIMITS_MAX:
-            del state.known[next(known for known in state.known if known != state.seen_watts)]
+            oldest = next(known for known in state.known if known != state.seen_watts)
+            del state.known[oldest]
 
     def seen(self, limits: LimitRange, watts: int, now: float) -> None:
         """Record a device's requested limit."""
@@ -112,17 +117,23 @@ class OriginalLimits:
             state.known[watts] = inf
         if (state.seen_watts, state.pending_watts, state.known) == (watts, None, {watts: inf}):
             return  # the usual poll: nothing has changed, and nothing can expire
+
+        # Rules 4 and 5: the first limit seen may be ours although no record lists it.
         is_held_lowest = self._was_capped and watts == limits.minimum_watts
         if state.seen_watts is None and (self._is_untracked or is_held_lowest):
             state.known[watts] = inf
         state.known = {known: until for known, until in state.known.items() if now < until}
-        match = min(state.known, key=lambda known: abs(known - watts), default=None)
-        if match is None or abs(match - watts) > _ROUNDING_WATTS:
+        nearest = min(state.known, key=lambda known: abs(known - watts), default=None)
+        if nearest is None or abs(nearest - watts) > _ROUNDING_WATTS:
+            # Rule 1: this agent did not write the limit.
             state.original_watts = watts
             state.is_assumed = False
-            state.known[match := watts] = inf
-        state.seen_watts = match
-        if state.pending_watts in (None, match) and state.known[match] == inf:
+            state.known[watts] = inf
+            nearest = watts
+        state.seen_watts = nearest
+
+        # Rule 2: once the latest request is read back, the earlier limits expire.
+        if state.pending_watts in (None, nearest) and state.known[nearest] == inf:
             state.pending_watts = None
-            for known in state.known.keys() - {match}:
+            for known in state.known.keys() - {nearest}:
                 state.known[known] = min(state.known[known], now + _STALE_READ_SECONDS)

@@ -9,11 +9,14 @@ Reductions are not tracked: an unlowered device still counts at its limit.
 from cluster.base.structs import dataclass
 
 REFUSALS_MIN = 3
+"""The rejections, over at least `REFUSING_SECONDS`, after which a device is held at its limit."""
 REFUSING_SECONDS = 5.0
 """Longer than the settle time, during which the setter postpones raises."""
 TRY_SECONDS = 5.0
+"""The first pause between probes. It doubles after each rejection, up to the maximum."""
 TRY_SECONDS_MAX = 10.0
 TRY_POSTPONED_SECONDS = 3.0
+"""The pause after a probe that never reached the device."""
 TRY_WATTS = 1
 """Probe size: negligible cost, yet as informative as a full raise."""
 
@@ -21,6 +24,7 @@ TRY_WATTS = 1
 @dataclass(slots=True, eq=False)
 class _Backoff:
     first_seconds: float
+    """Time of the first rejection."""
     refusals_count: int = 0
     is_refusing: bool = False
     try_seconds: float = 0.0
@@ -32,35 +36,38 @@ class RejectedRaises:
     """Tracks rejected raises per device."""
 
     def __init__(self) -> None:
-        self._watches: dict[str, _Backoff] = {}
+        self._backoffs: dict[str, _Backoff] = {}
 
     def refused(self, device: str, now: float, *, is_postponed: bool = False) -> None:
         """Record a rejected raise. `is_postponed` means that it never reached the device."""
-        watch = self._watches.setdefault(device, _Backoff(first_seconds=now))
-        watch.refusals_count += 1
-        if watch.is_refusing and is_postponed:
-            watch.try_seconds = now + TRY_POSTPONED_SECONDS
-        elif watch.is_refusing:
-            watch.pause_seconds = min(TRY_SECONDS_MAX, 2 * watch.pause_seconds)
-            watch.try_seconds = now + watch.pause_seconds
-        elif watch.refusals_count >= REFUSALS_MIN and now - watch.first_seconds >= REFUSING_SECONDS:
-            watch.is_refusing = True
-            pause_seconds = TRY_POSTPONED_SECONDS if is_postponed else watch.pause_seconds
-            watch.try_seconds = now + pause_seconds
+        backoff = self._backoffs.setdefault(device, _Backoff(first_seconds=now))
+        backoff.refusals_count += 1
+        if backoff.is_refusing and is_postponed:
+            backoff.try_seconds = now + TRY_POSTPONED_SECONDS
+        elif backoff.is_refusing:
+            backoff.pause_seconds = min(TRY_SECONDS_MAX, 2 * backoff.pause_seconds)
+            backoff.try_seconds = now + backoff.pause_seconds
+        elif (
+            backoff.refusals_count >= REFUSALS_MIN
+            and now - backoff.first_seconds >= REFUSING_SECONDS
+        ):
+            backoff.is_refusing = True
+            pause_seconds = TRY_POSTPONED_SECONDS if is_postponed else backoff.pause_seconds
+            backoff.try_seconds = now + pause_seconds
 
     def took(self, device: str) -> None:
         """Record an accepted raise."""
-        self._watches.pop(device, None)
+        self._backoffs.pop(device, None)
 
     def is_refusing(self, device: str) -> bool:
         """Whether the device is held at its current limit."""
-        watch = self._watches.get(device)
-        return watch is not None and watch.is_refusing
+        backoff = self._backoffs.get(device)
+        return backoff is not None and backoff.is_refusing
 
     def is_resting(self, device: str, now: float) -> bool:
         """Whether the device is in backoff."""
-        watch = self._watches.get(device)
-        return watch is not None and watch.is_refusing and now < watch.try_seconds
+        backoff = self._backoffs.get(device)
+        return backoff is not None and backoff.is_refusing and now < backoff.try_seconds
 
     def is_to_try(self, device: str, now: float) -> bool:
         """Whether a probe of `TRY_WATTS` is due."""

@@ -82,17 +82,23 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     Below `floor_watts`, every device gets its minimum; the caller must detect the unmet cap.
     """
     settable = [part for part in parts if part.is_settable]
-    static = sum(part.range.maximum_watts for part in parts if not part.is_settable)
+    fixed_watts = sum(part.range.maximum_watts for part in parts if not part.is_settable)
     load = chassis.allowed_load_watts(cap_watts)
-    available = load - chassis.rest_watts - static
+    available = load - chassis.rest_watts - fixed_watts
+
     lowest = [_lowest(part) for part in settable]
     largest = max((part.scale_watts or 1 for part in settable), default=1)
     weights = [part.weight * (part.scale_watts or largest) / largest for part in settable]
-    needed = _fill(available, lowest, list(map(_needed, settable)), weights)
-    targets = _fill(available, needed, [part.range.maximum_watts for part in settable], weights)
+    # First meet the demands, then hand out what is left as burst headroom.
+    needed = _water_fill(available, lowest, list(map(_needed_watts, settable)), weights)
+    targets = _water_fill(
+        available, needed, [part.range.maximum_watts for part in settable], weights
+    )
+
     watts = _apply_deadband(available, settable, targets, DEADBAND_RATIO)
     is_measured = any(part.scale_watts and part.demand_watts for part in settable)
-    if is_measured and (watts != list(map(_current, settable)) or _is_off(settable, targets)):
+    has_changes = watts != list(map(_current_watts, settable))
+    if is_measured and (has_changes or _deadband_costs_speed(settable, targets)):
         watts = _apply_deadband(available, settable, targets, _FINE_DEADBAND_RATIO)
     return tuple(
         Limit(device=part.range.device, watts=part_watts)
@@ -109,36 +115,41 @@ def split_equally(
     that one device's claim never changes the limit of another.
     """
     settable = [part.range for part in parts if part.is_settable]
-    static = sum(part.range.maximum_watts for part in parts if not part.is_settable)
-    available = chassis.allowed_load_watts(cap_watts) - chassis.rest_watts - static
+    fixed_watts = sum(part.range.maximum_watts for part in parts if not part.is_settable)
+    available = chassis.allowed_load_watts(cap_watts) - chassis.rest_watts - fixed_watts
 
     def total(level: int) -> int:
         return sum(
-            max(one.minimum_watts, min(level, highest_watts[one.device])) for one in settable
+            max(limits.minimum_watts, min(level, highest_watts[limits.device]))
+            for limits in settable
         )
 
+    # Find the highest common limit that fits.
     levels = range(max(highest_watts.values(), default=0) + 1)
     level = bisect_right(levels, available, key=total) - 1
     return tuple(
-        Limit(device=one.device, watts=min(max(level, one.minimum_watts), one.maximum_watts))
-        for one in settable
+        Limit(
+            device=limits.device, watts=min(max(level, limits.minimum_watts), limits.maximum_watts)
+        )
+        for limits in settable
     )
 
 
-def _is_off(parts: Sequence[NodePart], targets: Sequence[int]) -> bool:
+def _deadband_costs_speed(parts: Sequence[NodePart], targets: Sequence[int]) -> bool:
     """Whether differences within the deadband still cost speed.
 
     They do if they leave part of the cap unused, or throttled devices unequal: the slowest device
     paces a job.
     """
+    # How far each limit is below its target, as a fraction of its range.
     errors = [
-        (target - (_current(part) or 0)) / max(1, part.range.maximum_watts - _lowest(part))
+        (target - (_current_watts(part) or 0)) / max(1, part.range.maximum_watts - _lowest(part))
         for part, target in zip(parts, targets, strict=True)
     ]
     throttled = [
         error
         for part, error in zip(parts, errors, strict=True)
-        if _needed(part) > (_current(part) or 0)
+        if _needed_watts(part) > (_current_watts(part) or 0)
     ]
     return bool(throttled) and (
         sum(errors) > _FINE_DEADBAND_RATIO * len(parts)
@@ -147,27 +158,32 @@ def _is_off(parts: Sequence[NodePart], targets: Sequence[int]) -> bool:
     )
 
 
-def _current(part: NodePart) -> int | None:
+def _current_watts(part: NodePart) -> int | None:
     return part.requested_watts or part.enforced_watts
 
 
 def _lowest(part: NodePart) -> int:
+    """Return the least that a device can be counted at."""
     return part.range.minimum_watts if part.is_settable else part.range.maximum_watts
 
 
-def _needed(part: NodePart) -> int:
+def _needed_watts(part: NodePart) -> int:
+    """Return a device's demand within its range; the maximum if it is unknown."""
     if part.demand_watts is None:
         return part.range.maximum_watts
     demand = round_up(part.demand_watts)
     return min(max(demand, part.range.minimum_watts), part.range.maximum_watts)
 
 
-def _fill(
+def _water_fill(
     available: int, lowest: Sequence[int], highest: Sequence[int], weights: Sequence[float]
 ) -> list[int]:
-    """Water-fill until all devices reach `highest` or the available power runs out."""
+    """Raise all devices together from `lowest`, until they reach `highest` or power runs out.
 
-    def at(level: int) -> list[int]:
+    At a given *level*, each device has that level times its weight, within its own bounds.
+    """
+
+    def limits_at(level: int) -> list[int]:
         return [
             min(max(int(level * weight) // _LEVELS_PER_WATT, low), high)
             for weight, low, high in zip(weights, lowest, highest, strict=True)
@@ -175,22 +191,29 @@ def _fill(
 
     if sum(highest) <= available:
         return list(highest)
-    if sum(at(0)) >= available:
-        return at(0)
+    if sum(limits_at(0)) >= available:
+        return limits_at(0)
+    # Bisect for the highest level that fits.
     low = 0
     high = round_up(_LEVELS_PER_WATT * max(highest) / min(1, *weights))
     while low < high:
         middle = (low + high + 1) // 2
-        if sum(at(middle)) <= available:
+        if sum(limits_at(middle)) <= available:
             low = middle
         else:
             high = middle - 1
-    filled = at(low)
-    left = available - sum(filled)
-    for index, most in enumerate(highest):
-        if left > 0 and filled[index] < most and at(low + 1)[index] > filled[index]:
+
+    # Hand out the watts that rounding has left, to the devices that would rise next.
+    filled = limits_at(low)
+    spare_watts = available - sum(filled)
+    for index, ceiling in enumerate(highest):
+        if (
+            spare_watts > 0
+            and filled[index] < ceiling
+            and limits_at(low + 1)[index] > filled[index]
+        ):
             filled[index] += 1
-            left -= 1
+            spare_watts -= 1
     return filled
 
 
@@ -198,13 +221,17 @@ def _apply_deadband(
     available: int, parts: Sequence[NodePart], targets: Sequence[int], ratio: float
 ) -> list[int]:
     """Skip changes within the deadband where the cap allows."""
-    watts = [
-        target if (unchanged := _keepable(part, target, ratio)) is None else unchanged
-        for part, target in zip(parts, targets, strict=True)
-    ]
+    watts = []
+    for part, target in zip(parts, targets, strict=True):
+        unchanged = _limit_within_deadband(part, target, ratio)
+        watts.append(target if unchanged is None else unchanged)
+
+    # Skipped reductions must not break the cap. Apply them, largest first, until it is met.
     excess = sum(watts) - available
-    by_gain = sorted(range(len(parts)), key=lambda index: (targets[index] - watts[index], index))
-    for index in by_gain:
+    by_reduction = sorted(
+        range(len(parts)), key=lambda index: (targets[index] - watts[index], index)
+    )
+    for index in by_reduction:
         if excess <= 0 or watts[index] <= targets[index]:
             break
         excess -= watts[index] - targets[index]
@@ -212,9 +239,9 @@ def _apply_deadband(
     return watts
 
 
-def _keepable(part: NodePart, target: int, ratio: float) -> int | None:
+def _limit_within_deadband(part: NodePart, target: int, ratio: float) -> int | None:
     """Return the current limit if it is in range and within the deadband of the target."""
-    enforced = _current(part)
+    enforced = _current_watts(part)
     limits = part.range
     if enforced is None or not limits.minimum_watts <= enforced <= limits.maximum_watts:
         return None

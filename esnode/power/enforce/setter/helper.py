@@ -49,7 +49,8 @@ class _WithCallTotals:
     def ask(self, request: Request) -> Reply:
         reply = self._setter.ask(request)
         if isinstance(reply, LimitsRead) and (totals := NVML_CALLS.totals.get(OWN)):
-            return replace(reply, driver_calls=(totals[0], round(1000 * totals[1])))
+            count, seconds = totals
+            return replace(reply, driver_calls=(count, round(1000 * seconds)))
         return reply
 
 
@@ -75,7 +76,8 @@ class HelperClient:
             try:
                 with self._access.admitted(self):
                     self._session = self._session or self._connect()
-                    reply = self._session[1].ask(request)
+                    _, remote = self._session
+                    reply = remote.ask(request)
             except DriverUnavailable as error:
                 raise SetterUnavailable(str(error)) from None
             except SetterUnavailable as error:
@@ -84,7 +86,8 @@ class HelperClient:
                     f"{error}; check `systemctl status esnode-power.socket esnode-power`"
                 ) from None
         if isinstance(reply, LimitsRead) and reply.driver_calls:
-            NVML_CALLS.record_helper(reply.driver_calls[0], reply.driver_calls[1] / 1000)
+            count, milliseconds = reply.driver_calls
+            NVML_CALLS.record_helper(count, milliseconds / 1000)
         return reply
 
     def release(self) -> None:
@@ -92,18 +95,19 @@ class HelperClient:
         with self._lock:
             if self._session is None:
                 return
-            (connection, _), self._session = self._session, None
+            connection, _ = self._session
+            self._session = None
             with connection, contextlib.suppress(OSError):
                 connection.settimeout(CLOSE_SECONDS)
                 connection.shutdown(socket.SHUT_WR)
-                connection.recv(1)
+                connection.recv(1)  # returns when the helper hangs up, after closing its devices
 
     def _connect(self) -> tuple[socket.socket, RemoteSetter]:
         try:
             with socket.socket(socket.AF_UNIX) as attempt:
                 attempt.settimeout(self._deadline_seconds)
                 attempt.connect(self._path)
-                connection = attempt.dup()
+                connection = attempt.dup()  # leaving the block closes `attempt`
         except OSError as error:
             raise SetterUnavailable(
                 f"cannot connect to the power helper at {self._path}: {error.strerror or error}"

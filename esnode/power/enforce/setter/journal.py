@@ -36,7 +36,11 @@ class Journal:
         self._bytes_max = bytes_max
         self._archive_bytes_max = archive_bytes_max
         self._lock = threading.Lock()
-        self._is_dirty = self._is_syncing = self._is_rotated = False
+        self._is_dirty = False
+        """A record was appended since the last sync began."""
+        self._is_syncing = False
+        self._is_rotated = False
+        """A file was set aside, and has yet to be compressed."""
         self._stamp = 0
         """Names the newest archive: the Unix time of its last record."""
         self._sync_error: OSError | None = None
@@ -56,12 +60,16 @@ class Journal:
             raise JournalFailed(f"{self.path}: {error.strerror or 'cannot be written'}")
 
     def _set_aside(self, path: Path) -> None:
+        """Rename the rotated file to an archive, so that the next rotation does not
+        overwrite it.
+        """
         with contextlib.suppress(FileNotFoundError):
             self._stamp = max(self._stamp + 1, int(path.stat().st_mtime))
             path.rename(path.with_name(f"{NAME}-{self._stamp}"))
             self._is_rotated = True
 
     def _sync_soon(self) -> None:
+        """Start the sync thread, unless it is running."""
         with self._lock, contextlib.suppress(RuntimeError):  # out of threads: the kernel syncs
             self._is_dirty = True
             if not self._is_syncing:
@@ -69,6 +77,7 @@ class Journal:
                 self._is_syncing = True
 
     def _sync(self) -> None:
+        """Sync the file until no new record has arrived. Runs in its own thread."""
         while True:
             with self._lock:
                 self._is_syncing = self._is_dirty
@@ -88,12 +97,12 @@ class Journal:
 
     def _archive(self) -> None:
         """Delete the files that are too old or too many, and compress the others."""
-        oldest = self.path.stat().st_mtime - _ARCHIVE_SECONDS
-        room = self._archive_bytes_max
+        oldest_seconds = self.path.stat().st_mtime - _ARCHIVE_SECONDS
+        room_bytes = self._archive_bytes_max
         for path in sorted(self.path.parent.glob(f"{NAME}-*"), reverse=True):
             status = path.stat()
-            room -= status.st_size
-            if room < 0 or status.st_mtime < oldest:
+            room_bytes -= status.st_size
+            if room_bytes < 0 or status.st_mtime < oldest_seconds:
                 path.unlink()
         for path in list(self.path.parent.glob(f"{NAME}-*[0-9]")):
             atomic_write(path.with_name(f"{path.name}.gz"), gzip.compress(path.read_bytes(), 6))

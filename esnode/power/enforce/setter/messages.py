@@ -90,7 +90,7 @@ class RangesListed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitsRead:
-    """The answer to `ReadLimits`: one entry for every device that was ever found."""
+    """Reply to `ReadLimits`: one entry for every device that was ever found."""
 
     limits: tuple[EnforcedLimit, ...]
     absent: tuple[Absence, ...] = ()
@@ -101,7 +101,7 @@ class LimitsRead:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitsSet:
-    """The answer to `SetLimits`: one outcome for each limit, in the order asked."""
+    """Reply to `SetLimits`: one outcome for each limit, in the order of the request."""
 
     outcomes: tuple[LimitOutcome, ...]
     journal_fault: str | None = None
@@ -118,16 +118,18 @@ class Refused:
 Request = ListRanges | ReadLimits | SetLimits | SetClockLimit
 Reply = RangesListed | LimitsRead | LimitsSet | ClockLimitResult | Refused
 
-_LIST = 1
-_READ = 2
-_SET = 3
-_SET_CLOCK = 4
-_LISTED = 101
-_LIMITS = 102
-_OUTCOMES = 103
-_REFUSED = 104
-_CLOCK_RESULT = 105
+# Message tags on the wire. Requests start at 1, and replies at 101.
+_TAG_LIST_RANGES = 1
+_TAG_READ_LIMITS = 2
+_TAG_SET_LIMITS = 3
+_TAG_SET_CLOCK = 4
+_TAG_RANGES_LISTED = 101
+_TAG_LIMITS_READ = 102
+_TAG_LIMITS_SET = 103
+_TAG_REFUSED = 104
+_TAG_CLOCK_RESULT = 105
 _MEGAHERTZ_MAX = 100_000
+# The kinds of a write's outcome.
 _WRITTEN = 1
 _NOT_WRITTEN = 2
 
@@ -136,32 +138,36 @@ def encode_request(request: Request) -> bytes:
     """Encode a request."""
     match request:
         case ListRanges():
-            return encode_document((VERSION, _LIST))
+            return encode_document((VERSION, _TAG_LIST_RANGES))
         case ReadLimits():
-            only = [(request.device,)] if request.device else []
-            return encode_document((VERSION, _READ, *only))
+            device_field = [(request.device,)] if request.device else []
+            return encode_document((VERSION, _TAG_READ_LIMITS, *device_field))
         case SetClockLimit():
-            return encode_document((VERSION, _SET_CLOCK, request.device, request.megahertz or 0))
+            return encode_document(
+                (VERSION, _TAG_SET_CLOCK, request.device, request.megahertz or 0)
+            )
         case SetLimits():
             limits = tuple((limit.device, limit.watts) for limit in request.limits)
-            reason = _cut(request.reason)
-            source = _cut(request.source, NAME_MAX)
+            reason = _truncate(request.reason)
+            source = _truncate(request.source, NAME_MAX)
             optional = (True,) if request.is_optional else ()
-            return encode_document((VERSION, _SET, limits, reason, source, *optional))
+            return encode_document((VERSION, _TAG_SET_LIMITS, limits, reason, source, *optional))
 
 
 def decode_request(data: bytes) -> Request:
     """Decode a request. Raises `Malformed` if it is invalid or of another version."""
-    tag, fields = _open(data)
-    if tag == _LIST:
+    tag, fields = _read_envelope(data)
+    if tag == _TAG_LIST_RANGES:
         return ListRanges()
-    if tag == _READ:
-        only = fields[0] if fields else None
-        return ReadLimits(device=_text(only, 0, NAME_MAX) if isinstance(only, tuple) else "")
-    if tag == _SET_CLOCK:
+    if tag == _TAG_READ_LIMITS:
+        device_field = fields[0] if fields else None
+        return ReadLimits(
+            device=_text(device_field, 0, NAME_MAX) if isinstance(device_field, tuple) else ""
+        )
+    if tag == _TAG_SET_CLOCK:
         megahertz = read_number(_field(fields, 1), _MEGAHERTZ_MAX)
         return SetClockLimit(device=_text(fields, 0, NAME_MAX), megahertz=megahertz or None)
-    if tag == _SET:
+    if tag == _TAG_SET_LIMITS:
         return SetLimits(
             limits=tuple(
                 Limit(device=_text(item, 0, NAME_MAX), watts=_watts(item, 1))
@@ -169,7 +175,7 @@ def decode_request(data: bytes) -> Request:
             ),
             reason=_text(fields, 1, TEXT_MAX),
             source=_text(fields, 2, NAME_MAX),
-            is_optional=_optional_truth(fields, 3) or False,
+            is_optional=_optional_bool(fields, 3) or False,
         )
     raise Malformed(f"unknown request tag {tag}")
 
@@ -189,7 +195,9 @@ def encode_reply(reply: Reply) -> bytes:
                 )
                 for limit_range in reply.ranges
             )
-            return encode_document((VERSION, _LISTED, ranges, _absences(reply.absent)))
+            return encode_document(
+                (VERSION, _TAG_RANGES_LISTED, ranges, _encode_absences(reply.absent))
+            )
         case LimitsRead():
             limits = tuple(
                 (
@@ -203,22 +211,24 @@ def encode_reply(reply: Reply) -> bytes:
                 for limit in reply.limits
             )
             calls = reply.driver_calls or ()
-            return encode_document((VERSION, _LIMITS, limits, _absences(reply.absent), *calls))
+            return encode_document(
+                (VERSION, _TAG_LIMITS_READ, limits, _encode_absences(reply.absent), *calls)
+            )
         case LimitsSet():
-            outcomes = tuple(_outcome(outcome) for outcome in reply.outcomes)
-            fault = None if reply.journal_fault is None else _cut(reply.journal_fault)
-            return encode_document((VERSION, _OUTCOMES, outcomes, fault))
+            outcomes = tuple(_encode_outcome(outcome) for outcome in reply.outcomes)
+            fault = None if reply.journal_fault is None else _truncate(reply.journal_fault)
+            return encode_document((VERSION, _TAG_LIMITS_SET, outcomes, fault))
         case ClockLimitResult():
             return encode_document(
-                (VERSION, _CLOCK_RESULT, _cut(reply.error), reply.may_have_changed)
+                (VERSION, _TAG_CLOCK_RESULT, _truncate(reply.error), reply.may_have_changed)
             )
         case Refused():
-            return encode_document((VERSION, _REFUSED, _cut(reply.reason)))
+            return encode_document((VERSION, _TAG_REFUSED, _truncate(reply.reason)))
 
 
 def _later_fields(limit: EnforcedLimit) -> Document:
     """Return the fields that older agents ignore, up to the last one that is set."""
-    module = _cut(limit.module, NAME_MAX), limit.module_watts
+    module = _truncate(limit.module, NAME_MAX), limit.module_watts
     if limit.mean_draw_watts is not None:
         return *module, limit.clock_megahertz, limit.mean_draw_watts
     if limit.clock_megahertz:
@@ -228,48 +238,54 @@ def _later_fields(limit: EnforcedLimit) -> Document:
 
 def decode_reply(data: bytes) -> Reply:
     """Decode a reply. Raises `Malformed` if it is invalid or of another version."""
-    tag, fields = _open(data)
-    if tag == _LISTED:
+    tag, fields = _read_envelope(data)
+    if tag == _TAG_RANGES_LISTED:
         ranges = tuple(_read_range(item) for item in _items(fields, 0))
         return RangesListed(ranges=ranges, absent=_read_absences(fields, 1))
-    if tag == _LIMITS:
-        limits = tuple(
-            EnforcedLimit(
-                device=_text(item, 0, NAME_MAX),
-                enforced_watts=_optional_watts(item, 1),
-                requested_watts=_optional_watts(item, 2),
-                draw_watts=_optional_watts(item, 3) if len(item) > 3 else None,
-                is_held_back=_optional_truth(item, 4),
-                module=_text(item, 5, NAME_MAX) if len(item) > 6 else "",
-                module_watts=_optional_watts(item, 6) if len(item) > 6 else None,
-                clock_megahertz=_optional_watts(item, 7) if len(item) > 7 else None,
-                mean_draw_watts=_optional_watts(item, 8) if len(item) > 8 else None,
-            )
-            for item in _items(fields, 0)
-        )
+    if tag == _TAG_LIMITS_READ:
+        limits = tuple(_read_enforced_limit(item) for item in _items(fields, 0))
         return LimitsRead(
             limits=limits, absent=_read_absences(fields, 1), driver_calls=_read_calls(fields)
         )
-    if tag == _OUTCOMES:
+    if tag == _TAG_LIMITS_SET:
         outcomes = tuple(_read_outcome(item) for item in _items(fields, 0))
         fault = None if _field(fields, 1) is None else _text(fields, 1, TEXT_MAX)
         return LimitsSet(outcomes=outcomes, journal_fault=fault)
-    if tag == _CLOCK_RESULT:
-        may_have_changed = _optional_truth(fields, 1) is not False
+    if tag == _TAG_CLOCK_RESULT:
+        may_have_changed = _optional_bool(fields, 1) is not False
         return ClockLimitResult(error=_text(fields, 0, TEXT_MAX), may_have_changed=may_have_changed)
-    if tag == _REFUSED:
+    if tag == _TAG_REFUSED:
         return Refused(reason=_text(fields, 0, TEXT_MAX))
     raise Malformed(f"unknown reply tag {tag}")
 
 
-def _absences(absent: Sequence[Absence]) -> Document:
+def _read_enforced_limit(item: Document) -> EnforcedLimit:
+    """Read one device's limit. An older setter omits the later fields."""
+    return EnforcedLimit(
+        device=_text(item, 0, NAME_MAX),
+        enforced_watts=_optional_watts(item, 1),
+        requested_watts=_optional_watts(item, 2),
+        draw_watts=_optional_watts(item, 3) if len(item) > 3 else None,
+        is_held_back=_optional_bool(item, 4),
+        module=_text(item, 5, NAME_MAX) if len(item) > 6 else "",
+        module_watts=_optional_watts(item, 6) if len(item) > 6 else None,
+        clock_megahertz=_optional_watts(item, 7) if len(item) > 7 else None,
+        mean_draw_watts=_optional_watts(item, 8) if len(item) > 8 else None,
+    )
+
+
+def _encode_absences(absent: Sequence[Absence]) -> Document:
     return tuple(
-        (_cut(entry.what, NAME_MAX), _cut(entry.reason), *([entry.code] if entry.code else ()))
+        (
+            _truncate(entry.what, NAME_MAX),
+            _truncate(entry.reason),
+            *([entry.code] if entry.code else ()),
+        )
         for entry in absent[:DEVICES_MAX]
     )
 
 
-def _outcome(outcome: LimitOutcome) -> Document:
+def _encode_outcome(outcome: LimitOutcome) -> Document:
     match outcome:
         case LimitWritten():
             return (
@@ -285,7 +301,7 @@ def _outcome(outcome: LimitOutcome) -> Document:
                 outcome.device,
                 outcome.asked_watts,
                 outcome.enforced_watts,
-                _cut(outcome.reason),
+                _truncate(outcome.reason),
                 outcome.is_postponed,
                 outcome.may_have_applied,
             )
@@ -308,8 +324,8 @@ def _read_outcome(item: Document) -> LimitOutcome:
             asked_watts=asked,
             enforced_watts=_optional_watts(item, 3),
             reason=_text(item, 4, TEXT_MAX),
-            is_postponed=_optional_truth(item, 5) or False,
-            may_have_applied=_optional_truth(item, 6) or False,
+            is_postponed=_optional_bool(item, 5) or False,
+            may_have_applied=_optional_bool(item, 6) or False,
         )
     raise Malformed("unknown outcome kind")
 
@@ -340,8 +356,8 @@ def _read_range(item: Document) -> LimitRange:
         minimum_watts=_watts(item, 2),
         maximum_watts=_watts(item, 3),
         default_watts=_optional_watts(item, 4),
-        is_workstation_card=_optional_truth(item, 5) or False,
-        is_set_by_firmware=_optional_truth(item, 6) or False,
+        is_workstation_card=_optional_bool(item, 5) or False,
+        is_set_by_firmware=_optional_bool(item, 6) or False,
     )
 
 
@@ -356,7 +372,8 @@ def _read_absence(item: Document) -> Absence:
     return Absence(what=what, reason=reason, code=absence_code(code[:NAME_MAX], reason))
 
 
-def _open(data: bytes) -> tuple[int, Document]:
+def _read_envelope(data: bytes) -> tuple[int, Document]:
+    """Check a message's version, and return its tag and its fields."""
     document = decode_document(data)
     if read_number(_field(document, 0)) != VERSION:
         raise Malformed("unsupported setter protocol version")
@@ -373,8 +390,8 @@ def _items(fields: Document, index: int) -> tuple[Document, ...]:
     return tuple(map(read_array, read_array(_field(fields, index), DEVICES_MAX)))
 
 
-def _text(fields: Document, index: int, most: int) -> str:
-    return read_text(_field(fields, index), most)
+def _text(fields: Document, index: int, bytes_max: int) -> str:
+    return read_text(_field(fields, index), bytes_max)
 
 
 def _watts(fields: Document, index: int) -> int:
@@ -385,13 +402,15 @@ def _optional_watts(fields: Document, index: int) -> int | None:
     return None if _field(fields, index) is None else _watts(fields, index)
 
 
-def _optional_truth(fields: Document, index: int) -> bool | None:
+def _optional_bool(fields: Document, index: int) -> bool | None:
     """Read a boolean field; None if unknown or omitted by an older setter."""
     value = fields[index] if index < len(fields) else None
     return value if isinstance(value, bool) else None
 
 
-def _cut(text: str, most: int = TEXT_MAX) -> str:
-    """Truncate text to at most `most` bytes of UTF-8."""
+def _truncate(text: str, bytes_max: int = TEXT_MAX) -> str:
+    """Truncate text to at most `bytes_max` bytes of UTF-8."""
     data = text.encode("utf-8", "replace")
-    return (data if len(data) <= most else data[: most - 3] + b"...").decode("utf-8", "ignore")
+    if len(data) > bytes_max:
+        data = data[: bytes_max - 3] + b"..."
+    return data.decode("utf-8", "ignore")  # drops a character that was cut in half

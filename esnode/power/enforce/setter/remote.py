@@ -59,10 +59,10 @@ def serve_setter(read: Read, write: Write, setter: Setter) -> None:
                 return
             if data is None:
                 return
-            _write_frame(write, _answer(data, setter))
+            _write_frame(write, _handle_request(data, setter))
 
 
-def _answer(data: bytes, setter: Setter) -> bytes:
+def _handle_request(data: bytes, setter: Setter) -> bytes:
     try:
         request = decode_request(data)
     except Malformed as error:
@@ -81,8 +81,8 @@ class RemoteSetter:
     ) -> None:
         self._connection = connection
         self._deadline_seconds = deadline_seconds
-        self._turn = threading.Lock()
-        self._why_gone: str | None = None
+        self._lock = threading.Lock()
+        self._closed_reason: str | None = None
 
     def ask(self, request: Request) -> Reply:
         """Send a request and wait for the reply.
@@ -90,14 +90,14 @@ class RemoteSetter:
         Raises:
             SetterUnavailable: timeout or lost connection; the request's outcome is unknown.
         """
-        with self._turn:
-            if self._why_gone is not None:
-                raise SetterUnavailable(self._why_gone)
-            end = monotonic_seconds() + self._deadline_seconds
+        with self._lock:
+            if self._closed_reason is not None:
+                raise SetterUnavailable(self._closed_reason)
+            deadline = monotonic_seconds() + self._deadline_seconds
             try:
-                self._hurry(end)
+                self._set_timeout(deadline)
                 _write_frame(self._connection.sendall, encode_request(request))
-                data = _read_frame(lambda most: self._receive(most, end))
+                data = _read_frame(lambda bytes_max: self._receive(bytes_max, deadline))
                 if data is None:
                     raise SetterUnavailable("the power setter closed the connection")
                 return decode_reply(data)
@@ -109,49 +109,52 @@ class RemoteSetter:
                 reason = f"the power setter sent a malformed reply: {error}"
             except SetterUnavailable as error:
                 reason = str(error)
-            self._why_gone = reason
+            self._closed_reason = reason
             self._connection.close()
             raise SetterUnavailable(reason)
 
     def close(self) -> None:
         """Close the connection. Limits stay in place."""
-        with self._turn:
-            self._why_gone = self._why_gone or "the connection to the power setter was closed"
+        with self._lock:
+            self._closed_reason = (
+                self._closed_reason or "the connection to the power setter was closed"
+            )
             self._connection.close()
 
-    def _receive(self, most: int, end: float) -> bytes:
-        self._hurry(end)
-        return self._connection.recv(most)
+    def _receive(self, bytes_max: int, deadline: float) -> bytes:
+        self._set_timeout(deadline)
+        return self._connection.recv(bytes_max)
 
-    def _hurry(self, end: float) -> None:
-        left = end - monotonic_seconds()
-        if left <= 0.0:
+    def _set_timeout(self, deadline: float) -> None:
+        """Let the next socket call last until the deadline at most."""
+        remaining_seconds = deadline - monotonic_seconds()
+        if remaining_seconds <= 0.0:
             raise TimeoutError
-        self._connection.settimeout(left)
+        self._connection.settimeout(remaining_seconds)
 
 
 def _read_frame(read: Read) -> bytes | None:
-    """The next message; ``None`` at the end of the stream.
+    """Return the next message; None at the end of the stream.
 
     Raises:
         Malformed: the frame is longer than any message.
     """
-    head = _read_whole(read, _LENGTH.size)
-    if head is None:
+    header = _read_exactly(read, _LENGTH.size)
+    if header is None:
         return None
-    (length,) = _LENGTH.unpack(head)
+    (length,) = _LENGTH.unpack(header)
     if length > DOCUMENT_BYTES_MAX:
         raise Malformed(f"message of {length} bytes exceeds the limit of {DOCUMENT_BYTES_MAX}")
-    return _read_whole(read, length)
+    return _read_exactly(read, length)
 
 
-def _read_whole(read: Read, length: int) -> bytes | None:
+def _read_exactly(read: Read, length: int) -> bytes | None:
     data = bytearray()
     while len(data) < length:
-        more = read(length - len(data))
-        if not more:
+        chunk = read(length - len(data))
+        if not chunk:
             return None
-        data += more
+        data += chunk
     return bytes(data)
 
 

@@ -79,7 +79,7 @@ class HardLimit:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Change:
+class _WriteResult:
     """Result of one write."""
 
     refusal: str | None
@@ -88,7 +88,12 @@ class _Change:
 
 
 class PowerSetter:
-    """Sets the power limits of this node's devices. Blocking and thread-safe."""
+    """Sets the power limits of this node's devices. Blocking and thread-safe.
+
+    A *back end* controls one kind of device: GPUs through NVML, or CPUs through RAPL. Every call to
+    a device or to the journal runs under a deadline, in a `DeviceCalls`. A lock serializes the
+    requests, so that the writes of two of them cannot interleave.
+    """
 
     def __init__(
         self,
@@ -105,14 +110,14 @@ class PowerSetter:
         self._backends = tuple(backends)
         self._scan_bus = scan_bus
         self._journal = journal
-        self._hard = {limit.device: limit for limit in hard_limits}
+        self._hard_limits = {limit.device: limit for limit in hard_limits}
         self._wall_seconds = wall_seconds
         self._device_calls = make_calls(deadline_seconds)
         self._discovery_calls = make_calls(max(deadline_seconds, DISCOVERY_DEADLINE_SECONDS))
         self._journal_calls = make_calls(min(deadline_seconds, JOURNAL_DEADLINE_SECONDS))
-        self._orders = count(1)
-        self._turn = threading.Lock()
-        self._homes: dict[str, LimitDevices] = {}
+        self._request_numbers = count(1)
+        self._lock = threading.Lock()
+        self._backend_of: dict[str, LimitDevices] = {}
         self._ranges: dict[str, LimitRange] = {}
 
     def ask(self, request: Request) -> Reply:
@@ -128,15 +133,17 @@ class PowerSetter:
                 return self._set_clock_limit(request.device, request.megahertz)
 
     def _set_clock_limit(self, device: str, megahertz: int | None) -> ClockLimitResult:
-        if device not in self._homes:
+        if device not in self._backend_of:
             self._discover()
-        home = self._homes.get(device)
-        if not isinstance(home, GpuLimits):
+        backend = self._backend_of.get(device)
+        if not isinstance(backend, GpuLimits):
             return ClockLimitResult(error="the GPU was not found", may_have_changed=False)
-        at = round(self._wall_seconds(), 3)
-        with self._turn:
-            self._note({"at_unix_seconds": at, "device": device, "clock_megahertz": megahertz})
-            write = partial(home.set_clock_limit, device, megahertz)
+        now = round(self._wall_seconds(), 3)
+        with self._lock:
+            self._append_to_journal(
+                {"at_unix_seconds": now, "device": device, "clock_megahertz": megahertz}
+            )
+            write = partial(backend.set_clock_limit, device, megahertz)
             error = self._device_calls.run({device: write})[device]
         return ClockLimitResult(
             error="" if error is None else _error_text(error),
@@ -146,40 +153,46 @@ class PowerSetter:
     def _list_ranges(self) -> RangesListed:
         absent = self._discover()
         absent = [*self._scan_bus(), *absent]
-        with self._turn:
-            answers = self._device_calls.run(
-                {device: partial(home.limit_range, device) for device, home in self._homes.items()}
+        with self._lock:
+            results = self._device_calls.run(
+                {
+                    device: partial(backend.limit_range, device)
+                    for device, backend in self._backend_of.items()
+                }
             )
-            for device, answer in answers.items():
-                if isinstance(answer, LimitRange):
-                    answer = self._tighten(answer)
-                if isinstance(answer, LimitRange):
-                    self._ranges[device] = answer
+            for device, result in results.items():
+                if isinstance(result, LimitRange):
+                    result = self._apply_hard_limits(result)
+                if isinstance(result, LimitRange):
+                    self._ranges[device] = result
                     continue
-                if isinstance(answer, Absence):
+                if isinstance(result, Absence):
                     self._ranges.pop(device, None)
                 # A device that did not answer keeps the range that it had.
-                absent.append(_absence(f"limit:{device}", answer))
+                absent.append(_absence(f"limit:{device}", result))
             return RangesListed(ranges=tuple(self._ranges.values()), absent=tuple(absent))
 
     def _discover(self) -> list[Absence]:
         """Discover devices. Known devices are retained even if they stop responding."""
-        answers = self._discovery_calls.run(
-            {f"{backend.name} ({n})": backend.discover for n, backend in enumerate(self._backends)}
+        results = self._discovery_calls.run(
+            {
+                f"{backend.name} ({index})": backend.discover
+                for index, backend in enumerate(self._backends)
+            }
         )
         absent: list[Absence] = []
-        with self._turn:
-            for backend, answer in zip(self._backends, answers.values(), strict=True):
-                if isinstance(answer, FoundDevices):
-                    absent.extend(answer.absent)
-                    self._homes |= dict.fromkeys(answer.devices, backend)
+        with self._lock:
+            for backend, result in zip(self._backends, results.values(), strict=True):
+                if isinstance(result, FoundDevices):
+                    absent.extend(result.absent)
+                    self._backend_of |= dict.fromkeys(result.devices, backend)
                 else:
-                    absent.append(_absence(f"limits:{backend.name}", answer))
+                    absent.append(_absence(f"limits:{backend.name}", result))
         return absent
 
-    def _tighten(self, limits: LimitRange) -> LimitRange | Absence:
+    def _apply_hard_limits(self, limits: LimitRange) -> LimitRange | Absence:
         """Intersect a device's range with its hard limits."""
-        hard = self._hard.get(limits.device)
+        hard = self._hard_limits.get(limits.device)
         if hard is None:
             return limits
         low = max(limits.minimum_watts, hard.minimum_watts or 0)
@@ -195,54 +208,60 @@ class PowerSetter:
         return replace(limits, minimum_watts=low, maximum_watts=high)
 
     def _read_limits(self, only: str = "") -> LimitsRead:
-        absent = [] if self._homes else self._discover()
-        with self._turn:
-            devices = [only] if only in self._homes else self._homes
+        """Read one device, or all of them if `only` names none. A failed read gives an unknown
+        limit.
+        """
+        absent = [] if self._backend_of else self._discover()
+        with self._lock:
+            devices = [only] if only in self._backend_of else self._backend_of
             limits = self._device_calls.run(QuickReads(self._reads(devices)))
-        known: list[EnforcedLimit] = []
-        for device, answer in limits.items():
-            if isinstance(answer, EnforcedLimit):
-                known.append(answer)
+        entries: list[EnforcedLimit] = []
+        for device, result in limits.items():
+            if isinstance(result, EnforcedLimit):
+                entries.append(result)
             else:
-                known.append(_unknown(device))
-                absent.append(_absence(f"limit:{device}", answer))
-        return LimitsRead(limits=tuple(known), absent=tuple(absent))
+                entries.append(_unknown(device))
+                absent.append(_absence(f"limit:{device}", result))
+        return LimitsRead(limits=tuple(entries), absent=tuple(absent))
 
     def _reads(self, devices: Iterable[str]) -> dict[str, Callable[[], EnforcedLimit]]:
-        return {device: partial(self._homes[device].enforced, device) for device in devices}
+        return {device: partial(self._backend_of[device].enforced, device) for device in devices}
 
-    def _set_limits(self, order: SetLimits) -> Reply:
-        devices = [limit.device for limit in order.limits]
+    def _set_limits(self, request: SetLimits) -> Reply:
+        """Validate a request, sort its limits into reductions and raises, and write them."""
+        devices = [limit.device for limit in request.limits]
         if len(devices) > DEVICES_MAX or len(set(devices)) < len(devices):
             return Refused(
                 reason=f"a request must list each device once, and at most {DEVICES_MAX} devices"
             )
         if not self._ranges:
             self._list_ranges()
-        with self._turn:
+        with self._lock:
             outcomes: dict[str, LimitOutcome] = {}
-            allowed = [limit for limit in order.limits if self._is_allowed(limit, outcomes)]
-            answers = self._device_calls.run(
+            allowed = [limit for limit in request.limits if self._is_allowed(limit, outcomes)]
+            # Read the limits afresh: another program may have changed them, and a raise must not
+            # pass for a reduction.
+            results = self._device_calls.run(
                 {
-                    one.device: partial(_read_limit, self._homes[one.device], one.device)
-                    for one in allowed
+                    limit.device: partial(_read_limit, self._backend_of[limit.device], limit.device)
+                    for limit in allowed
                 }
             )
-            original_limits = {
-                device: answer if isinstance(answer, EnforcedLimit) else _unknown(device)
-                for device, answer in answers.items()
+            limits_before = {
+                device: result if isinstance(result, EnforcedLimit) else _unknown(device)
+                for device, result in results.items()
             }
-            lowerings: list[Limit] = []
+            reductions: list[Limit] = []
             raises: list[Limit] = []
             for limit in allowed:
-                before = original_limits[limit.device]
+                before = limits_before[limit.device]
                 if before.enforced_watts == before.requested_watts == limit.watts:
                     outcomes[limit.device] = _written(limit, before, limit.watts)
                 elif _is_raise(limit, before):
                     raises.append(limit)
                 else:
-                    lowerings.append(limit)
-            fault = self._change(order, lowerings, raises, original_limits, outcomes)
+                    reductions.append(limit)
+            fault = self._write_in_order(request, reductions, raises, limits_before, outcomes)
         return LimitsSet(
             outcomes=tuple(outcomes[device] for device in devices), journal_fault=fault
         )
@@ -261,96 +280,108 @@ class PowerSetter:
         outcomes[limit.device] = _refused(limit, None, reason)
         return False
 
-    def _change(
+    def _write_in_order(
         self,
-        order: SetLimits,
-        lowerings: Sequence[Limit],
+        request: SetLimits,
+        reductions: Sequence[Limit],
         raises: Sequence[Limit],
-        original_limits: Mapping[str, EnforcedLimit],
+        limits_before: Mapping[str, EnforcedLimit],
         outcomes: dict[str, LimitOutcome],
     ) -> str | None:
         """Write reductions, then raises. Return the journal error, if any."""
-        number = next(self._orders)
-        fault = None
-        if lowerings or raises or (order.is_optional and not order.limits):  # tests the journal
-            fault = self._note(
+        number = next(self._request_numbers)
+        journal_fault = None
+        # An optional request without limits only tests whether the journal works again.
+        is_journal_test = request.is_optional and not request.limits
+        if reductions or raises or is_journal_test:
+            journal_fault = self._append_to_journal(
                 entry_before(
-                    number, self._wall_seconds(), order, (*lowerings, *raises), original_limits
+                    number, self._wall_seconds(), request, (*reductions, *raises), limits_before
                 )
             )
         elif all(isinstance(outcome, LimitWritten) for outcome in outcomes.values()):
-            return None
-        if fault is not None and order.is_optional:
-            lowerings, raises = (), (*lowerings, *raises)
-        self._write(lowerings, original_limits, outcomes)
-        if fault is not None:
-            reason: str | None = f"raise postponed because the journal write failed: {fault}"
+            return None  # nothing changes and nothing was refused, so there is nothing to record
+        if journal_fault is not None and request.is_optional:
+            # Rule 5: no cap or claim needs these reductions, so postpone them with the raises.
+            raises = (*reductions, *raises)
+            reductions = ()
+
+        self._write(reductions, limits_before, outcomes)
+        if journal_fault is not None:
+            reason: str | None = (
+                f"raise postponed because the journal write failed: {journal_fault}"
+            )
         else:
-            reason = _find_late(lowerings, outcomes)
+            reason = _why_raises_wait(reductions, outcomes)
         if reason is None:
-            self._write(raises, original_limits, outcomes)
+            self._write(raises, limits_before, outcomes)
         else:
             for limit in raises:
-                enforced = original_limits[limit.device].enforced_watts
+                enforced = limits_before[limit.device].enforced_watts
                 refused = _refused(limit, enforced, reason)
                 outcomes[limit.device] = replace(refused, is_postponed=True)
-        after = entry_after(number, self._wall_seconds(), order, tuple(outcomes.values()))
-        return self._note(after) or fault
+        after = entry_after(number, self._wall_seconds(), request, tuple(outcomes.values()))
+        return self._append_to_journal(after) or journal_fault
 
     def _write(
         self,
         limits: Iterable[Limit],
-        original_limits: Mapping[str, EnforcedLimit],
+        limits_before: Mapping[str, EnforcedLimit],
         outcomes: dict[str, LimitOutcome],
     ) -> None:
         """Set limits concurrently and read each back."""
         by_device = {limit.device: limit for limit in limits}
-        answers = self._device_calls.run(
+        results = self._device_calls.run(
             {
-                device: partial(_set_and_read, self._homes[device], limit)
+                device: partial(_set_and_read, self._backend_of[device], limit)
                 for device, limit in by_device.items()
             }
         )
-        for device, answer in answers.items():
+        for device, result in results.items():
             limit = by_device[device]
-            if isinstance(answer, Exception):
-                outcomes[device] = _refused(limit, None, _error_text(answer), may_have_applied=True)
-            elif answer.refusal is not None:
+            if isinstance(result, Exception):
+                # A call that timed out may still take effect (rule 7).
+                outcomes[device] = _refused(limit, None, _error_text(result), may_have_applied=True)
+            elif result.refusal is not None:
                 outcomes[device] = _refused(
                     limit,
-                    answer.enforced_watts,
-                    answer.refusal,
-                    may_have_applied=answer.may_have_applied,
+                    result.enforced_watts,
+                    result.refusal,
+                    may_have_applied=result.may_have_applied,
                 )
             else:
-                outcomes[device] = _written(limit, original_limits[device], answer.enforced_watts)
+                outcomes[device] = _written(limit, limits_before[device], result.enforced_watts)
 
-    def _note(self, entry: Mapping[str, object]) -> str | None:
+    def _append_to_journal(self, entry: Mapping[str, object]) -> str | None:
         """Append a journal record. Return an error message, or None."""
-        answer = self._journal_calls.run({"journal": partial(self._journal.append, entry)})
-        error = answer["journal"]
+        results = self._journal_calls.run({"journal": partial(self._journal.append, entry)})
+        error = results["journal"]
         return None if error is None else _error_text(error)
 
 
-def _read_limit(home: LimitDevices, device: str) -> EnforcedLimit:
-    return home.limits_only(device) if isinstance(home, GpuLimits) else home.enforced(device)
+def _read_limit(backend: LimitDevices, device: str) -> EnforcedLimit:
+    """Read a device's limit. For a GPU, skip the other readings."""
+    return (
+        backend.limits_only(device) if isinstance(backend, GpuLimits) else backend.enforced(device)
+    )
 
 
-def _set_and_read(home: LimitDevices, limit: Limit) -> _Change:
+def _set_and_read(backend: LimitDevices, limit: Limit) -> _WriteResult:
+    """Write one limit and read it back, even if the write failed."""
     refusal = None
     may_have_applied = False
     try:
-        home.set_limit(limit.device, limit.watts)
+        backend.set_limit(limit.device, limit.watts)
     except PowerLimitRefused as error:
         refusal = str(error)
     except DeviceFault as error:
         refusal = f"{RESULT_UNKNOWN}: {error.reason}"
         may_have_applied = True
     try:
-        enforced = _read_limit(home, limit.device).enforced_watts
+        enforced = _read_limit(backend, limit.device).enforced_watts
     except DeviceFault:
         enforced = None
-    return _Change(refusal=refusal, enforced_watts=enforced, may_have_applied=may_have_applied)
+    return _WriteResult(refusal=refusal, enforced_watts=enforced, may_have_applied=may_have_applied)
 
 
 def _is_raise(limit: Limit, before: EnforcedLimit) -> bool:
@@ -361,9 +392,11 @@ def _is_raise(limit: Limit, before: EnforcedLimit) -> bool:
     return bool(known) and limit.watts > min(known)
 
 
-def _find_late(lowerings: Iterable[Limit], outcomes: Mapping[str, LimitOutcome]) -> str | None:
+def _why_raises_wait(
+    reductions: Iterable[Limit], outcomes: Mapping[str, LimitOutcome]
+) -> str | None:
     """Return why raises must wait, or None once all reductions are enforced."""
-    for limit in lowerings:
+    for limit in reductions:
         enforced = outcomes[limit.device].enforced_watts
         if enforced is None:
             return f"postponed: the limit of {limit.device} is unknown"
@@ -424,27 +457,29 @@ def entry_before(
         }
         for limit in limits
     ]
-    return {**_head(number, at_unix_seconds, order, "before"), "changes": changes}
+    return {**_journal_header(number, at_unix_seconds, order, "before"), "changes": changes}
 
 
 def entry_after(
     number: int, at_unix_seconds: float, order: SetLimits, outcomes: Sequence[LimitOutcome]
 ) -> dict[str, object]:
     """Build the record of a change's outcomes."""
-    lines: list[dict[str, object]] = []
+    entries: list[dict[str, object]] = []
     for outcome in outcomes:
-        line: dict[str, object] = {
+        entry: dict[str, object] = {
             "device": outcome.device,
             "asked_watts": outcome.asked_watts,
             "enforced_watts": outcome.enforced_watts,
         }
         if isinstance(outcome, LimitRefused):
-            line["refused"] = outcome.reason[:TEXT_MAX]
-        lines.append(line)
-    return {**_head(number, at_unix_seconds, order, "after"), "outcomes": lines}
+            entry["refused"] = outcome.reason[:TEXT_MAX]
+        entries.append(entry)
+    return {**_journal_header(number, at_unix_seconds, order, "after"), "outcomes": entries}
 
 
-def _head(number: int, at_unix_seconds: float, order: SetLimits, phase: str) -> dict[str, object]:
+def _journal_header(
+    number: int, at_unix_seconds: float, order: SetLimits, phase: str
+) -> dict[str, object]:
     return {
         "at_unix_seconds": round(at_unix_seconds, 3),
         "order": number,
