@@ -1,4 +1,7 @@
-"""The part of a rack summary that says what needs no attention, so that nobody has to ask."""
+"""The part of a rack summary that confirms what needs no attention.
+
+In a large cluster, this saves other nodes from querying the rack for its status.
+"""
 
 from cluster.base.structs import dataclass
 
@@ -21,7 +24,10 @@ class ClearDomain:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AllClear:
-    """The default confirms nothing. Older agents and small clusters send only that."""
+    """What a rack confirms to be in order.
+
+    The default confirms nothing. Older agents and small clusters send only that.
+    """
 
     is_quiet: bool = False
     """Every node reports, has only routine conditions, and agrees on `is_frozen`."""

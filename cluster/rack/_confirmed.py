@@ -21,9 +21,12 @@ def highest_budget_watts(
     a temporary limit, which may have ended.
     """
     if row is not None and row.version in versions:
+        # The reported budget, or any that is not older.
         return max(version.watts for version in versions if not row.version.replaces(version))
+
     sequence = confirmed_sequence if row is None else row.version.sequence
     if all(version.sequence != sequence for version in versions):
         return max(version.watts for version in versions)
-    since = (version.watts for version in versions if version.sequence >= sequence)
-    return max((0 if row is None else row.version.watts, *since))
+    reported_watts = 0 if row is None else row.version.watts
+    watts_since = (version.watts for version in versions if version.sequence >= sequence)
+    return max(reported_watts, *watts_since)

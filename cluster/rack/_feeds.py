@@ -1,4 +1,11 @@
-"""Decides from meter readings, without I/O, whether every feed of a power domain works."""
+"""Decides from meter readings, without I/O, whether every feed of a power domain works.
+
+A domain with redundant feeds may have a budget above what one feed can carry. Its *fallback* is the
+lower limit that is safe with a feed lost.
+
+Invariant: the fallback applies unless recent readings show every feed carrying load. A missing
+reading, a feed with almost no load and a stuck meter all count as a lost feed.
+"""
 
 from collections import defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,22 +20,28 @@ FALLBACK_ID = "fallback"
 BREAKER_RATIO = 1.25
 """A breaker's full rating, over its continuous one."""
 INTERVAL_SECONDS_MAX = 2.0
+"""A meter that is polled more slowly gets no longer to deliver its next reading."""
 HOLD_SECONDS = 30.0
 """After a failure, every feed must work for this long."""
 START_SECONDS = 10.0
 """A starting agent may lack readings for this long without that counting as a failure."""
 _INTERVALS_MAX = 3
+"""Polling intervals for which a reading stays fresh."""
 _GOSSIP_SECONDS = 3.0
 """A reading waits for its reader's tick, for gossip, and for the receiver's tick."""
 _WEAK_RATIO = 0.25
+"""A feed below this ratio of its equal part of the load counts as lost."""
 _DEAD_RATIO = 0.05
-"""Of a feed's equal part of the load."""
+"""The same threshold for the first `_SKEW_SECONDS` of an imbalance."""
 _SKEW_SECONDS = 5.0
 """Two meters may show a change of the load this far apart."""
 _STUCK_SECONDS = 10.0
+"""A meter is stuck if its value stays the same this long after the other feeds' load has moved."""
 _MOVED_RATIO = 0.15
 _MOVED_WATTS = 200.0
+"""The other feeds' load has moved if it changed by more than both this and `_MOVED_RATIO`."""
 _SHARE_SAMPLES = 11
+"""Readings from which the usual ratio between the feeds is learned."""
 _REFRESH_SECONDS_MAX = 35.0
 """A value that lasts longer shows a steady load, not a slow meter."""
 _REFRESH_SLACK_RATIO = 1.25
@@ -56,15 +69,20 @@ def newest_readings(reports: Iterable[tuple[MeterReport, float]]) -> dict[str, F
     for report, seconds in reports:
         by_id[report.id].append((report, report.age_seconds + seconds))
     readings = {}
-    for name, several in by_id.items():
+    for meter_id, aged_reports in by_id.items():
         fresh = (
-            (age, one.watts)
-            for one, age in several
-            if one.watts is not None and age <= evidence_seconds(one.interval_seconds)
+            (age, report.watts)
+            for report, age in aged_reports
+            if report.watts is not None and age <= evidence_seconds(report.interval_seconds)
         )
         age, watts = min(fresh, default=(inf, None))
-        interval = max(filter(None, (one.interval_seconds for one, _ in several)), default=None)
-        readings[name] = FeedReading(watts, age, interval, len(several))
+        intervals = filter(None, (report.interval_seconds for report, _ in aged_reports))
+        readings[meter_id] = FeedReading(
+            watts=watts,
+            age_seconds=age,
+            interval_seconds=max(intervals, default=None),
+            reader_count=len(aged_reports),
+        )
     return readings
 
 
@@ -72,8 +90,8 @@ def feed_problem(watts: Mapping[str, float | None], ratio: float = _WEAK_RATIO) 
     """Name the feeds without a reading, or with less than a ratio of their equal part."""
     if silent := [name for name, value in watts.items() if value is None]:
         return f"no fresh reading of feed {', '.join(silent)}"
-    least = ratio * sum(filter(None, watts.values())) / len(watts)
-    if weak := [name for name, value in watts.items() if (value or 0.0) <= least]:
+    threshold_watts = ratio * sum(filter(None, watts.values())) / len(watts)
+    if weak := [name for name, value in watts.items() if (value or 0.0) <= threshold_watts]:
         return f"feed {', '.join(weak)} carries almost no load (lost, or supplies in hot standby)"
     return ""
 
@@ -105,25 +123,30 @@ class _StuckCheck:
         self._watts: float | None = None
         self._ratios: deque[float] = deque(maxlen=_SHARE_SAMPLES)
         self._expected_watts = (0.0, 0.0)
-        """Of the other feeds: when this value last changed, and by their usual ratio to it."""
+        """The other feeds' load if nothing has moved, by two estimates: their load when this value
+        last changed, and this value times their usual ratio to it."""
         self._agreed_seconds = 0.0
         self._is_stuck = False
         self._refresh = RefreshPeriod()
 
     def update(self, watts: float, others_watts: float, now: float, *, is_settling: bool) -> bool:
+        """Record a reading, and return whether the meter is stuck."""
         self._ratios.append(others_watts / watts)
-        if self._watts not in (None, watts):
-            self._refresh.note_change(now)
-        if watts != self._watts or is_settling:
-            self._is_stuck &= watts == self._watts
+        has_changed = watts != self._watts
+        if has_changed:
+            self._is_stuck = False  # only a new value shows that the meter works
+            if self._watts is not None:
+                self._refresh.note_change(now)
+        if has_changed or is_settling:
             self._watts = watts
-            self._expected_watts = others_watts, watts * median(self._ratios)
+            self._expected_watts = (others_watts, watts * median(self._ratios))
         if any(
-            abs(others_watts - one) <= max(_MOVED_WATTS, _MOVED_RATIO * one)
-            for one in self._expected_watts
+            abs(others_watts - expected) <= max(_MOVED_WATTS, _MOVED_RATIO * expected)
+            for expected in self._expected_watts
         ):
             self._agreed_seconds = now
-        self._is_stuck |= now - self._agreed_seconds >= max(_STUCK_SECONDS, self._refresh.seconds)
+        if now - self._agreed_seconds >= max(_STUCK_SECONDS, self._refresh.seconds):
+            self._is_stuck = True
         return self._is_stuck
 
 
@@ -149,15 +172,17 @@ class FeedWatch:
         """
         watts = {name: readings[name].watts if name in readings else None for name in self._checks}
         self._first_seconds = min(self._first_seconds, now)
-        self.is_starting &= None in watts.values() and now - self._first_seconds < START_SECONDS
+        if None not in watts.values() or now - self._first_seconds >= START_SECONDS:
+            self.is_starting = False
         problem = feed_problem(watts)
         if self.is_starting:
             return problem
         if problem:
             self._unbalanced_seconds = now
             if now - self._balanced_seconds < _SKEW_SECONDS:
+                # So far, one meter may merely be showing a change of the load before the other.
                 problem = feed_problem(watts, _DEAD_RATIO)
-        elif stuck := self._stuck(watts, now) or (list(watts) if is_frozen else []):
+        elif stuck := self._stuck(watts, now, is_frozen=is_frozen):
             problem = f"the meter of feed {', '.join(stuck)} is stuck"
         else:
             self._balanced_seconds = now
@@ -169,12 +194,17 @@ class FeedWatch:
             return f"waiting for {HOLD_SECONDS:.0f} s of good readings after: {self._failure}"
         return problem
 
-    def _stuck(self, watts: Mapping[str, float | None], now: float) -> list[str]:
+    def _stuck(
+        self, watts: Mapping[str, float | None], now: float, *, is_frozen: bool
+    ) -> list[str]:
+        """Return the feeds whose meters are stuck; all of them if only their total shows that."""
         total = sum(filter(None, watts.values()))
         is_settling = now - max(self._unbalanced_seconds, self._first_seconds) < _SKEW_SECONDS
-        return [
-            name
-            for name, value in watts.items()
-            if value
-            and self._checks[name].update(value, total - value, now, is_settling=is_settling)
-        ]
+        stuck = []
+        for name, value in watts.items():
+            check = self._checks[name]
+            if value and check.update(value, total - value, now, is_settling=is_settling):
+                stuck.append(name)
+        if is_frozen and not stuck:
+            return list(watts)
+        return stuck

@@ -1,8 +1,9 @@
 """Shifts watts between the nodes of a multi-node job, towards those with the lowest clocks.
 
-Each node reports ``NAME/MODEL/NEED/NODE`` as its gang, and scales its own gain by its need relative
-to the others'. The scales average 1, so the job takes nothing from its neighbours. No two nodes
-report the same text, so agents of every release allocate them singly and agree on the targets.
+A *gang* is the nodes of one job, which runs at the pace of the slowest. Each node reports
+``NAME/MODEL/NEED/NODE`` as its gang, and scales its own gain by its need relative to the others'.
+The scales average 1, so the job takes nothing from other nodes. No two nodes report the same text,
+so agents of every release allocate them singly and agree on the targets.
 """
 
 from collections.abc import Mapping
@@ -13,8 +14,10 @@ from cluster.rack.fair_share import ShareClaim, water_fill
 from cluster.rack.rows import PowerDemand
 
 SHIFT_RATIO_MAX = 0.25
-"""Of the watts above the floor: 12 % of an H100's limit at 370 W, and 16 % at 570 W."""
+"""The largest shift, of the watts above the floor: 12 % of an H100's limit at 370 W, and 16 % at
+570 W."""
 _SCALE = 200
+"""The integer that stands for a scale of 1, because `water_fill` divides integers."""
 
 
 def gang_name(demand: PowerDemand) -> str:
@@ -29,9 +32,11 @@ def balanced_demand(
     gain = own.gain_ratio
     if own.need_watts and (needs := _peer_needs(own, peers)):
         needs = dict(sorted((needs | {node_id: own.need_watts}).items()))
-        low, high = (round(_SCALE * (1 + sign * SHIFT_RATIO_MAX)) for sign in (-1, 1))
-        claims = [ShareClaim(need, low, high) for need in needs.values()]
-        scale = water_fill(_SCALE * len(claims), claims)[list(needs).index(node_id)]
+        lowest_scale = round(_SCALE * (1 - SHIFT_RATIO_MAX))
+        highest_scale = round(_SCALE * (1 + SHIFT_RATIO_MAX))
+        claims = [ShareClaim(need, lowest_scale, highest_scale) for need in needs.values()]
+        scales = water_fill(_SCALE * len(claims), claims)
+        scale = scales[list(needs).index(node_id)]
         gain = round(gain * scale / _SCALE, 3)
     gang = f"{own.gang}/{own.gpu_model}/{own.need_watts or ''}/{node_id.hex()[:6]}"
     return replace(own, gain_ratio=gain, gang=gang, gpu_model="", need_watts=None)

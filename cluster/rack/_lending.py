@@ -115,16 +115,20 @@ def divide_energy(domains: Sequence[LendingDomain], joules: int, now: float) -> 
     rows = [row for domain in domains if (row := domain.ledger.row(now)) is not None]
     if len(rows) < len(domains):
         return []
-    short = {peer: domain for domain in domains for peer in domain._short_peers(now)}
+    # Each node that is short of power, with a domain in which it can be sent a loan.
+    short_peers = {peer: domain for domain in domains for peer in domain._short_peers(now)}
     local: list[NodeId] = []
     remote: list[NodeId] = []
     lenders: list[NodeId] = []
-    for peer, domain in short.items():
+    for peer, domain in short_peers.items():
         is_lender = now - domain._lent_seconds.get(peer, -inf) < _LENDER_SECONDS
-        if not domain.exchange.is_remote(peer):
-            (lenders if is_lender else local).append(peer)
-        elif not is_lender:
-            remote.append(peer)
+        if domain.exchange.is_remote(peer):
+            if not is_lender:
+                remote.append(peer)
+        elif is_lender:
+            lenders.append(peer)
+        else:
+            local.append(peer)
     each_joules = joules // max(1, len(local) + len(remote))
     # Remote nodes take turns to get the parts of all. Random picks would be less even, and the
     # node with the least energy sets the pace of a job that spans nodes.
@@ -137,7 +141,7 @@ def divide_energy(domains: Sequence[LendingDomain], joules: int, now: float) -> 
     messages = []
     for peers, loan_joules in ((local, each_joules), (chosen, chosen_joules), (lenders, 0)):
         for domain in domains:
-            if to := tuple(peer for peer in peers if short[peer] is domain):
+            if to := tuple(peer for peer in peers if short_peers[peer] is domain):
                 loan = AllowanceLoan(stamp=stamp, joules=loan_joules)
                 messages.append(SendMessage(to=to, currency=domain.domain_id, message=loan))
     return messages

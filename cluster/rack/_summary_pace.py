@@ -27,26 +27,34 @@ class SummaryPace:
     """Sends a change of the verdict at the next check, and new readings less often."""
 
     def __init__(self) -> None:
-        self._sent: tuple[object, float] = None, -inf
+        self._sent_verdict: object = None
+        self._sent_seconds = -inf
 
     def take_turn(self, rack: RackState, racks_count: int, now: float) -> bool:
         """Return whether to send this summary, and note that it is sent."""
-        power = rack.power
-        clear = rack.all_clear
-        bound_watts = power.peak_watts or power.budget_watts or inf
-        totals = rack.power_draw_watts, rack.power_cap_watts
-        verdict = (
-            (power.grade, power.is_shadow, power.budget_watts, power.peak_watts),
-            [(total.value or 0) > bound_watts for total in totals],
-            (rack.counts, rack.versions, rack.gpu_healthy_count),
-            (clear.is_quiet, clear.is_frozen),
-            [
-                (one.domain_id, one.sequence, one.grade, not one.limit_watts)
-                for one in clear.domains
-            ],
-        )
-        sent, sent_seconds = self._sent
-        if verdict == sent and now - sent_seconds <= summary_seconds(racks_count) - CHECK_SECONDS:
+        verdict = _verdict_of(rack)
+        # Waiting for the next check must not exceed the longest time between summaries.
+        can_wait = now - self._sent_seconds <= summary_seconds(racks_count) - CHECK_SECONDS
+        if verdict == self._sent_verdict and can_wait:
             return False
-        self._sent = verdict, now
+        self._sent_verdict = verdict
+        self._sent_seconds = now
         return True
+
+
+def _verdict_of(rack: RackState) -> object:
+    """Return the facts of a summary whose change is urgent, for comparison only."""
+    power = rack.power
+    clear = rack.all_clear
+    bound_watts = power.peak_watts or power.budget_watts or inf
+    totals = (rack.power_draw_watts, rack.power_cap_watts)
+    return (
+        (power.grade, power.is_shadow, power.budget_watts, power.peak_watts),
+        [(total.value or 0) > bound_watts for total in totals],
+        (rack.counts, rack.versions, rack.gpu_healthy_count),
+        (clear.is_quiet, clear.is_frozen),
+        [
+            (domain.domain_id, domain.sequence, domain.grade, not domain.limit_watts)
+            for domain in clear.domains
+        ],
+    )

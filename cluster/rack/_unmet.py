@@ -38,7 +38,7 @@ class UnmetKind(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeChecks:
-    """What a node has found out about itself."""
+    """The results of a node's checks of its own conditions."""
 
     unmet: frozenset[UnmetKind] = frozenset()
     requires_budget: bool = False
@@ -61,7 +61,7 @@ def encode_checks(checks: NodeChecks | None) -> Value:
     """Encode as bits: the lowest is `requires_budget`, and the kinds follow."""
     if checks is None:
         return None
-    bits = (2 << place for place, kind in enumerate(UnmetKind) if kind in checks.unmet)
+    bits = (2 << index for index, kind in enumerate(UnmetKind) if kind in checks.unmet)
     return sum(bits) + checks.requires_budget
 
 
@@ -69,7 +69,7 @@ def decode_checks(value: Value) -> NodeChecks | None:
     """Return None for an agent before 0.7.0. The kinds of a newer agent are ignored."""
     if type(value) is not int or value < 0:
         return None
-    unmet = (kind for place, kind in enumerate(UnmetKind) if value & (2 << place))
+    unmet = (kind for index, kind in enumerate(UnmetKind) if value & (2 << index))
     return NodeChecks(unmet=frozenset(unmet), requires_budget=bool(value & 1))
 
 

@@ -41,11 +41,14 @@ class WorkDigest:
 
     def on_node(self, node: str) -> "WorkDigest":
         """Return the digest with the name of the node that sent it."""
+
+        def located(job: NamedJob | None) -> NamedJob | None:
+            return None if job is None else replace(job, node=node)
+
         return replace(
             self,
-            slowest_job=self.slowest_job and replace(self.slowest_job, node=node),
-            longest_unused_job=self.longest_unused_job
-            and replace(self.longest_unused_job, node=node),
+            slowest_job=located(self.slowest_job),
+            longest_unused_job=located(self.longest_unused_job),
         )
 
     def without_names(self) -> "WorkDigest":
@@ -89,7 +92,7 @@ def encode_work(work: WorkDigest | None) -> Value:
     return (
         *figures,
         _encode_job(work.slowest_job),
-        _cut(work.limited_by),
+        _truncate(work.limited_by),
         _encode_job(work.longest_unused_job),
     )
 
@@ -101,6 +104,7 @@ def decode_work(value: Value) -> WorkDigest | None:
     capped, speed, throttled, unused, seconds = map(_number, value[:5])
     if capped is None or throttled is None or unused is None or (speed or 0) > 100:
         return None
+    # The three texts are optional, so missing ones are padded with None.
     names: tuple[Value, ...] = (*value[6:], None, None, None)
     slowest_job, limited_by, unused_job = names[:3]
     return WorkDigest(
@@ -111,19 +115,19 @@ def decode_work(value: Value) -> WorkDigest | None:
         unused_gpu_count=unused,
         longest_unused_seconds=seconds,
         slowest_job=_decode_job(slowest_job),
-        limited_by=_cut(limited_by) if isinstance(limited_by, str) else "",
+        limited_by=_truncate(limited_by) if isinstance(limited_by, str) else "",
         longest_unused_job=_decode_job(unused_job),
     )
 
 
 def _encode_job(job: NamedJob | None) -> Value:
-    return None if job is None else (_cut(job.name), _cut(job.user))
+    return None if job is None else (_truncate(job.name), _truncate(job.user))
 
 
 def _decode_job(value: Value) -> NamedJob | None:
     match value:
         case (str() as name, str() as user, *_):
-            return NamedJob(name=_cut(name), user=_cut(user))
+            return NamedJob(name=_truncate(name), user=_truncate(user))
         case _:
             return None
 
@@ -132,7 +136,7 @@ def _number(value: Value) -> int | None:
     return value if type(value) is int and 0 <= value < _NUMBER_MAX else None
 
 
-def _cut(text: str) -> str:
+def _truncate(text: str) -> str:
     """Truncate visibly, so that the rest is not mistaken for another job's name."""
     data = printable(text).encode(errors="replace")
     if len(data) <= _TEXT_BYTES_MAX:

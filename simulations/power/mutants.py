@@ -159,7 +159,7 @@ class LazyPower(RackPower):
         return super().kept(currency, number, now)
 
     def _in_flight(self, domain_id: PowerDomainId) -> LedgerEntry | None:
-        waiting = self._domains[domain_id].ledger._account._in_flight
+        waiting = self._domains[domain_id].ledger._account._pending_writes
         return waiting[0].entry if waiting else None
 
     def _settle(self, now: float) -> list[PowerEffect]:

@@ -45,8 +45,10 @@ def encode_fallback(
     domain_id: PowerDomainId, fallback: Fallback | None, origin: Origin = Origin.HAND
 ) -> OpaqueCommand:
     """Return the statement that sets a domain's fallback, or removes it."""
-    later = () if origin is Origin.HAND else (origin.value,)
-    body = encode_document((domain_id, *(fallback or (None, ())), *later))
+    watts, feeds = (None, ()) if fallback is None else fallback
+    # The origin is an optional last field; a record without it was set by hand.
+    origin_field = () if origin is Origin.HAND else (origin.value,)
+    body = encode_document((domain_id, watts, feeds, *origin_field))
     return OpaqueCommand(kind=FALLBACK_KIND, body=body)
 
 
@@ -60,14 +62,20 @@ def fallback_history(
         if not isinstance(statement, OpaqueCommand) or statement.kind != FALLBACK_KIND:
             continue
         with suppress(Malformed):
-            key, fallback = decode_fallback(statement.body)
-            if key == domain_id and fallback is None:
+            record_domain_id, fallback = decode_fallback(statement.body)
+            if record_domain_id != domain_id:
+                continue
+            if fallback is None:
                 history.clear()
-            elif key == domain_id and fallback is not None:
-                later = decode_document(statement.body)[3:4]
-                origins = (origin for origin in Origin if origin.value in later)
-                history.append((fallback.watts, next(origins, Origin.HAND)))
+            else:
+                history.append((fallback.watts, _origin_of(statement.body)))
     return history
+
+
+def _origin_of(body: bytes) -> Origin:
+    """Read a record's optional fourth field. A missing or unknown origin counts as `HAND`."""
+    origin_field = decode_document(body)[3:4]
+    return next((origin for origin in Origin if origin.value in origin_field), Origin.HAND)
 
 
 def decode_fallback(body: bytes) -> tuple[PowerDomainId, Fallback | None]:
@@ -77,8 +85,9 @@ def decode_fallback(body: bytes) -> tuple[PowerDomainId, Fallback | None]:
             return read_domain_id(name), None
         case (name, watts, feeds, *_) if feeds:
             items = read_array(feeds, RACK_METERS_MAX)
-            names = {read_printable(one, METER_ID_CHARACTERS_MAX) for one in items}
-            return read_domain_id(name), Fallback(read_number(watts, WATTS_MAX), (*sorted(names),))
+            meter_ids = {read_printable(item, METER_ID_CHARACTERS_MAX) for item in items}
+            domain_id = read_domain_id(name)
+            return domain_id, Fallback(read_number(watts, WATTS_MAX), tuple(sorted(meter_ids)))
         case _:
             raise Malformed("invalid fallback record")
 
@@ -88,14 +97,18 @@ def read_fallbacks(
 ) -> dict[PowerDomainId, Fallback | None]:
     """Return each domain's fallback. Of concurrent records, the lowest applies."""
     by_domain: dict[PowerDomainId, list[SignedRecord]] = defaultdict(list)
-    values: dict[bytes, Fallback | None] = {}
+    by_hash: dict[bytes, Fallback | None] = {}
     for signed in records:
         statement = signed.record.statement
         if isinstance(statement, OpaqueCommand) and statement.kind == FALLBACK_KIND:
             with suppress(Malformed):
-                domain_id, values[signed.hash] = decode_fallback(statement.body)
+                domain_id, fallback = decode_fallback(statement.body)
+                by_hash[signed.hash] = fallback
                 by_domain[domain_id].append(signed)
-    return {
-        key: min(filter(None, (values[one.hash] for one in history.latest(signed))), default=None)
-        for key, signed in by_domain.items()
-    }
+
+    fallbacks = {}
+    for domain_id, domain_records in by_domain.items():
+        latest = (by_hash[signed.hash] for signed in history.latest(domain_records))
+        # None is a removal, which yields to any concurrent fallback.
+        fallbacks[domain_id] = min(filter(None, latest), default=None)
+    return fallbacks

@@ -19,7 +19,10 @@ from cluster.rack.units import BudgetVersion, watts_of
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppendEntry:
-    """Append an entry in number order, retrying until it is durable, then call `kept`."""
+    """Append an entry to the log, retrying until it is durable; then confirm its number.
+
+    Entries must be written and confirmed in the order of their numbers.
+    """
 
     number: int
     entry: LedgerEntry
@@ -46,7 +49,15 @@ Effect: TypeAlias = AppendEntry | SendLedgerMessage | LedgerAlarm
 
 
 class Account:
-    """The local node's account in one power domain."""
+    """The local node's account in one power domain.
+
+    The account has two versions of its state: `state` is on disk, and `pending_state` also has the
+    entries that are being written. Whatever permits more power reads the first, and whatever
+    forbids it reads the second, so a crash can lose no entry that a cap relied on.
+
+    The ledger's protocols share one account. They queue writes, messages and alarms on it, and
+    `Ledger` returns the queue to its caller with `drain`.
+    """
 
     def __init__(self, book: LedgerState) -> None:
         self.state = book
@@ -63,8 +74,8 @@ class Account:
         """Reasons, by kind, that spending is suspended. Unlike quarantine, a hold can end."""
         self.has_slot = True
         """Without a slot the node gets nothing above its floor, but can still transfer shares."""
-        self._in_flight: deque[AppendEntry] = deque()
-        self._number = 0
+        self._pending_writes: deque[AppendEntry] = deque()
+        self._last_entry_number = 0
         self._effects: list[Effect] = []
         self._alarmed: dict[str, None] = {}
         self._hold_alarms: dict[str, str] = {}
@@ -95,29 +106,30 @@ class Account:
     def persist(self, entry: LedgerEntry) -> None:
         """Queue an entry for persistence."""
         self.pending_state = apply_entry(self.pending_state, entry)
-        self._number += 1
-        keep = AppendEntry(number=self._number, entry=entry)
-        self._in_flight.append(keep)
-        self._effects.append(keep)
+        self._last_entry_number += 1
+        write = AppendEntry(number=self._last_entry_number, entry=entry)
+        self._pending_writes.append(write)
+        self._effects.append(write)
 
     def kept(self, number: int) -> LedgerEntry:
         """Apply an entry that is now durable. Entries must be confirmed in order."""
-        if not self._in_flight or self._in_flight[0].number != number:
+        if not self._pending_writes or self._pending_writes[0].number != number:
             raise Misuse(f"entry {number} was persisted out of order")
-        entry = self._in_flight.popleft().entry
+        entry = self._pending_writes.popleft().entry
         self.state = apply_entry(self.state, entry)
         return entry
 
     @property
     def is_idle(self) -> bool:
         """Whether there are no reservations or pending writes."""
-        return not self._in_flight and not self.reserved
+        return not self._pending_writes and not self.reserved
 
     @property
     def is_deaf(self) -> bool:
         """Whether the account is frozen or an epoch switch is being persisted.
 
-        During a switch, `ahead` no longer has the sequence numbers of the epoch in `book`.
+        Transfer messages are then ignored. A frozen account must not change, and during a switch
+        `pending_state` no longer has the sequence numbers of the epoch in `state`.
         """
         return self.pending_state.frozen is not None or self.pending_state.epoch != self.state.epoch
 
@@ -157,10 +169,10 @@ class Account:
             return 0
         if self.is_idle:
             return self.state.own_shares
-        leaving = sum(
-            keep.entry.shares for keep in self._in_flight if isinstance(keep.entry, Debited)
+        debited_shares = sum(
+            write.entry.shares for write in self._pending_writes if isinstance(write.entry, Debited)
         )
-        return self.state.own_shares - leaving - sum(self.reserved.values())
+        return self.state.own_shares - debited_shares - sum(self.reserved.values())
 
     @property
     def budget_watts(self) -> int:

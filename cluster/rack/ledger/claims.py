@@ -28,8 +28,10 @@ def claimant_of(change: ChangePrepared) -> NodeId | None:
     """Return the node for which a change claims its slot; None for any other change."""
     if len(change.slots) != 1 or len(change.removed) != 1:
         return None
-    before, _, digits = change.removed[0].partition(_PREFIX)
+    unprefixed, _, digits = change.removed[0].partition(_PREFIX)
+    if unprefixed:
+        return None  # the removal of a real slot
     try:
-        return None if before else NodeId.parse(digits)
+        return NodeId.parse(digits)
     except Malformed:
         return None

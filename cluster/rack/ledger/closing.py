@@ -1,19 +1,29 @@
 """Closes an epoch to redistribute the shares of decommissioned nodes.
 
-An error here would create shares. The outcome is a pure function of the operator's retirement
-record and the closing statements of all its signers; if one is missing, there is no outcome.
+Terms:
+
+- An *epoch* is a period in which the ledger loses no member. Closing it is the only way to reclaim
+  the shares of a node that will never return.
+- A *retirement* is the operator's record that names the nodes that are powered off. If another node
+  dies before the epoch has closed, the operator signs a retirement of a higher *rank*.
+- A retirement's *signers* are its *survivors*, the members that stay, and the nodes that it adds.
+- A *closing statement* is a signer's final balance and open transfers.
+- A node *switches* when it persists its opening balance in the next epoch.
+
+Invariant: an epoch has one outcome, and that outcome creates no shares. It is a pure function of
+the retirement and the closing statements of all its signers; if one is missing, there is none.
 
 1. A signer finishes pending writes, starts and accepts no transfers, and persists its freeze before
-  sending its statement.
+   sending its statement.
 2. A survivor owns its stated balance plus transfers that another signer has not credited. Transfers
-  to a retired node are never refunded: they may have been credited and passed on.
+   to a retired node are never refunded: they may have been credited and passed on.
 3. The remainder goes to the new nodes, or to the first survivor. A negative remainder raises an
-  alert and no new epoch starts.
+   alert and no new epoch starts.
 4. The signed rank is persisted. No lower rank, and no other record of that rank, is signed
-  afterwards, even if the record is lost in a restart or revoked.
+   afterwards, even if the record is lost in a restart or revoked.
 5. A node that completes one rank never signs another, and signs a notice of its switch. A lower
-  rank is completed only on such a notice, and only if its author is a required signer of every
-  higher record that this node may have signed, so none of those can complete.
+   rank is completed only on such a notice, and only if its author is a required signer of every
+   higher record that this node may have signed, so none of those can complete.
 """
 
 import random
@@ -39,7 +49,9 @@ from cluster.rack.ledger.state import Froze, Frozen, Switched
 from cluster.rack.units import SHARES_TOTAL, Epoch
 
 RELAY_COUNT = 4
+"""How many randomly chosen signers get a copy of each new statement or switch notice."""
 RESTATE_SECONDS = 1.0
+"""The interval between retransmissions of closing statements."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,33 +75,40 @@ def settle_epoch(
     Raises:
         Malformed: the statements exceed the total shares; nothing may be distributed.
     """
-    places = {node_id: index for index, node_id in enumerate(record.members)}
-    own: dict[NodeId, int] = {}
+    member_index = {node_id: index for index, node_id in enumerate(record.members)}
+    balances: dict[NodeId, int] = {}
     for node_id in record.survivors:
-        stated = statements[node_id]
-        own[node_id] = stated.own_shares
-        for to_place, sequence, shares in stated.outbox:
-            to = record.members[to_place]
-            if to in record.out:
-                continue
-            if statements[to].last_in[places[node_id]] < sequence:
-                own[node_id] += shares
-    left = SHARES_TOTAL - sum(own.values())
-    if left < 0:
-        raise Malformed(f"the closing statements exceed the total by {-left} shares")
+        statement = statements[node_id]
+        balances[node_id] = statement.own_shares
+        for recipient_index, sequence, shares in statement.outbox:
+            recipient = record.members[recipient_index]
+            if recipient in record.out:
+                continue  # it may have passed the shares on, so a refund could count them twice
+            is_credited = statements[recipient].last_in[member_index[node_id]] >= sequence
+            if not is_credited:
+                balances[node_id] += shares
+
+    remainder = SHARES_TOTAL - sum(balances.values())
+    if remainder < 0:
+        raise Malformed(f"the closing statements exceed the total by {-remainder} shares")
     newcomers = [node_id for node_id, _ in record.added if node_id not in record.out]
     if newcomers:
-        each, rest = divmod(left, len(newcomers))
-        own.update(
-            {node_id: each + (rest if at == 0 else 0) for at, node_id in enumerate(newcomers)}
-        )
+        equal_part, undivided = divmod(remainder, len(newcomers))
+        balances.update(dict.fromkeys(newcomers, equal_part))
+        balances[newcomers[0]] += undivided
     else:
-        own[record.survivors[0]] += left
-    return EpochOutcome(epoch=Epoch(record.epoch.number + 1, record.rank), own_shares=own)
+        balances[record.survivors[0]] += remainder
+    return EpochOutcome(epoch=Epoch(record.epoch.number + 1, record.rank), own_shares=balances)
 
 
 class EpochCloser:
-    """Runs the epoch closing protocol for the local node."""
+    """Runs the epoch closing protocol for the local node.
+
+    Once the configuration has a retirement for the current epoch, each call of `advance` takes the
+    next step that is possible: freeze the account, send the closing statement, and switch when all
+    statements have arrived. `ClosingStatementStore` signs, verifies and stores the statements.
+    After the switch, peers that still report the old epoch are sent the statements again.
+    """
 
     def __init__(
         self,
@@ -105,30 +124,32 @@ class EpochCloser:
         self._statements = ClosingStatementStore(
             account, signer=signer, verifier=verifier, public_key_of=public_key_of
         )
-        self._records: tuple[RetireCommand, ...] = ()
+        self._retirements: tuple[RetireCommand, ...] = ()
+        """The retirements of the current epoch, the highest rank last."""
         self._is_persisted = False
         """Whether the records are durable, a precondition for signing."""
-        self._restate_seconds: float | None = None
-        self._helped_seconds: dict[NodeId, float] = {}
-        self._stated: dict[bytes, None] = {}
+        self._resend_seconds: float | None = None
+        self._peer_resend_seconds: dict[NodeId, float] = {}
+        """When each peer in an older epoch may next be sent that epoch's statements."""
+        self._signed_digests: dict[bytes, None] = {}
         """Digests of the records signed since startup."""
-        self._last: SignedClosingStatement | None = None
+        self._previous_statement: SignedClosingStatement | None = None
         """The local closing statement of the previous epoch."""
         if account.state.last_statement is not None:
-            self._last = decode_signed_statement(account.state.last_statement)
-            self._statements.remember(self._last)
+            self._previous_statement = decode_signed_statement(account.state.last_statement)
+            self._statements.remember(self._previous_statement)
 
     @property
     def is_open(self) -> bool:
         """Whether the epoch is closing, which blocks new transfers."""
-        return bool(self._records)
+        return bool(self._retirements)
 
     @property
     def absent(self) -> tuple[NodeId, ...]:
         """Signers whose closing statement is missing."""
-        if not self._records:
+        if not self._retirements:
             return ()
-        record = self._records[-1]
+        record = self._retirements[-1]
         return tuple(
             node_id
             for node_id in record.signers
@@ -138,15 +159,15 @@ class EpochCloser:
     @property
     def deadline(self) -> float | None:
         """When to resend the closing statement."""
-        return self._restate_seconds
+        return self._resend_seconds
 
     def obey(self, charter: DomainConfig, *, is_kept: bool) -> None:
         """Load the current epoch's retirements. Nothing is signed unless `is_kept`."""
         state = self._account.state
         self._statements.named = charter.retired
-        self._records = () if state.epoch is None else charter.closings_of(state.epoch)
+        self._retirements = () if state.epoch is None else charter.closings_of(state.epoch)
         self._is_persisted = is_kept
-        if self._records:
+        if self._retirements:
             self._account.reserved.clear()  # cancel transfers not yet debited
 
     def handle_peer_epoch(self, node_id: NodeId, epoch: Epoch, now: float) -> None:
@@ -154,23 +175,30 @@ class EpochCloser:
         state = self._account.state
         if state.epoch is None or epoch >= state.epoch:
             return
-        if now < self._helped_seconds.get(node_id, now) or node_id in self._retired_nodes(epoch):
+        if now < self._peer_resend_seconds.get(node_id, now) or node_id in self._retired_nodes(
+            epoch
+        ):
             return
-        self._helped_seconds[node_id] = now + RESTATE_SECONDS
-        for statements in self._statements.of(epoch):
-            self._account.send((node_id,), statements)
-        if self._last is not None and self._last.statement.epoch == epoch:
-            switch = self._statements.switch(self._last.statement)
+        self._peer_resend_seconds[node_id] = now + RESTATE_SECONDS
+        for message in self._statements.of(epoch):
+            self._account.send((node_id,), message)
+        if (
+            self._previous_statement is not None
+            and self._previous_statement.statement.epoch == epoch
+        ):
+            switch = self._statements.switch(self._previous_statement.statement)
             self._account.send((node_id,), SwitchMessage(signed=switch))
 
     def _retired_nodes(self, epoch: Epoch) -> tuple[NodeId, ...]:
-        ended = self._last
+        """Return the nodes that were retired when this node closed the given epoch."""
+        if self._previous_statement is None:
+            return ()
+        digest = self._previous_statement.statement.digest
         return tuple(
-            gone
+            node_id
             for retirement in self._statements.named
-            if ended is not None
-            and (retirement.epoch, retirement.digest) == (epoch, ended.statement.digest)
-            for gone in retirement.out
+            if retirement.epoch == epoch and retirement.digest == digest
+            for node_id in retirement.out
         )
 
     def handle_statement(self, signed: SignedClosingStatement) -> None:
@@ -184,11 +212,11 @@ class EpochCloser:
             self._relay(SwitchMessage(signed=signed))
 
     def _relay(self, message: ClosingMessage | SwitchMessage) -> None:
-        if not self._records:
+        if not self._retirements:
             return
         others = [
             node_id
-            for node_id in self._records[-1].signers
+            for node_id in self._retirements[-1].signers
             if node_id != self._account.state.node_id
         ]
         chosen = self._rng.sample(others, min(RELAY_COUNT, len(others)))
@@ -198,22 +226,22 @@ class EpochCloser:
         """Sign, resend or complete the closing as far as possible."""
         account = self._account
         state = account.state
-        restate_seconds = self._restate_seconds
-        self._restate_seconds = None
-        if not self._records or state.epoch is None or not account.is_believed:
+        resend_seconds = self._resend_seconds
+        self._resend_seconds = None
+        if not self._retirements or state.epoch is None or not account.is_believed:
             return
         if account.pending_state.epoch != state.epoch:
             return  # the switch is being persisted
-        record = self._records[-1]
+        record = self._retirements[-1]
         if state.node_id in record.out:
             account.quarantine("an operator has retired this node")
             return
-        finished = self._finished_by_others()
+        finished = self._completed_by_peer()
         if finished is not None:
-            self._send_statement(finished, restate_seconds, now)
+            self._send_statement(finished, resend_seconds, now)
             self._finish(finished)
         elif self._may_sign(record):
-            self._state(record, restate_seconds, now)
+            self._freeze_and_send(record, resend_seconds, now)
             self._finish(record)
 
     def _may_sign(self, record: RetireCommand) -> bool:
@@ -223,7 +251,7 @@ class EpochCloser:
         frozen = account.pending_state.frozen
         if account.state.node_id not in record.signers:
             account.alarm(f"{where} omits a node")
-        elif len(self._records) > 1 and self._records[-2].rank == record.rank:
+        elif len(self._retirements) > 1 and self._retirements[-2].rank == record.rank:
             account.alarm(
                 f"two retirements of rank {record.rank} contradict each other, so neither is "
                 "signed; an operator must sign a retirement of the next rank"
@@ -238,7 +266,7 @@ class EpochCloser:
             return True
         return False
 
-    def _finished_by_others(self) -> RetireCommand | None:
+    def _completed_by_peer(self) -> RetireCommand | None:
         """Return a record that another signer completed and this node may safely follow.
 
         That signer must be required by every higher-ranked record, any of which this node may have
@@ -247,34 +275,40 @@ class EpochCloser:
         frozen = self._account.pending_state.frozen
         if frozen is None:
             return None  # completion requires this node's statement
-        is_known = any(_is_of(frozen, retirement) for retirement in self._records)
-        for retirement in self._records:
+        # Without the record that this node signed, its signers are unknown, and nothing proves that
+        # it cannot complete. A lower rank is then not safe to follow.
+        is_known = any(_is_frozen_for(frozen, retirement) for retirement in self._retirements)
+        for retirement in self._retirements:
             is_lower = retirement.rank < frozen.rank and is_known
-            if not (is_lower or _is_of(frozen, retirement)):
+            if not (is_lower or _is_frozen_for(frozen, retirement)):
                 continue
-            higher = [other for other in self._records if other.rank > retirement.rank]
-            for speaker in self._statements.finishers(retirement):
-                if all(speaker in other.signers for other in higher):
+            higher = [other for other in self._retirements if other.rank > retirement.rank]
+            for finisher in self._statements.finishers(retirement):
+                if all(finisher in other.signers for other in higher):
                     return retirement
         return None
 
-    def _state(self, record: RetireCommand, restate_seconds: float | None, now: float) -> None:
+    def _freeze_and_send(
+        self, record: RetireCommand, resend_seconds: float | None, now: float
+    ) -> None:
         """Freeze once idle and the record is durable; send the statement once the freeze is."""
         account = self._account
         frozen = Frozen(rank=record.rank, digest=record.digest)
         if account.pending_state.frozen != frozen:
-            strangers = [
+            omitted = [
                 node_id for node_id in account.state.members if node_id not in record.members
             ]
-            if strangers:
+            if omitted:
                 account.alarm(
                     f"retirement {record.rank} of epoch {record.epoch.number} does not name the "
-                    f"member {strangers[0].short}: it is not signed"
+                    f"member {omitted[0].short}: it is not signed"
                 )
             elif account.is_idle and self._is_persisted:
+                # The statement must be final, so no write may be pending. And the retirement must
+                # be on disk, or after a crash this node would not know what it had signed.
                 account.persist(Froze(frozen=frozen))
         elif account.state.frozen == frozen:
-            self._send_statement(record, restate_seconds, now)
+            self._send_statement(record, resend_seconds, now)
 
     def _send_statement(self, record: RetireCommand, due_seconds: float | None, now: float) -> None:
         """Send the closing statement, and resend it when `due_seconds` is reached.
@@ -285,14 +319,14 @@ class EpochCloser:
         account = self._account
         if account.state.frozen is None or account.state.node_id not in record.signers:
             return
-        if record.digest not in self._stated:
+        if record.digest not in self._signed_digests:
             if not self._sign_statement(record):
                 return
             due_seconds = now
-        self._restate_seconds = now if due_seconds is None else due_seconds
+        self._resend_seconds = now if due_seconds is None else due_seconds
         statement = self._statements.statement_of(record, account.state.node_id)
-        if statement is not None and now >= self._restate_seconds:
-            self._restate_seconds = now + RESTATE_SECONDS
+        if statement is not None and now >= self._resend_seconds:
+            self._resend_seconds = now + RESTATE_SECONDS
             others = (node_id for node_id in record.signers if node_id != account.state.node_id)
             account.send(others, ClosingMessage(signed=statement))
 
@@ -310,20 +344,20 @@ class EpochCloser:
             )
             return False
         self._statements.remember(statement)
-        self._stated[record.digest] = None
+        self._signed_digests[record.digest] = None
         return True
 
     def _finish(self, record: RetireCommand) -> None:
         """Switch epochs if every signer has sent a statement and none has equivocated."""
         account = self._account
         own_id = account.state.node_id
-        is_mine = account.state.frozen is not None and own_id in record.signers
-        if not (is_mine and account.is_idle) or self._statements.is_contradicted(record):
+        is_frozen_signer = account.state.frozen is not None and own_id in record.signers
+        if not (is_frozen_signer and account.is_idle) or self._statements.is_contradicted(record):
             return
         statements: dict[NodeId, ClosingStatement] = {}
         for node_id in record.signers:
             signed = self._statements.statement_of(record, node_id)
-            if signed is None or not _fits(record, signed.statement):
+            if signed is None or not _is_well_formed(record, signed.statement):
                 return
             statements[node_id] = signed.statement
         try:
@@ -331,45 +365,45 @@ class EpochCloser:
         except Malformed as error:
             account.alarm(f"epoch {record.epoch.number} cannot be closed: {error}")
             return
-        own = self._statements.statement_of(record, own_id)
-        if own is not None:
+        own_statement = self._statements.statement_of(record, own_id)
+        if own_statement is not None:
             account.persist(
                 Switched(
                     epoch=outcome.epoch,
                     members=outcome.members,
                     own_shares=outcome.own_shares[own_id],
-                    statement=own.encoded,
+                    statement=own_statement.encoded,
                 )
             )
 
     def kept_switch(self) -> None:
         """Notify all signers once the switch is durable, retaining statements for slow peers."""
         state = self._account.state
-        records = self._records
-        self._records = ()
-        self._restate_seconds = None
-        self._stated.clear()
+        records = self._retirements
+        self._retirements = ()
+        self._resend_seconds = None
+        self._signed_digests.clear()
         if state.epoch is None or state.last_statement is None:
             return
         self._statements.forget_before(state.epoch.number - 1)
-        self._last = decode_signed_statement(state.last_statement)
-        switch = self._statements.switch(self._last.statement)
+        self._previous_statement = decode_signed_statement(state.last_statement)
+        switch = self._statements.switch(self._previous_statement.statement)
         signers = dict.fromkeys(signer for retirement in records for signer in retirement.signers)
         others = [node_id for node_id in signers if node_id != state.node_id]
         self._account.send(others, SwitchMessage(signed=switch))
 
 
-def _is_of(frozen: Frozen, record: RetireCommand) -> bool:
+def _is_frozen_for(frozen: Frozen, record: RetireCommand) -> bool:
     """Whether the account was frozen for this record."""
     return (frozen.rank, frozen.digest) == (record.rank, record.digest)
 
 
 def _may_follow(frozen: Frozen, record: RetireCommand) -> bool:
     """Whether the record is the one already signed or has a higher rank."""
-    return record.rank > frozen.rank or _is_of(frozen, record)
+    return record.rank > frozen.rank or _is_frozen_for(frozen, record)
 
 
-def _fits(record: RetireCommand, statement: ClosingStatement) -> bool:
+def _is_well_formed(record: RetireCommand, statement: ClosingStatement) -> bool:
     """Whether a statement has one sequence number per member and valid member indexes."""
     count = len(record.members)
     return len(statement.last_in) == count and all(index < count for index, *_ in statement.outbox)

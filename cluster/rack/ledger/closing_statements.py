@@ -6,6 +6,7 @@ both are relayed and neither is used, since nodes could otherwise reach differen
 """
 
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Purpose, Signer, Verifier
@@ -29,7 +30,21 @@ UNNAMED_MAX = 16
 PublicKeyOf = Callable[[NodeId], bytes | None]
 """Returns a member's public key, or None if its certificate is unknown."""
 
-_Key = tuple[Epoch, int, bytes, NodeId]
+
+class _Key(NamedTuple):
+    """Identifies a statement or notice by its retirement record and its signer."""
+
+    epoch: Epoch
+    rank: int
+    digest: bytes
+    signer: NodeId
+
+    @classmethod
+    def of(cls, content: ClosingStatement | Switch) -> "_Key":
+        return cls(content.epoch, content.rank, content.digest, content.node_id)
+
+    def refers_to(self, record: RetireCommand) -> bool:
+        return (self.epoch, self.rank, self.digest) == (record.epoch, record.rank, record.digest)
 
 
 class ClosingStatementStore:
@@ -45,41 +60,43 @@ class ClosingStatementStore:
         self.named: tuple[RetireCommand, ...] = ()
         """All known retirement records."""
         self._statements: dict[_Key, SignedClosingStatement] = {}
-        self._seconds: dict[_Key, SignedClosingStatement] = {}
+        self._conflicting: dict[_Key, SignedClosingStatement] = {}
         """Second statements, which prove equivocation."""
         self._switches: dict[_Key, SignedSwitch] = {}
 
     def add_statement(self, signed: SignedClosingStatement) -> bool:
         """Store a closing statement; return whether it is new and valid."""
-        stated = signed.statement
-        key = (stated.epoch, stated.rank, stated.digest, stated.node_id)
+        statement = signed.statement
+        key = _Key.of(statement)
         known = self._statements.get(key)
-        if known is not None and (known.payload == signed.payload or key in self._seconds):
+        if known is not None and (known.payload == signed.payload or key in self._conflicting):
             return False
-        if not self._is_eligible(key) or not self._is_signed(
-            stated.node_id, signed.currency, signed.payload, signed.signature
+        if not self._is_eligible(key):
+            return False
+        if not self._is_signed(
+            statement.node_id, signed.currency, signed.payload, signed.signature
         ):
             return False
         if known is None:
             self._statements[key] = signed
         else:
-            self._seconds[key] = signed
+            self._conflicting[key] = signed
             self._account.alarm(
-                f"{stated.node_id.short} signed conflicting closing statements for epoch "
-                f"{stated.epoch.number}, so the epoch cannot close; retire that node as well"
+                f"{statement.node_id.short} signed conflicting closing statements for epoch "
+                f"{statement.epoch.number}, so the epoch cannot close; retire that node as well"
             )
         return True
 
     def add_switch(self, signed: SignedSwitch) -> bool:
         """Store a switch notice; return whether it is new and valid."""
         switch = signed.switch
-        key = (switch.epoch, switch.rank, switch.digest, switch.node_id)
+        key = _Key.of(switch)
         if key in self._switches or self._record_of(key) is None or not self._is_eligible(key):
             return False
         if not self._is_signed(switch.node_id, signed.currency, signed.payload, signed.signature):
             return False
         self._switches[key] = signed
-        if sum(self._is_same_end(key, other) for other in self._switches) > 1:
+        if self._switch_count(key.signer, key.epoch) > 1:
             self._account.alarm(
                 f"{switch.node_id.short} reports closing epoch {switch.epoch.number} in two ways, "
                 "so both reports are ignored; retire that node"
@@ -89,29 +106,21 @@ class ClosingStatementStore:
     def _is_eligible(self, key: _Key) -> bool:
         """Whether the signer is eligible and the epoch is the current or pending one."""
         account = self._account
-        epoch, *_, node_id = key
-        if epoch not in (account.state.epoch, account.pending_state.epoch):
-            return False  # `ahead` covers a new node whose account is not yet durable
+        # `pending_state` covers a new node whose account is not yet durable.
+        if key.epoch not in (account.state.epoch, account.pending_state.epoch):
+            return False
         record = self._record_of(key)
         if record is not None:
-            return node_id in record.signers
-        if node_id not in (*account.state.members, *account.pending_state.members):
+            return key.signer in record.signers
+        if key.signer not in (*account.state.members, *account.pending_state.members):
             return False
-        unnamed = (
-            stored_key for stored_key in self._statements if self._record_of(stored_key) is None
-        )
-        return sum(stored_key[3] == node_id for stored_key in unnamed) < UNNAMED_MAX
+        # A statement can arrive before its record. The limit stops a faulty member from filling
+        # memory with statements for records that do not exist.
+        unmatched = (stored for stored in self._statements if self._record_of(stored) is None)
+        return sum(stored.signer == key.signer for stored in unmatched) < UNNAMED_MAX
 
     def _record_of(self, key: _Key) -> RetireCommand | None:
-        epoch, rank, digest, _ = key
-        return next(
-            (
-                stored_key
-                for stored_key in self.named
-                if (stored_key.epoch, stored_key.rank, stored_key.digest) == (epoch, rank, digest)
-            ),
-            None,
-        )
+        return next((record for record in self.named if key.refers_to(record)), None)
 
     def _is_signed(
         self, node_id: NodeId, domain_id: PowerDomainId, payload: bytes, signature: bytes
@@ -124,21 +133,19 @@ class ClosingStatementStore:
             public_key=public_key, signature=signature, message=message
         )
 
-    @staticmethod
-    def _is_same_end(first: _Key, other: _Key) -> bool:
-        return (first[0], first[3]) == (other[0], other[3])
+    def _switch_count(self, signer: NodeId, epoch: Epoch) -> int:
+        """Return with how many records a node claims to have closed an epoch."""
+        return sum(key.signer == signer and key.epoch == epoch for key in self._switches)
 
     def remember(self, signed: SignedClosingStatement) -> None:
         """Store a locally signed statement without verification."""
-        stated = signed.statement
-        key = (stated.epoch, stated.rank, stated.digest, stated.node_id)
-        self._statements.setdefault(key, signed)
+        self._statements.setdefault(_Key.of(signed.statement), signed)
 
     def state(self, record: RetireCommand) -> SignedClosingStatement | None:
         """Sign the local closing statement; None if the record omits a transfer recipient."""
         state = self._account.state
-        places = {node_id: index for index, node_id in enumerate(record.members)}
-        if any(to not in places for to in state.outbox):
+        member_index = {node_id: index for index, node_id in enumerate(record.members)}
+        if any(to not in member_index for to in state.outbox):
             return None
         statement = ClosingStatement(
             node_id=state.node_id,
@@ -147,10 +154,10 @@ class ClosingStatementStore:
             digest=record.digest,
             own_shares=state.own_shares,
             outbox=tuple(
-                (places[to], debt.sequence, debt.shares)
-                for to, debt in sorted(state.outbox.items())
+                (member_index[to], transfer.sequence, transfer.shares)
+                for to, transfer in sorted(state.outbox.items())
             ),
-            last_in=tuple(state.last_in.get(stored_key, 0) for stored_key in record.members),
+            last_in=tuple(state.last_in.get(member, 0) for member in record.members),
         )
         payload = encode_statement(state.domain_id, statement)
         signature = self._signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
@@ -172,35 +179,33 @@ class ClosingStatementStore:
 
     def statement_of(self, record: RetireCommand, node_id: NodeId) -> SignedClosingStatement | None:
         """The statement of a signer, if it is known."""
-        return self._statements.get((record.epoch, record.rank, record.digest, node_id))
+        return self._statements.get(_Key(record.epoch, record.rank, record.digest, node_id))
 
     def is_contradicted(self, record: RetireCommand) -> bool:
         """Whether any signer equivocated on this record."""
-        end = (record.epoch, record.rank, record.digest)
-        return any(key[:3] == end for key in self._seconds)
+        return any(key.refers_to(record) for key in self._conflicting)
 
     def finishers(self, record: RetireCommand) -> tuple[NodeId, ...]:
         """Return the nodes that closed the epoch with this record and no other."""
-        end = (record.epoch, record.rank, record.digest)
         return tuple(
-            key[3]
+            key.signer
             for key in self._switches
-            if key[:3] == end
-            and sum(self._is_same_end(key, other) for other in self._switches) == 1
+            if key.refers_to(record) and self._switch_count(key.signer, key.epoch) == 1
         )
 
     def of(self, epoch: Epoch) -> Iterator[ClosingMessage | SwitchMessage]:
         """Yield an epoch's statements and notices for retransmission."""
-        for words in (self._statements, self._seconds):
-            for key, signed in words.items():
-                if key[0] == epoch:
+        for statements in (self._statements, self._conflicting):
+            for key, signed in statements.items():
+                if key.epoch == epoch:
                     yield ClosingMessage(signed=signed)
         for key, switch in self._switches.items():
-            if key[0] == epoch:
+            if key.epoch == epoch:
                 yield SwitchMessage(signed=switch)
 
     def forget_before(self, number: int) -> None:
         """Discard statements and notices of epochs before `number`."""
-        for words in (self._statements, self._seconds, self._switches):
-            for key in [stored_key for stored_key in words if stored_key[0].number < number]:
-                del words[key]
+        for store in (self._statements, self._conflicting, self._switches):
+            outdated = [key for key in store if key.epoch.number < number]
+            for key in outdated:
+                del store[key]

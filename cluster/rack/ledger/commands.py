@@ -1,4 +1,8 @@
-"""Power commands and their stable encoding in the operator log. Validated before signing."""
+"""The operator's power commands, and their stable encoding in the operator log.
+
+`check_power_command` runs both before a command is signed and when it is read, so every node skips
+the same invalid records. `domain_config` derives a domain's configuration from the valid ones.
+"""
 
 import functools
 import hashlib
@@ -127,9 +131,8 @@ class RetireCommand:
     @property
     def signers(self) -> tuple[NodeId, ...]:
         """Nodes whose closing statements are required: existing and new members not in `out`."""
-        staying = tuple(item for item in self.members if item not in self.out)
-        coming = (node_id for node_id, _ in self.added if node_id not in self.out)
-        return (*staying, *coming)
+        newcomers = (node_id for node_id, _ in self.added if node_id not in self.out)
+        return (*self.survivors, *newcomers)
 
     @property
     def digest(self) -> bytes:
@@ -139,7 +142,7 @@ class RetireCommand:
     @property
     def survivors(self) -> tuple[NodeId, ...]:
         """Members that stay."""
-        return tuple(item for item in self.members if item not in self.out)
+        return tuple(node_id for node_id in self.members if node_id not in self.out)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -174,7 +177,8 @@ PowerCommand: TypeAlias = (
 @functools.lru_cache(maxsize=256)
 def _digest(command: GenesisCommand | RetireCommand) -> bytes:
     """Cached, because every step of epoch closing needs the digest."""
-    return hashlib.sha256(encode_power_command(command)[1]).digest()[:DIGEST_BYTES]
+    _kind, body = encode_power_command(command)
+    return hashlib.sha256(body).digest()[:DIGEST_BYTES]
 
 
 def slots_max(domain_id: str) -> int:
@@ -207,7 +211,7 @@ def check_power_command(decree: PowerCommand) -> None:
     """Raise `Malformed` if a power command is invalid."""
     match decree:
         case GenesisCommand():
-            _check_founded(decree)
+            _check_genesis(decree)
         case BudgetSet(budget_watts=watts, peak_watts=peak):
             _check_watts(watts, "the budget")
             if peak is not None and not watts < peak <= WATTS_MAX:
@@ -215,7 +219,7 @@ def check_power_command(decree: PowerCommand) -> None:
         case JoinCommand(epoch=epoch):
             _check_epoch(epoch)
         case RetireCommand():
-            _check_retired(decree)
+            _check_retirement(decree)
         case ChangePrepared():
             _check_change(decree)
         case ChangeFinished(change_id=change_id):
@@ -240,13 +244,14 @@ def _check_change(change: ChangePrepared) -> None:
             raise Malformed(f"slot {slot.name}: only a join can assign a node to the slot")
 
 
-def _check_founded(command: GenesisCommand) -> None:
+def _check_genesis(command: GenesisCommand) -> None:
     _check_watts(command.budget_watts, "the budget")
     if not 0 <= command.margin_ppm <= MARGIN_PPM_MAX:
         raise Malformed("the margin must be 0 to 50% of the budget")
-    if not 1 <= len(command.slots) <= (most := slots_max(command.domain_id)):
+    slot_count_max = slots_max(command.domain_id)
+    if not 1 <= len(command.slots) <= slot_count_max:
         kind = domain_kind(command.domain_id)
-        raise Malformed(f"a {kind} must have 1 to {most} slots, not {len(command.slots)}")
+        raise Malformed(f"a {kind} must have 1 to {slot_count_max} slots, not {len(command.slots)}")
     names = [slot.name for slot in command.slots]
     for name in names:
         if names.count(name) > 1:
@@ -259,9 +264,9 @@ def _check_founded(command: GenesisCommand) -> None:
     holders = [node_id for node_id, _ in command.shares]
     if len(set(holders)) != len(holders):
         raise Malformed("a node is given shares twice")
-    settled = {slot.node_id for slot in command.slots if not slot.is_static}
-    if strangers := [item.short for item in holders if item not in settled]:
-        raise Malformed(f"shares are assigned to nodes with no slot: {', '.join(strangers)}")
+    placed = {slot.node_id for slot in command.slots if not slot.is_static}
+    if unplaced := [node_id.short for node_id in holders if node_id not in placed]:
+        raise Malformed(f"shares are assigned to nodes with no slot: {', '.join(unplaced)}")
     usable = command.budget_watts * (MILLION - command.margin_ppm) // MILLION
     floors = sum(slot.floor_watts for slot in command.slots)
     if floors > usable:
@@ -270,18 +275,20 @@ def _check_founded(command: GenesisCommand) -> None:
         )
 
 
-def _check_retired(command: RetireCommand) -> None:
+def _check_retirement(command: RetireCommand) -> None:
     _check_epoch(command.epoch)
     if not 0 <= command.rank <= 1000:
         raise Malformed("the retirement rank must be 0 to 1000")
+    named = (*command.members, *(node_id for node_id, _ in command.added))
     for node_id in command.out:
-        if node_id not in (*command.members, *(item for item, _ in command.added)):
+        if node_id not in named:
             raise Malformed(f"cannot retire {node_id.short}: it is not a member")
     if command.reset_tokens and len(command.reset_tokens) != len(command.signers):
         raise Malformed("a reset needs one token from each remaining node")
-    if not (command.survivors if command.reset_tokens is None else command.signers):
+    # A reset opens new ledgers, so nodes that it adds can hold the shares too.
+    remaining = command.survivors if command.reset_tokens is None else command.signers
+    if not remaining:
         raise Malformed("at least one member must remain to hold the shares")
-    named = (*command.members, *(node_id for node_id, _ in command.added))
     if len(set(named)) != len(named):
         raise Malformed("a node is named twice")
 

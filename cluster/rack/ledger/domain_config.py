@@ -56,11 +56,18 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import FIRST_EPOCH, WATTS_MAX, BudgetVersion, Epoch, PowerDomainId
 
 _VERSIONS_MAX = 256
+"""Budget versions that are kept singly. All older ones are merged into their highest."""
+
+_SignedCommand = tuple[SignedRecord, PowerCommand]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DomainConfig:
-    """A power domain's configuration according to the operator log."""
+    """A power domain's configuration according to the operator log.
+
+    This is what operators have asked for: the budget, the slots and the members of each epoch. What
+    a node has persisted and enforced so far is in its `LedgerState`.
+    """
 
     founded: GenesisCommand
     version: BudgetVersion
@@ -165,10 +172,11 @@ class DomainConfig:
         if epoch == FIRST_EPOCH:
             founders = tuple(node_id for node_id, _ in self.genesis.shares)
         else:
-            began = (retirement for retirement in self.retired if _follows(epoch, retirement))
-            founders = next((retirement.signers for retirement in began), ())
-        later = (join.node_id for join in self.joined if join.epoch == epoch)
-        return tuple(dict.fromkeys((*founders, *later)))
+            # The founders of a later epoch are the signers of the retirement that began it.
+            openings = (retirement for retirement in self.retired if _follows(epoch, retirement))
+            founders = next((retirement.signers for retirement in openings), ())
+        joiners = (join.node_id for join in self.joined if join.epoch == epoch)
+        return tuple(dict.fromkeys((*founders, *joiners)))
 
     def closings_of(self, epoch: Epoch) -> tuple[RetireCommand, ...]:
         """The records that close an epoch, the highest rank last."""
@@ -180,7 +188,7 @@ class DomainConfig:
         closings = [
             retirement
             for retirement in self.retired
-            if node_id in (who for who, _ in retirement.added)
+            if node_id in (added_id for added_id, _ in retirement.added)
         ]
         return max(
             closings, key=lambda retirement: (retirement.epoch, retirement.rank), default=None
@@ -214,42 +222,62 @@ def domain_configs_of(
 def _after_append(
     configs: Mapping[PowerDomainId, DomainConfig], log: OperatorLog
 ) -> Mapping[PowerDomainId, DomainConfig] | None:
-    """Apply the last record if it is a plain budget; None if the whole log must be read."""
-    command = power_command_of(signed := log.records[-1])
-    if not isinstance(command, BudgetSet | GenesisCommand):
-        return None
-    key = command.domain_id
+    """Update the cached configurations for the log's last record, without reading the others.
+
+    This handles only the simple cases of a new domain and a new budget. It returns None if the
+    whole log must be read.
+    """
+    signed = log.records[-1]
+    command = power_command_of(signed)
     if isinstance(command, GenesisCommand):
-        name = key.encode()
-        earlier = (one.record.statement for one in log.records[:-1])
-        if any(name in getattr(one, "body", b"") for one in earlier) or _has_fixed(command.slots):
+        if _is_mentioned(command.domain_id, log.records[:-1]) or _has_fixed_rack(command.slots):
             return None
         return dict(sorted({**configs, **read_domain_configs([signed])}.items()))
-    config = configs.get(key)
+    if not isinstance(command, BudgetSet):
+        return None
+
+    config = configs.get(command.domain_id)
     if config is None or config.alarms or command.settles:
         return None
-    if config.layout.spare_watts(command.budget_watts) < 0 or any(
-        _has_fixed(one.layout.slots) for name, one in configs.items() if not is_rack_domain(name)
-    ):
-        return None
+    if config.layout.spare_watts(command.budget_watts) < 0:
+        return None  # this needs an alarm
+    upper_domains = (other for name, other in configs.items() if not is_rack_domain(name))
+    if any(_has_fixed_rack(upper.layout.slots) for upper in upper_domains):
+        return None  # by rule 8, a rack's budget may change another domain too
+    return {**configs, command.domain_id: _with_budget(config, command, signed.record.sequence)}
+
+
+def _with_budget(config: DomainConfig, command: BudgetSet, sequence: int) -> DomainConfig:
+    """Return the configuration after a budget that follows all earlier records."""
     limit_watts = command.peak_watts or command.budget_watts
-    shared_watts = config.layout.shared_watts(limit_watts)
-    version = BudgetVersion(sequence=signed.record.sequence, watts=shared_watts)
-    versions = [*config.budgets[:-1], version]
-    if len(versions) > _VERSIONS_MAX + 1:
-        versions[:2] = [replace(versions[1], watts=max(one.watts for one in versions[:2]))]
-    config = replace(
+    version = BudgetVersion(sequence=sequence, watts=config.layout.shared_watts(limit_watts))
+    # `budgets` is the history, followed by the version in force.
+    history = [*config.budgets[:-1], version]
+    if len(history) > _VERSIONS_MAX + 1:
+        oldest, second = history[:2]
+        history[:2] = [replace(second, watts=max(oldest.watts, second.watts))]
+    return replace(
         config,
         version=version,
-        budgets=(*versions, version),
+        budgets=(*history, version),
         budget_watts=command.budget_watts,
         peak_watts=limit_watts if limit_watts > command.budget_watts else None,
     )
-    return {**configs, key: config}
 
 
-def _has_fixed(slots: Iterable[Slot]) -> bool:
-    return any(slot.is_static and is_rack_domain(PowerDomainId(slot.name)) for slot in slots)
+def _is_mentioned(domain_id: PowerDomainId, records: Iterable[SignedRecord]) -> bool:
+    """Whether any record may concern the domain, judged without decoding it."""
+    name = domain_id.encode()
+    return any(name in getattr(signed.record.statement, "body", b"") for signed in records)
+
+
+def _has_fixed_rack(slots: Iterable[Slot]) -> bool:
+    return any(map(_is_fixed_rack, slots))
+
+
+def _is_fixed_rack(slot: Slot) -> bool:
+    """Whether the slot is a whole rack that counts as a static load (see `nesting`)."""
+    return slot.is_static and is_rack_domain(PowerDomainId(slot.name))
 
 
 _all_configs = cached_per_log(
@@ -264,44 +292,42 @@ def read_domain_configs(
 
     `links` are the void records between them, without which the log would appear forked.
     """
-    standing = tuple(records)
-    decreed: dict[PowerDomainId, list[tuple[SignedRecord, PowerCommand]]] = {}
+    valid_records = tuple(records)
+    commands: dict[PowerDomainId, list[_SignedCommand]] = {}
     declarations = []
-    for signed in standing:
+    for signed in valid_records:
         if (command := power_command_of(signed)) is None:
             declarations.append(signed)
             continue
-        decreed.setdefault(command.domain_id, []).append((signed, command))
-    branches = _Branches((*standing, *links))
+        commands.setdefault(command.domain_id, []).append((signed, command))
+    branches = _Branches((*valid_records, *links))
     configs = {}
     meters = declared_meters(declarations)
     divided = divided_domains(declarations)
     divisions = [{whole, *leaves_of(whole, divided)} for whole in divided]
     fallbacks = read_fallbacks(declarations, branches.history)
-    for domain_id, several in sorted(decreed.items()):
+    for domain_id, domain_commands in sorted(commands.items()):
         siblings = set[str]().union(*(parts for parts in divisions if domain_id in parts))
-        config = _read_domain_config(several, branches, siblings - {domain_id})
+        config = _read_domain_config(domain_commands, branches, siblings - {domain_id})
         if config is not None:
             configs[domain_id] = replace(
                 config, meters=meters.get(domain_id, ()), fallback=fallbacks.get(domain_id)
             )
-    return {key: _charge_fixed_racks(config, decreed) for key, config in configs.items()}
+    return {
+        domain_id: _charge_fixed_racks(config, commands) for domain_id, config in configs.items()
+    }
 
 
 def _charge_fixed_racks(
-    config: DomainConfig, commands: Mapping[PowerDomainId, list[tuple[SignedRecord, PowerCommand]]]
+    config: DomainConfig, commands: Mapping[PowerDomainId, list[_SignedCommand]]
 ) -> DomainConfig:
     """Apply rule 8. The version keeps its sequence, at which a ledger accepts only lower watts."""
+    if is_rack_domain(config.domain_id):
+        return config
     raised = []
-    for slot in () if is_rack_domain(config.domain_id) else config.layout.slots:
-        rack_id = PowerDomainId(slot.name)
-        highest = 0
-        is_fixed = slot.is_static and is_rack_domain(rack_id)
-        for signed, command in reversed(commands.get(rack_id, []) if is_fixed else []):
-            if isinstance(command, BudgetSet) and command.budget_watts != WATTS_MAX:
-                highest = max(highest, command.peak_watts or command.budget_watts)
-                if signed.record.sequence < config.version.sequence:
-                    break
+    for slot in filter(_is_fixed_rack, config.layout.slots):
+        rack_commands = commands.get(PowerDomainId(slot.name), [])
+        highest = _highest_limit_since(config.version.sequence, rack_commands)
         if highest > slot.floor_watts:
             raised.append(replace(slot, floor_watts=highest))
     if not raised:
@@ -313,58 +339,82 @@ def _charge_fixed_racks(
     )
 
 
+def _highest_limit_since(sequence: int, commands: list[_SignedCommand]) -> int:
+    """Return the highest budget or peak that has been in force since a position in the log."""
+    highest = 0
+    for signed, command in reversed(commands):
+        if isinstance(command, BudgetSet) and command.budget_watts != WATTS_MAX:
+            highest = max(highest, command.peak_watts or command.budget_watts)
+            if signed.record.sequence < sequence:
+                break  # this one was in force at that position
+    return highest
+
+
 def _read_domain_config(
-    decreed: list[tuple[SignedRecord, PowerCommand]], branches: "_Branches", siblings: set[str]
+    commands: list[_SignedCommand], branches: "_Branches", siblings: set[str]
 ) -> DomainConfig | None:
+    """Build one domain's configuration from its commands; None if it has no genesis."""
     alarms: list[str] = []
-    genesis = [
-        (signed, command) for signed, command in decreed if isinstance(command, GenesisCommand)
+    geneses = [
+        (signed, command) for signed, command in commands if isinstance(command, GenesisCommand)
     ]
-    if not genesis:
+    if not geneses:
         return None
-    founders = [signed.hash for signed, _ in genesis]
-    if len(founders) > 1:
-        ends = (end for _, one in decreed if isinstance(one, BudgetSet) for end in one.settles)
-        founders = _founders(founders, branches.standing(ends), branches)
-    founding, founded = next(command for command in genesis if command[0].hash == founders[0])
-    for signed, _ in genesis:
-        if signed.hash not in founders:
+
+    # Rule 1: find the genesis of each branch that no budget has overridden.
+    genesis_hashes = [signed.hash for signed, _ in geneses]
+    if len(genesis_hashes) > 1:
+        overridden_heads = (
+            head
+            for _, command in commands
+            if isinstance(command, BudgetSet)
+            for head in command.settles
+        )
+        genesis_hashes = _active_geneses(
+            genesis_hashes, branches.active_heads(overridden_heads), branches
+        )
+    genesis_record, genesis = next(
+        (signed, command) for signed, command in geneses if signed.hash == genesis_hashes[0]
+    )
+    for signed, _ in geneses:
+        if signed.hash not in genesis_hashes:
             alarms.append(f"operator record {signed.record.sequence}: the budget already exists")
-    if len(founders) > 1:
+    if len(genesis_hashes) > 1:
         alarms.append(
             "the operator log forks and creates the budget on each branch: no power account is "
             "opened until `esnode power budget set` resolves the fork; shares from any branch "
             "but the first are void"
         )
-    places = _SlotAssignments(founded, alarms)
+
+    assignments = _SlotAssignments(genesis, alarms)
     layouts: dict[bytes, Layout] = {}
-    for signed, command in decreed:
+    for signed, command in commands:
         if not isinstance(command, BudgetSet):
-            places.read(signed, command)
-        layouts[signed.hash] = places.layout
-    budgets = _Budgets(founding, founded, decreed, branches, layouts, siblings)
+            assignments.read(signed, command)
+        layouts[signed.hash] = assignments.layout
+    budgets = _Budgets(genesis_record, genesis, commands, branches, layouts, siblings)
     if budgets.contradiction:
         alarms.append(budgets.contradiction)
-    if places.layout.spare_watts(budgets.budget_watts) < 0:
+    if assignments.layout.spare_watts(budgets.budget_watts) < 0:
         alarms.append(
             f"the budget of {budgets.budget_watts} W, minus its margin, is below the floors of "
             "the slots: no power can be allocated, and the rack may exceed its budget"
         )
-    is_changed = any(isinstance(command, ChangePrepared) for _, command in decreed)
+    is_changed = any(isinstance(command, ChangePrepared) for _, command in commands)
     return DomainConfig(
-        founded=founded,
+        founded=genesis,
         version=budgets.in_force,
         budget_watts=budgets.budget_watts,
-        budgets=(*budgets.all_ever, budgets.in_force),
-        joined=tuple(places.joined),
-        retired=tuple(places.retired),
+        budgets=(*budgets.history_versions, budgets.in_force),
+        joined=tuple(assignments.joined),
+        retired=tuple(assignments.retired),
         alarms=tuple(alarms),
-        is_contested=len(founders) > 1,
-        placed=places.placed,
-        changed_layout=places.layout if is_changed else None,
+        is_contested=len(genesis_hashes) > 1,
+        placed=assignments.placed,
+        changed_layout=assignments.layout if is_changed else None,
         peak_watts=budgets.peak_watts,
-        released=frozenset(places.released),
-        readmitted=places.readmitted,
+        released=frozenset(assignments.released),
+        readmitted=assignments.readmitted,
     )
 
 
@@ -372,20 +422,23 @@ def _first_layout(genesis: GenesisCommand) -> Layout:
     return Layout(margin_ppm=genesis.margin_ppm, slots=genesis.slots)
 
 
-def _founders(genesis: list[bytes], standing: list[bytes], branches: "_Branches") -> list[bytes]:
+def _active_geneses(
+    genesis_hashes: list[bytes], heads: list[bytes], branches: "_Branches"
+) -> list[bytes]:
     """Return the first genesis of each active branch, in log order; never empty."""
     firsts = dict[bytes, None]()
-    for head in standing:
-        firsts.update(dict.fromkeys(branches.on_branch(head, genesis)[-1:]))
-    return [hash_ for hash_ in genesis if hash_ in firsts] or genesis[:1]
+    for head in heads:
+        firsts.update(dict.fromkeys(branches.on_branch(head, genesis_hashes)[-1:]))
+    return [hash_ for hash_ in genesis_hashes if hash_ in firsts] or genesis_hashes[:1]
 
 
 class _SlotAssignments:
-    """Replays the log to find the slots and the node in each."""
+    """Replays a domain's commands to find its slots and the node in each (rules 3 to 5, and 7)."""
 
     def __init__(self, genesis: GenesisCommand, alarms: list[str]) -> None:
         self.layout = _first_layout(genesis)
         self._uncommitted: dict[str, ChangePrepared] = {}
+        """Also keeps cancelled changes, because a concurrent commit overrides a cancellation."""
         self._names = {slot.name for slot in genesis.slots}
         """Includes removed slots: a node that joined one concurrently may already hold shares."""
         self._alarms = alarms
@@ -396,26 +449,26 @@ class _SlotAssignments:
         self.released: set[NodeId] = set()
         self.readmitted: dict[NodeId, Epoch] = {}
 
-    def read(self, signed: SignedRecord, decree: PowerCommand) -> None:
+    def read(self, signed: SignedRecord, command: PowerCommand) -> None:
         """Apply the next record of the log."""
         sequence = signed.record.sequence
-        match decree:
+        match command:
             case ChangePrepared():
                 change_id = signed.hash.hex()[:CHANGE_ID_CHARACTERS]
-                self._uncommitted[change_id] = decree
-                pending = {**self.layout.pending, change_id: decree}
+                self._uncommitted[change_id] = command
+                pending = {**self.layout.pending, change_id: command}
                 self.layout = replace(self.layout, pending=pending)
             case ChangeFinished(change_id=change_id):
                 pending = {
                     key: change for key, change in self.layout.pending.items() if key != change_id
                 }
                 self.layout = replace(self.layout, pending=pending)
-                if decree.is_committed and change_id in self._uncommitted:
+                if command.is_committed and change_id in self._uncommitted:
                     self._commit(self._uncommitted.pop(change_id))
             case JoinCommand():
-                self._join(sequence, decree)
+                self._join(sequence, command)
             case RetireCommand():
-                self._retire(sequence, decree)
+                self._retire(sequence, command)
             case _:
                 pass
 
@@ -448,18 +501,19 @@ class _SlotAssignments:
             self._place(sequence, join.slot, join.node_id)
 
     def _retire(self, sequence: int, retirement: RetireCommand) -> None:
-        coming = [node_id for node_id, _ in retirement.added]
-        replaced = [
+        added = [node_id for node_id, _ in retirement.added]
+        # Nodes that an earlier retirement of this epoch added, and this one does not.
+        dropped = [
             node_id
-            for lower in self.retired
-            if lower.epoch == retirement.epoch
-            for node_id, _ in lower.added
-            if node_id not in coming
+            for earlier in self.retired
+            if earlier.epoch == retirement.epoch
+            for node_id, _ in earlier.added
+            if node_id not in added
         ]
         leaving = () if is_rack_domain(retirement.domain_id) else self.layout.pending_removals
         for slot in self.layout.slots:
             holder = self.placed.get(slot.name, slot.node_id)
-            if holder is not None and holder in (*retirement.out, *replaced):
+            if holder is not None and holder in (*retirement.out, *dropped):
                 if slot.name in leaving and slot.name not in self._free:
                     self._release(slot, holder)
                 self._free[slot.name] = None
@@ -472,7 +526,9 @@ class _SlotAssignments:
         """Empty the slot at once, so that the node can join again if the removal is cancelled."""
         self.released.add(node_id)
         self.placed.pop(slot.name, None)
-        slots = (replace(one, node_id=None) if one is slot else one for one in self.layout.slots)
+        slots = (
+            replace(other, node_id=None) if other is slot else other for other in self.layout.slots
+        )
         self.layout = replace(self.layout, slots=tuple(slots))
 
     def _place(self, sequence: int, name: str, node_id: NodeId) -> None:
@@ -495,22 +551,26 @@ class _Budgets:
 
     def __init__(
         self,
-        founding: SignedRecord,
+        genesis_record: SignedRecord,
         genesis: GenesisCommand,
-        decreed: list[tuple[SignedRecord, PowerCommand]],
+        commands: list[_SignedCommand],
         branches: "_Branches",
         layouts: Mapping[bytes, Layout],
         siblings: Container[str],
     ) -> None:
         """`layouts` has the layout after each record, by the hash of the record."""
-        first = BudgetSet(currency=genesis.domain_id, budget_watts=genesis.budget_watts)
-        self._branches, self._commands = branches, dict[bytes, BudgetSet]()
+        first_budget = BudgetSet(currency=genesis.domain_id, budget_watts=genesis.budget_watts)
+        self._branches = branches
+        self._commands: dict[bytes, BudgetSet] = {}
         self._records: list[SignedRecord] = []
         self._layout_changes: dict[bytes, int] = {}
-        versions = list[tuple[SignedRecord, int]]()
+        """The sequence number of each layout change, by the hash of its record."""
+        # Each budget and each layout change makes a version, with the limit that applied then.
+        limits: list[tuple[SignedRecord, int]] = []
         watts = genesis.budget_watts
-        for signed, command in decreed:
-            if isinstance(budget := first if signed is founding else command, BudgetSet):
+        for signed, command in commands:
+            budget = first_budget if signed is genesis_record else command
+            if isinstance(budget, BudgetSet):
                 self._commands[signed.hash] = budget
                 self._records.append(signed)
                 watts = budget.peak_watts or budget.budget_watts
@@ -518,14 +578,15 @@ class _Budgets:
                 self._layout_changes[signed.hash] = signed.record.sequence
             else:
                 continue
-            versions.append((signed, watts))
+            limits.append((signed, watts))
         deciding = self._deciding(siblings)
         self.budget_watts, limit_watts = self._lowest(deciding)
         self.peak_watts = limit_watts if limit_watts > self.budget_watts else None
-        self.all_ever = self._versions(versions, layouts)
+        self.history_versions = self._versions(limits, layouts)
+        last_record, _ = commands[-1]
         self.in_force = BudgetVersion(
             sequence=max((*map(self._sequence, deciding), *self._layout_changes.values())),
-            watts=layouts[decreed[-1][0].hash].shared_watts(limit_watts),
+            watts=layouts[last_record.hash].shared_watts(limit_watts),
             is_unanimous=len(deciding) == 1,
         )
         self.contradiction = ""
@@ -549,9 +610,8 @@ class _Budgets:
             or (subject_of(other.record.statement) in siblings and _sets_budget(other))
         ]
         for rival in history.latest(rivals):
-            for assumed in history.latest(
-                [one for one in self._records if history.knows(rival, one)]
-            ):
+            known_to_rival = [budget for budget in self._records if history.knows(rival, budget)]
+            for assumed in history.latest(known_to_rival):
                 if self._lowest([*deciding, assumed]) != self._lowest(deciding):
                     deciding.append(assumed)
         return deciding
@@ -559,29 +619,40 @@ class _Budgets:
     def _lowest(self, records: Iterable[SignedRecord]) -> tuple[int, int]:
         """Return the lowest budget, and the lowest bound on the caps."""
         commands = [self._commands[signed.hash] for signed in records]
-        limit_watts = min(one.peak_watts or one.budget_watts for one in commands)
-        return min(one.budget_watts for one in commands), limit_watts
+        limit_watts = min(command.peak_watts or command.budget_watts for command in commands)
+        return min(command.budget_watts for command in commands), limit_watts
 
     def _versions(
         self, limits: list[tuple[SignedRecord, int]], layouts: Mapping[bytes, Layout]
     ) -> list[BudgetVersion]:
-        """Keep the list short, because every node reads it on each tick."""
+        """Return the budget history, with all but the latest versions merged into their highest.
+
+        The list must be short, because every node reads it on each tick.
+        """
+
+        def shared_watts(signed: SignedRecord, limit_watts: int) -> int:
+            return layouts[signed.hash].shared_watts(limit_watts)
+
         old = limits[:-_VERSIONS_MAX]
         recent = limits[-_VERSIONS_MAX:]
-        shared = [(signed, layouts[signed.hash].shared_watts(watts)) for signed, watts in recent]
+        shared = [(signed, shared_watts(signed, watts)) for signed, watts in recent]
         if old:
+            # Evaluate each layout only once, with its highest limit.
             ascending = sorted(old, key=itemgetter(1))
             highest = {id(layouts[signed.hash]): (signed, watts) for signed, watts in ascending}
-            most = max(layouts[one.hash].shared_watts(watts) for one, watts in highest.values())
-            shared.insert(0, (old[-1][0], most))
-        return [BudgetVersion(sequence=self._sequence(one), watts=watts) for one, watts in shared]
+            highest_watts = max(shared_watts(signed, watts) for signed, watts in highest.values())
+            last_old_record, _ = old[-1]
+            shared.insert(0, (last_old_record, highest_watts))
+        return [
+            BudgetVersion(sequence=self._sequence(signed), watts=watts) for signed, watts in shared
+        ]
 
     def _sequence(self, signed: SignedRecord) -> int:
         """Return a record's sequence; a budget's is raised above every branch that it overrides."""
-        settles = command.settles if (command := self._commands.get(signed.hash)) else ()
-        return max(
-            (signed.record.sequence, *(self._branches.sequence_of(end) + 1 for end in settles))
-        )
+        command = self._commands.get(signed.hash)
+        overridden_heads = command.settles if command else ()
+        successors = (self._branches.sequence_of(head) + 1 for head in overridden_heads)
+        return max((signed.record.sequence, *successors))
 
 
 def _sets_budget(signed: SignedRecord) -> bool:
@@ -589,6 +660,7 @@ def _sets_budget(signed: SignedRecord) -> bool:
 
 
 def _follows(epoch: Epoch, closing: RetireCommand) -> bool:
+    """Whether the epoch is the one that this retirement begins."""
     return (closing.epoch.number + 1, closing.rank) == epoch
 
 
@@ -600,26 +672,26 @@ class _Branches:
         self.history = History(records)
         self._depths: dict[bytes, dict[bytes, int]] = {}
 
-    def standing(self, void: Iterable[bytes]) -> list[bytes]:
+    def active_heads(self, overridden: Iterable[bytes]) -> list[bytes]:
         """Return the heads not overridden, or all heads if none would remain."""
-        ends = set(void)
+        overridden = set(overridden)
         followed = {signed.record.previous for signed in self._by_hash.values()}
         heads = [hash_ for hash_ in self._by_hash if hash_ not in followed]
-        return [head for head in heads if head not in ends] or heads
+        return [head for head in heads if head not in overridden] or heads
 
     def on_branch(self, head: bytes, hashes: Iterable[bytes]) -> list[bytes]:
         """Return those of the hashes that are the head or its ancestors, newest first."""
         if head not in self._depths:
-            self._depths[head] = {one: depth for depth, one in enumerate(self._back_from(head))}
+            self._depths[head] = {hash_: depth for depth, hash_ in enumerate(self._back_from(head))}
         depths = self._depths[head]
         return sorted(filter(depths.__contains__, hashes), key=depths.__getitem__)
 
     def _back_from(self, head: bytes) -> Iterable[bytes]:
         """Yield the hashes of a record and its ancestors, newest first."""
-        at = self._by_hash.get(head)
-        while at is not None:
-            yield at.hash
-            at = self._by_hash.get(at.record.previous)
+        signed = self._by_hash.get(head)
+        while signed is not None:
+            yield signed.hash
+            signed = self._by_hash.get(signed.record.previous)
 
     def sequence_of(self, hash_: bytes) -> int:
         """Return a record's sequence number, or 0 if it is unknown."""

@@ -55,7 +55,8 @@ class Layout:
     @property
     def lowest_budget_watts(self) -> int:
         """The smallest budget that covers margin, floors and static loads."""
-        return -(-self.charged_watts * MILLION // (MILLION - self.charged_margin_ppm))
+        usable_ppm = MILLION - self.charged_margin_ppm
+        return (self.charged_watts * MILLION + usable_ppm - 1) // usable_ppm  # rounded up
 
     def spare_watts(self, budget_watts: int) -> int:
         """The budget minus margin, floors and static loads; negative if it is too small."""
@@ -78,6 +79,7 @@ class Layout:
         return replace(self, margin_ppm=margin_ppm, slots=tuple(slots.values()))
 
     def _floors(self) -> dict[str, list[int]]:
+        """Return each slot's committed and pending floors, by slot name."""
         floors = {slot.name: [slot.floor_watts] for slot in self.slots}
         for change in self.pending.values():
             for slot in change.slots:
@@ -86,7 +88,7 @@ class Layout:
 
 
 def change_text(change: ChangePrepared) -> str:
-    """A change to a rack's slots or margin in a few words."""
+    """Describe a change to a rack's slots or margin in a few words."""
     if (claimant := claimant_of(change)) is not None:
         return f"claim slot {change.slots[0].name} for node {claimant.short}"
     parts = [

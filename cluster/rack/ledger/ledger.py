@@ -1,5 +1,16 @@
 """The I/O-free ledger state machine of one node in one power domain.
 
+Terms:
+
+- The budget above the margin and the slots' floors is divided into `SHARES_TOTAL` *shares*. A
+  node's *allowance* is what its spendable shares are worth, in watts above its floor.
+- The *bound* is the highest cap above the floor that may still affect the node's draw. The hardware
+  has *settled*, and the node *complies*, when the bound is at most the allowance.
+- A donor *debits* shares to its *outbox* and sends a *grant*. The recipient *credits* them.
+- An *incarnation* is one run of the agent. `closing` defines epochs and retirements.
+
+The invariants are numbered as in `docs/power-safety.md`. I4, the gate, is outside the ledger.
+
 Guarantee: the enforced caps above the floors, summed over the domain, never exceed its budget.
 
 * I1, conservation. Only genesis creates shares. A debit moves shares from the balance to the
@@ -10,8 +21,8 @@ Guarantee: the enforced caps above the floors, summed over the domain, never exc
   distributes only what they do not hold. The signed rank is persisted with its record's digest and
   no lower rank is signed later, so an epoch has one outcome.
 * I2, local bound. `allowance_watts` falls as soon as shares are reserved or a lower budget arrives,
-  and rises only after a credit or higher budget is durable. A debit is written only after `bounded`
-  reports that no cap still affecting the draw exceeds the allowance. So the hardware can never draw
+  and rises only after a credit or higher budget is durable. A debit is written only after the
+  reported bound has fallen to the allowance. So the hardware can never draw
   more than the durable balance is worth under the budget that the node last complied with.
 * I3, global bound. By I1 and I2, the total possible draw is at most the largest budget that any
   powered node may still be using.
@@ -98,7 +109,15 @@ class LedgerView:
 
 
 class Ledger:
-    """Coordinates an account's transfers, budget changes and epoch closing."""
+    """Coordinates an account's transfers, budget changes and epoch closing.
+
+    `Account` holds the state. `Transfers`, `EpochCloser` and `RollbackDetector` each run one
+    protocol on it, and this class routes inputs to them.
+
+    An input is a message, a timer, a configuration, a new bound or a completed write. After each,
+    `_run_enabled_steps` takes every step that has become safe, and returns the effects for the
+    caller to perform: entries to append, messages to send and alarms.
+    """
 
     def __init__(
         self,
@@ -121,16 +140,16 @@ class Ledger:
             public_key_of=public_key_of,
             rng=rng,
         )
-        self._may_found = may_found
+        self._may_open = may_found
         self._config: DomainConfig | None = None
         self._is_config_persisted = False
         self._bound_watts: int | None = None
-        self._is_known_low = False
+        self._has_settled_since_start = False
         """Whether the hardware has complied since startup. Until then, earlier grants are not
         resent, because a reboot may have reset the cap that backed them.
         """
         self._demand: PowerDemand = NO_DEMAND
-        self._count = 0
+        self._report_count = 0
         self._confirmed_limit_watts: int | None = None
         """The temporary limit under which the hardware has settled."""
         self._announced_limit_watts: int | None = None
@@ -152,12 +171,14 @@ class Ledger:
             case Grant(row=row) if row.node_id == sender:
                 self.handle_report(row, now)
                 is_closing = self._epoch_closer.is_open
-                self._transfers.handle_grant(sender, message, self._row(now), is_closing=is_closing)
+                self._transfers.handle_grant(
+                    sender, message, self._make_report(now), is_closing=is_closing
+                )
             case Receipt(row=row) if row.node_id == sender:
                 self.handle_report(row, now)
                 self._transfers.handle_receipt(sender, message)
             case RollbackQuery(row=row) if row.node_id == sender:
-                self._rollback_detector.handle_query(sender, message, self._row(now))
+                self._rollback_detector.handle_query(sender, message, self._make_report(now))
                 self.handle_report(row, now)
             case RollbackResponse(row=row) if row.node_id == sender:
                 self._rollback_detector.handle_response(sender, message)
@@ -176,10 +197,10 @@ class Ledger:
 
     def deadline(self) -> float | None:
         """Return when `advance` is next due, or None if idle."""
-        resend = self._transfers.deadline if self._is_known_low else None
+        resend = self._transfers.deadline if self._has_settled_since_start else None
         closing = None if self._is_unverified else self._epoch_closer.deadline
         deadlines = (resend, closing, self._rollback_detector.deadline)
-        return min((at for at in deadlines if at is not None), default=None)
+        return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def view(self) -> LedgerView:
         """Return a snapshot of the account."""
@@ -233,7 +254,7 @@ class Ledger:
 
     def row(self, now: float) -> AccountReport | None:
         """Return the account report for peers; None before the account is opened."""
-        return None if self._account.state.epoch is None else self._row(now)
+        return None if self._account.state.epoch is None else self._make_report(now)
 
     def give(self, to: NodeId, shares: int, now: float) -> tuple[bool, list[Effect]]:
         """Try to reserve shares for a transfer; return success and effects.
@@ -265,10 +286,11 @@ class Ledger:
         """
         self._account.limit_watts = watts
         self._announced_limit_watts = announced_watts
-        confirmed = self._confirmed_limit_watts
-        self._confirmed_limit_watts = (
-            None if watts is None or confirmed is None else max(watts, confirmed)
-        )
+        if watts is None or self._confirmed_limit_watts is None:
+            self._confirmed_limit_watts = None
+        else:
+            # A higher limit lets the cap rise at once. A lower one counts only once it has settled.
+            self._confirmed_limit_watts = max(watts, self._confirmed_limit_watts)
         return self._run_enabled_steps(now)
 
     @property
@@ -320,7 +342,7 @@ class Ledger:
     def kept(self, number: int, now: float) -> tuple[LedgerEntry, list[Effect]]:
         """Confirm that an entry is durable; return it and the resulting effects."""
         entry = self._account.kept(number)
-        self._transfers.kept(entry, self._row(now), now)
+        self._transfers.kept(entry, self._make_report(now), now)
         match entry:
             case Switched():
                 self._transfers.forget()
@@ -349,22 +371,27 @@ class Ledger:
     def _run_enabled_steps(self, now: float) -> list[Effect]:
         """Perform every enabled step. The order matters for safety."""
         account = self._account
-        self._rollback_detector.advance(partial(self._row, now), now)
+        self._rollback_detector.advance(partial(self._make_report, now), now)
+        # A closing statement from a rolled-back ledger would state shares that were given away.
         if not self._is_unverified:
             self._epoch_closer.advance(now)
-        is_low = self._bound_watts is not None and self._bound_watts <= account.allowance_watts
-        if is_low and account.state.is_open:
+
+        # I2: shares may leave, and a budget counts as enforced, only once the hardware has settled.
+        is_settled = self._bound_watts is not None and self._bound_watts <= account.allowance_watts
+        if is_settled and account.state.is_open:
             self._confirmed_limit_watts = account.limit_watts
             if account.reserved and account.pending_state.frozen is None:
                 self._transfers.debit()
             version = account.state.version
             if account.pending_state.complied != version and account.decreed == version:
                 account.persist(Complied(version=version))
-        if account.state.is_open and (is_low or self._is_within_pending_floor):
+        if account.state.is_open and (is_settled or self._is_within_pending_floor):
             self._acknowledge_changes()
-        self._is_known_low = self._is_known_low or is_low
-        if self._is_known_low and account.state.epoch is not None:
-            self._transfers.send_due(partial(self._row, now), now)
+
+        if is_settled:
+            self._has_settled_since_start = True
+        if self._has_settled_since_start and account.state.epoch is not None:
+            self._transfers.send_due(partial(self._make_report, now), now)
         return account.drain()
 
     @property
@@ -382,6 +409,7 @@ class Ledger:
         if config is None or config.changed_layout is None or not self._is_config_persisted:
             return
         has_room = state.complied == state.version or self._is_within_pending_floor
+        # I5: the lower budget must be on disk, or a restart would restore the higher cap.
         is_persisted = has_room and state.version == self._account.decreed
         if is_persisted and state.version.watts <= config.version.watts:
             self.acknowledged = tuple(config.layout.pending)
@@ -402,6 +430,7 @@ class Ledger:
         if reset and epoch and epoch.number <= reset.epoch.number:
             account.quarantine("this ledger was ended by `esnode power reset`")
         account.has_slot = config.has_slot(account.state.node_id)
+        # The allowance follows a lower budget at once, and a higher one only once it is durable.
         if config.version.replaces(account.decreed):
             account.decreed = config.version
         if config.version.replaces(account.pending_state.version):
@@ -431,27 +460,29 @@ class Ledger:
         """Open the account from the newest record that names this node."""
         account = self._account
         local_id = account.state.node_id
-        found = opening_of(config, local_id)
-        if found is None or (
-            account.pending_state.epoch is not None and found.epoch <= account.pending_state.epoch
-        ):
+        opening = opening_of(config, local_id)
+        current_epoch = account.pending_state.epoch
+        if opening is None or (current_epoch is not None and opening.epoch <= current_epoch):
             return
-        if not self._may_found:
+            return
+        # The lost ledger may have given shares away, so the opening balance would duplicate them.
+        if not self._may_open:
             account.quarantine(
                 "the operator log lists this node as a member, but its ledger is missing, so its "
                 "balance is unknown"
             )
             return
         account.decreed = config.version
-        account.persist(found)
+        account.persist(opening)
 
-    def _row(self, now: float) -> AccountReport:
+    def _make_report(self, now: float) -> AccountReport:
+        """Return a new account report, with a stamp above that of every earlier one."""
         account = self._account
         state = self._account.state
-        self._count += 1
+        self._report_count += 1
         return AccountReport(
             node_id=state.node_id,
-            stamp=state.incarnation << STAMP_BITS | self._count,
+            stamp=state.incarnation << STAMP_BITS | self._report_count,
             epoch=state.epoch or FIRST_EPOCH,
             shares=account.spendable_shares,
             version=self.reported_version,
@@ -478,7 +509,7 @@ def opening_of(charter: DomainConfig, own: NodeId) -> Opened | None:
     if closing is not None:
         opened = _opened(charter, closing.epoch, 0)
         openings.append(replace(opened, members=closing.members))
-    return max(openings, key=lambda one: one.epoch, default=None)
+    return max(openings, key=lambda opening: opening.epoch, default=None)
 
 
 def _opened(config: DomainConfig, epoch: Epoch, shares: int) -> Opened:

@@ -185,8 +185,8 @@ def _encode(message: Message) -> Document:
         case AccountUpdate(row=row, is_urgent=is_urgent):
             return "row", encode_row(row), is_urgent
         case Grant():
-            given = (message.epoch, message.sequence, message.shares)
-            return "grant", *given, encode_row(message.row)
+            transfer = (message.epoch, message.sequence, message.shares)
+            return "grant", *transfer, encode_row(message.row)
         case Receipt():
             return "receipt", message.epoch, message.sequence, encode_row(message.row)
         case ClosingMessage(signed=signed):
@@ -301,7 +301,7 @@ def read_statement(payload: bytes, signature: bytes) -> SignedClosingStatement:
                 rank=read_number(rank),
                 digest=digest,
                 own_shares=read_shares(own),
-                outbox=tuple(_debt(item) for item in outbox),
+                outbox=tuple(_read_open_transfer(item) for item in outbox),
                 last_in=tuple(read_number(item) for item in last_in),
             )
             return SignedClosingStatement(
@@ -356,7 +356,7 @@ def decode_signed_statement(encoded: bytes) -> SignedClosingStatement:
             raise Malformed("invalid closing statement")
 
 
-def _debt(value: Value) -> tuple[int, int, int]:
+def _read_open_transfer(value: Value) -> tuple[int, int, int]:
     match value:
         case (index, sequence, shares):
             return read_number(index), read_number(sequence), read_shares(shares)

@@ -32,9 +32,10 @@ def contained_racks(config: DomainConfig, racks: Mapping[NodeId, str]) -> frozen
         return frozenset()
     slots = config.layout.slots
     if config.released and (leaving := config.layout.pending_removals):
+        # A slot that is being removed no longer counts once its node has been released.
         holders = set(config.holders)
         slots = tuple(
-            one for one in config.slots if one.name not in leaving or one.node_id in holders
+            slot for slot in config.slots if slot.name not in leaving or slot.node_id in holders
         )
     found = {rack_of_slot(slot.name) for slot in slots}
     if domain_kind(config.domain_id) == "row":
@@ -47,5 +48,5 @@ def fixed_racks(config: DomainConfig) -> dict[str, int]:
     return {
         domain_argument(slot.name): slot.floor_watts
         for slot in config.layout.slots
-        if slot.is_static and slot.name != domain_argument(slot.name)
+        if slot.is_static and slot.name != domain_argument(slot.name)  # named by a domain ID
     }

@@ -15,6 +15,7 @@ _TENTHS = 10
 _AGE_TENTHS_MAX = 2**32
 _CHANGES_MAX = 8
 _CONTROLS = (None, BudgetControl.CAP, BudgetControl.METER, BudgetControl.EXCEEDED)
+"""Sent as an index into this tuple."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,6 +70,7 @@ def encode_rack_report(report: RackReport) -> Document:
 def encode_reported_node(node: ReportedNode) -> Document:
     """Convert one node of a report to a document."""
     load = node.load
+    # The lowest bit comes first. `_read_node` has the same order.
     flags = (
         load.is_draw_estimated,
         load.is_unset,
@@ -108,9 +110,19 @@ def decode_rack_report(document: Document) -> RackReport:
 def _read_node(value: Value) -> ReportedNode:
     match value:
         case (
-            bytes() as node_id, age, draw, reading_age, cap, int() as flags, control, changes,
-            int() | None as revision, row_age, bytes() | None as row, *later,
-        ):  # fmt: skip
+            bytes() as node_id,
+            age,
+            draw,
+            reading_age,
+            cap,
+            int() as flags,
+            control,
+            changes,
+            int() | None as revision,
+            row_age,
+            bytes() | None as row,
+            *optional_fields,
+        ):
             load = NodeLoad(
                 age_seconds=_read_seconds(age),
                 draw_watts=_read_watts(draw),
@@ -126,7 +138,9 @@ def _read_node(value: Value) -> ReportedNode:
                     read_printable(change, CHANGE_ID_CHARACTERS)
                     for change in read_array(changes, _CHANGES_MAX)
                 ),
-                domain_meters=later[0] if later and isinstance(later[0], bytes) else b"",
+                domain_meters=optional_fields[0]
+                if optional_fields and isinstance(optional_fields[0], bytes)
+                else b"",
             )
             node = ReportedNode(
                 node_id=NodeId.from_wire(node_id),

@@ -1,19 +1,37 @@
-"""Detects a rolled-back ledger by comparing it with peers' records.
+"""Detects that this node's ledger was rolled back, by comparing it with the peers' records.
 
-Recipients persist the last transfer sequence from each sender. A sequence above any written locally
-means that this ledger is an old copy or that the peer is lying.
+A restored backup or a resumed snapshot brings back shares that this node has since given away.
+Spending them again would exceed the budget. The old ledger looks valid, so only peers can tell:
+each persists the sequence number of the last transfer that it credited from this node, and
+remembers the highest incarnation that it has seen.
 
-1. A restarted node queries all members, and neither transfers shares nor raises its cap until the
-  live ones respond. The timeout starts at first contact, so an isolated node, which cannot learn of
-  a rollback, keeps its enforced cap. Members seen later are queried then.
-2. A peer testifies only about its own ledger, under its own signature. One claim from a peer that
-  has not yet confirmed this incarnation suspends spending, because the lost transfers may all have
-  gone to that peer and be in use there. The hold is not persisted: it ends when the peer retracts
-  or is retired, so a liar does no lasting harm.
-3. A peer that confirms and later claims more contradicts itself, since later transfers are in local
-  memory. It is reported and excluded from transfers, and lowers no cap. Only if gossip finds that
-  memory and disk were rolled back together (`restart`) are all peers queried again under rule 2.
-4. Two claims under rule 2 quarantine the ledger permanently.
+Terms:
+
+- An *incarnation* is one run of the agent. Its number is persisted in the ledger.
+- A *check* queries all members, and waits for their responses. Meanwhile the node transfers no
+  shares, signs no closing statement and raises no cap (`Ledger` and its caller see to that).
+- A peer *confirms* the ledger by responding with nothing that the ledger lacks.
+- A *claim* is a peer's statement that it has seen something that the ledger lacks: a transfer, a
+  receipt, an incarnation or an epoch. Either the ledger is an old copy, or the peer is wrong.
+- A *hold* and a *quarantine* both lower the cap to the floor. A hold is in memory and can end. A
+  quarantine is persisted and permanent.
+
+Invariant: the node spends no shares while a peer that has not confirmed the ledger disputes it, and
+no single peer can destroy the ledger. This is not a proof against rollbacks, because the only peer
+with the evidence may be unreachable.
+
+1. A restarted node runs a check. Its timeout starts at the first contact with a peer, so an
+   isolated node, which cannot learn of a rollback, keeps its enforced cap. Members that appear
+   after the check are queried then.
+2. A peer reports only on its own ledger, under its own signature. One claim from a peer that has
+   not confirmed puts the account on hold, because the lost transfers may all have gone to that peer
+   and be in use there. The hold ends when the peer retracts the claim or is retired, so a faulty
+   peer does no lasting harm.
+3. A peer that confirms and later makes a claim contradicts itself, because this process remembers
+   every transfer since. That peer is reported and excluded from transfers, and no cap falls. Only
+   if gossip finds that memory and disk were rolled back together does `restart` discard the
+   confirmations, so that rule 2 applies again.
+4. Claims from two peers under rule 2 quarantine the ledger.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -25,34 +43,48 @@ from cluster.rack.ledger.messages import RollbackQuery, RollbackResponse
 from cluster.rack.rows import AccountReport, Credit
 
 ASK_SECONDS = 0.25
+"""The interval between queries during a check."""
 ASK_SECONDS_MIN = 1.0
 """Long enough for every live member to send a report, and so be waited for."""
 ASK_SECONDS_MAX = 3.0
+"""The longest wait for a member that is live, but does not confirm."""
 DOUBTFUL_ASK_SECONDS = 1.0
+"""The interval between queries after the check, to peers that made a claim or appeared late."""
 WITNESSES = 2
+"""How many peers must make a claim before the ledger is quarantined."""
 _HOLD = "witness"
+"""The key of this module's hold on the account."""
 
 
 class RollbackDetector:
-    """Runs the local rollback check and answers those of peers."""
+    """Runs the local rollback check, and answers the queries of peers.
+
+    `restart` begins a check, and `advance` sends its queries and ends it. Evidence can arrive at
+    any time, in a response, an account report, a receipt or a grant. All of it goes to
+    `_record_claim`, and `_apply_claims` then holds, releases or quarantines the account.
+    """
 
     def __init__(self, account: Account) -> None:
         self._account = account
-        self._began_seconds: float | None = None
+        self._check_started_seconds: float | None = None
         """Start of the current check; None if none is running."""
-        self._met_seconds: float | None = None
+        self._first_contact_seconds: float | None = None
         """Time of first contact with a peer."""
-        self._due_seconds = 0.0
+        self._next_query_seconds = 0.0
         self._live_peers: dict[NodeId, None] = {}
+        """Peers whose account report has arrived since the last check began."""
         self._confirmed: dict[NodeId, None] = {}
-        self._is_fresh = False
+        self._is_history_complete = False
         """True if no earlier incarnation wrote in this epoch, so nothing needs confirming."""
         self._was_frozen = False
-        """Whether the account was already frozen when the check started."""
+        """Whether the account was already frozen for epoch closing when the check started."""
         self._claims: dict[NodeId, str] = {}
+        """What each disputing peer has seen, as text for the alarm."""
         self._distrusted: dict[NodeId, None] = {}
-        self._gone: tuple[NodeId, ...] = ()
-        self._incarnations: dict[NodeId, int] = {}
+        """Peers that made an impossible claim (rule 3)."""
+        self._retired: tuple[NodeId, ...] = ()
+        self._peer_incarnations: dict[NodeId, int] = {}
+        """The highest incarnation seen of each peer, with which its queries are answered."""
 
     def start(self, now: float) -> None:
         """Start a check if the account predates this incarnation."""
@@ -60,104 +92,116 @@ class RollbackDetector:
             self.restart(now)
 
     def opened(self, now: float) -> None:
-        """Check a newly opened account, unless this is the first incarnation."""
+        """Check a newly opened account, unless this is the first incarnation.
+
+        An earlier incarnation may have opened the account too, in a part of the log that was lost.
+        """
         if self._account.state.incarnation > 1:
             self.restart(now)
         else:
-            self._is_fresh = True
+            self._is_history_complete = True
 
     def switched(self, now: float) -> None:
-        """Reset for a new epoch, skipping the check if this incarnation froze the account.
+        """Reset for a new epoch, and check again unless this incarnation froze the account.
 
-        Otherwise a lost incarnation may already have been active in the new epoch.
+        An account that was found frozen may be a copy from before a switch, and a lost incarnation
+        may already have transferred shares in the new epoch.
         """
         was_frozen = self._was_frozen
         self._claims.clear()
-        self._evaluate()
+        self._apply_claims()
         self.restart(now)
         if not was_frozen:
-            self._is_fresh = True
-            self._began_seconds = None
+            self._is_history_complete = True
+            self._check_started_seconds = None
 
     def restart(self, now: float) -> None:
         """Discard all confirmations and query every member."""
-        self._is_fresh = False
+        self._is_history_complete = False
         self._was_frozen = self._account.pending_state.frozen is not None
         self._confirmed.clear()
         self._distrusted.clear()
         self._live_peers.clear()
-        self._began_seconds = self._due_seconds = now
-        self._met_seconds = None
+        self._check_started_seconds = self._next_query_seconds = now
+        self._first_contact_seconds = None
 
     @property
     def is_asking(self) -> bool:
         """Whether the check is still waiting for responses."""
-        return self._began_seconds is not None
+        return self._check_started_seconds is not None
 
     @property
     def deadline(self) -> float | None:
-        """When to resend queries."""
+        """When queries are next due; None if there is no peer to query."""
         account = self._account
-        is_written = account.pending_state.incarnation == account.state.incarnation
-        is_wanted = self.is_asking or self.claims or self._late()
-        if account.pending_state.quarantine or not is_written or not is_wanted:
+        if account.pending_state.quarantine:
             return None
-        return self._due_seconds
+        if account.pending_state.incarnation != account.state.incarnation:
+            return None  # no message may name an incarnation before it is durable
+        if self.is_asking or self.claims or self._late_peers():
+            return self._next_query_seconds
+        return None
 
     def advance(self, row: Callable[[], AccountReport], now: float) -> None:
         """Resend due queries, and stop waiting for unreachable members."""
         account = self._account
-        missing = self._missing() if self.is_asking else ()
-        if self.is_asking and (not missing or self._has_waited(missing, now)):
-            self._began_seconds = None
+        unconfirmed = self._unconfirmed_peers() if self.is_asking else ()
+        if self.is_asking and (not unconfirmed or self._is_wait_over(unconfirmed, now)):
+            self._check_started_seconds = None
         due = self.deadline
         if due is None or now < due:
             return
-        asked = missing if self.is_asking else tuple(dict.fromkeys((*self.claims, *self._late())))
-        wait_seconds = ASK_SECONDS if self.is_asking else DOUBTFUL_ASK_SECONDS
-        self._due_seconds = now + wait_seconds
-        account.send(asked, RollbackQuery(life=account.state.incarnation, row=row()))
+        if self.is_asking:
+            recipients = unconfirmed
+            self._next_query_seconds = now + ASK_SECONDS
+        else:
+            # Repeating the query lets a peer retract its claim, which ends the hold.
+            recipients = tuple(dict.fromkeys((*self.claims, *self._late_peers())))
+            self._next_query_seconds = now + DOUBTFUL_ASK_SECONDS
+        account.send(recipients, RollbackQuery(life=account.state.incarnation, row=row()))
 
-    def _has_waited(self, missing: tuple[NodeId, ...], now: float) -> bool:
-        """Whether no further responses can be expected."""
-        if self._met_seconds is None and self._live_peers:
-            self._met_seconds = now
-        if self._met_seconds is None:
+    def _is_wait_over(self, unconfirmed: tuple[NodeId, ...], now: float) -> bool:
+        """Whether no further responses can be expected. Also notes the time of first contact."""
+        if self._first_contact_seconds is None and self._live_peers:
+            self._first_contact_seconds = now
+        if self._first_contact_seconds is None:
+            return False  # an isolated node has learned nothing by waiting (rule 1)
+        waited_seconds = now - self._first_contact_seconds
+        if waited_seconds >= ASK_SECONDS_MAX:
+            return True
+        if waited_seconds < ASK_SECONDS_MIN:
             return False
-        waited_seconds = now - self._met_seconds
-        is_anybody_coming = waited_seconds < ASK_SECONDS_MIN or any(
-            node_id in self._live_peers for node_id in missing
-        )
-        return not is_anybody_coming or waited_seconds >= ASK_SECONDS_MAX
+        return not any(node_id in self._live_peers for node_id in unconfirmed)
 
-    def _late(self) -> tuple[NodeId, ...]:
+    def _late_peers(self) -> tuple[NodeId, ...]:
         """Return peers seen since the restart that have not yet confirmed."""
-        if self._is_fresh or self._account.state.incarnation <= 1:
+        if self._is_history_complete or self._account.state.incarnation <= 1:
             return ()
         return tuple(
             node_id
-            for node_id in self._missing()
+            for node_id in self._unconfirmed_peers()
             if node_id in self._live_peers and node_id not in self._distrusted
         )
 
-    def _missing(self) -> tuple[NodeId, ...]:
+    def _unconfirmed_peers(self) -> tuple[NodeId, ...]:
+        """Return the other members that have neither confirmed nor been retired."""
         state = self._account.state
         confirmed = self._confirmed
-        gone = self._gone
+        retired = self._retired
         if len(confirmed) + 1 == len(state.members):
             return ()  # only members can confirm, so all have
         return tuple(
             node_id
             for node_id in state.members
-            if node_id not in confirmed and node_id not in gone and node_id != state.node_id
+            if node_id not in confirmed and node_id not in retired and node_id != state.node_id
         )
 
     def handle_report(self, row: AccountReport) -> None:
         """Record that a peer is live, and check its reported credits from this node."""
         account = self._account
         self._live_peers[row.node_id] = None
-        self._incarnations[row.node_id] = max(
-            row.incarnation, self._incarnations.get(row.node_id, 0)
+        self._peer_incarnations[row.node_id] = max(
+            row.incarnation, self._peer_incarnations.get(row.node_id, 0)
         )
         if row.epoch != account.state.epoch:
             return
@@ -171,82 +215,99 @@ class RollbackDetector:
         state = account.state
         if state.epoch is None or asker not in state.members:
             return
-        number = 0 if account.is_deaf else account.pending_state.last_in.get(asker, 0)
-        number = max(number, state.last_in.get(asker, 0))
-        report = replace(row, credits=(Credit(giver=asker, sequence=number),))
-        known_incarnation = self._incarnations.get(asker, 0)
-        recalled = RollbackResponse(
+        # A credit that is still being written counts too, unless the account is frozen or its
+        # pending state already belongs to the next epoch.
+        sequence = 0 if account.is_deaf else account.pending_state.last_in.get(asker, 0)
+        sequence = max(sequence, state.last_in.get(asker, 0))
+        report = replace(row, credits=(Credit(giver=asker, sequence=sequence),))
+        known_incarnation = self._peer_incarnations.get(asker, 0)
+        response = RollbackResponse(
             epoch=state.epoch,
             life=asked.life,
             known_life=known_incarnation,
-            sequence=number,
+            sequence=sequence,
             row=report,
         )
-        account.send((asker,), recalled)
+        account.send((asker,), response)
 
     def handle_response(self, witness: NodeId, recalled: RollbackResponse) -> None:
         """Treat a response as a confirmation or as evidence of rollback."""
         account = self._account
         state = account.state
         if witness not in state.members or recalled.incarnation != state.incarnation:
-            return
+            return  # not from a member, or the answer to another incarnation's query
         if recalled.known_incarnation > state.incarnation:
-            self._claim(
+            self._record_claim(
                 witness, f"incarnation {recalled.known_incarnation} (local: {recalled.incarnation})"
             )
         elif self._has_lost_history(recalled):
             number = recalled.epoch.number
-            self._claim(witness, f"this node's consent to epoch {number} (not recorded locally)")
+            self._record_claim(
+                witness, f"this node's consent to epoch {number} (not recorded locally)"
+            )
         elif recalled.epoch != state.epoch or account.is_deaf:
             self._confirmed[witness] = None  # sequences of different epochs are not comparable
         elif recalled.sequence <= account.pending_state.out_sequences.get(witness, 0):
+            # The peer has credited no transfer that this ledger lacks. That also retracts its
+            # claim.
             self._confirmed[witness] = None
             if self._claims.pop(witness, None) is not None:
-                self._evaluate()
+                self._apply_claims()
         else:
             self.check_credit(witness, recalled.sequence)
 
-    def _has_lost_history(self, recalled: RollbackResponse) -> bool:
+    def _has_lost_history(self, response: RollbackResponse) -> bool:
         """Whether a peer's later epoch implies that local history was lost.
 
-        Closing needs every survivor's statement. A frozen node one epoch behind is merely late,
-        unless the peer has credited a transfer from it in the new epoch.
+        An epoch closes only with every survivor's statement, which a node sends only after
+        persisting its freeze.
         """
         state = self._account.state
+        epochs_behind = 0 if state.epoch is None else response.epoch.number - state.epoch.number
+        if epochs_behind != 1:
+            return epochs_behind > 1
         # While the switch is being written, only the durable state is still frozen.
-        own = state.epoch
         frozen = self._account.pending_state.frozen or state.frozen
-        ahead = 0 if own is None else recalled.epoch.number - own.number
-        return ahead > 1 or (ahead == 1 and (frozen is None or recalled.sequence > 0))
+        # A frozen node one epoch behind is merely late, unless the peer has already credited a
+        # transfer from it in the new epoch.
+        return frozen is None or response.sequence > 0
 
     def check_credit(self, witness: NodeId, sequence: int) -> None:
-        """Check the last sequence that a peer credited from this node."""
+        """Record a claim if a peer has credited a transfer that this ledger never debited."""
         account = self._account
         known = account.pending_state.out_sequences.get(witness, 0)
         if sequence > known and witness in account.state.members and not account.is_deaf:
-            self._claim(
+            self._record_claim(
                 witness, f"transfer {sequence} from this node (last recorded locally: {known})"
             )
 
     def handle_gap(self, giver: NodeId, sequence: int) -> None:
-        """Handle a grant that skips a sequence, implying a receipt missing from this ledger."""
-        last = self._account.pending_state.last_in.get(giver, 0)
-        self._claim(giver, f"a receipt for transfer {sequence - 1} (last recorded locally: {last})")
+        """Handle a grant that skips a sequence number.
 
-    def _claim(self, witness: NodeId, what: str) -> None:
+        A donor starts a transfer only after the receipt for its previous one, so this node must
+        have credited a transfer that its ledger lacks.
+        """
+        last = self._account.pending_state.last_in.get(giver, 0)
+        self._record_claim(
+            giver, f"a receipt for transfer {sequence - 1} (last recorded locally: {last})"
+        )
+
+    def _record_claim(self, peer: NodeId, evidence: str) -> None:
+        """Record that a peer has seen something that this ledger lacks."""
         account = self._account
-        if witness in self._distrusted:
+        if peer in self._distrusted:
             return
-        if self._is_fresh or witness in self._confirmed:
-            self._distrusted[witness] = None
+        if self._is_history_complete or peer in self._confirmed:
+            # Rule 3: this process would remember it, so the peer is wrong and no cap needs to fall.
+            self._distrusted[peer] = None
             account.alarm(
-                f"{account.state.domain_id}: {witness.short} claims to have seen {what}, which is "
+                f"{account.state.domain_id}: {peer.short} claims to have seen {evidence}, which is "
                 "impossible in this incarnation; transfers with that node are suspended; retire "
                 "it if its ledger is an old copy or it is compromised"
             )
             return
-        self._claims.setdefault(witness, what)
-        self._evaluate()
+        self._claims.setdefault(peer, evidence)
+        self._apply_claims()
 
     def trusts(self, node_id: NodeId) -> bool:
         """Whether transfers with this peer are allowed."""
@@ -255,28 +316,31 @@ class RollbackDetector:
     def retire(self, gone: Iterable[NodeId]) -> None:
         """Disregard the claims of retired nodes."""
         gone = tuple(gone)
-        if gone != self._gone:
-            self._gone = gone
-            self._evaluate()
+        if gone != self._retired:
+            self._retired = gone
+            self._apply_claims()
 
     @property
     def claims(self) -> Mapping[NodeId, str]:
         """Evidence of a local rollback, by peer."""
         return {
-            node_id: what for node_id, what in self._claims.items() if node_id not in self._gone
+            node_id: evidence
+            for node_id, evidence in self._claims.items()
+            if node_id not in self._retired
         }
 
-    def _evaluate(self) -> None:
+    def _apply_claims(self) -> None:
+        """Release, hold or quarantine the account, by the number of peers with a claim."""
         account = self._account
         claims = self.claims
         names = " and ".join(sorted(node_id.short for node_id in claims))
         if not claims:
             account.release(_HOLD)
         elif len(claims) < WITNESSES:
-            what = next(iter(claims.values()))
+            evidence = next(iter(claims.values()))
             account.hold(
                 _HOLD,
-                f"{names} has seen {what}: either this ledger is an old copy or {names} is "
+                f"{names} has seen {evidence}: either this ledger is an old copy or {names} is "
                 "faulty; retire the node that is wrong",
             )
         else:

@@ -19,7 +19,7 @@ _TEXT_MAX = 40
 
 def encode_row(row: AccountReport) -> Document:
     """Convert an account report to a document."""
-    wants = row.demand
+    demand = row.demand
     return (
         row.node_id,
         row.stamp,
@@ -27,17 +27,20 @@ def encode_row(row: AccountReport) -> Document:
         row.shares,
         (row.version.sequence, row.version.watts),
         (
-            wants.demand_watts,
-            wants.minimum_watts,
-            wants.maximum_watts,
-            wants.priority,
-            round(wants.gain_ratio * _THOUSANDTHS),
-            wants.gang[:_TEXT_MAX],
+            demand.demand_watts,
+            demand.minimum_watts,
+            demand.maximum_watts,
+            demand.priority,
+            round(demand.gain_ratio * _THOUSANDTHS),
+            demand.gang[:_TEXT_MAX],
         ),
         row.is_refusing,
         row.is_frozen,
-        tuple((item.to, item.sequence, item.shares) for item in row.promises[:PROMISES_MAX]),
-        tuple((item.donor, item.sequence) for item in row.credits[:CREDITS_MAX]),
+        tuple(
+            (transfer.to, transfer.sequence, transfer.shares)
+            for transfer in row.promises[:PROMISES_MAX]
+        ),
+        tuple((credit.donor, credit.sequence) for credit in row.credits[:CREDITS_MAX]),
     )
 
 
@@ -50,7 +53,7 @@ def decode_row(document: Document) -> AccountReport:
             epoch,
             shares,
             version,
-            tuple() as wants,
+            tuple() as demand,
             bool() as is_refusing,
             bool() as is_frozen,
             tuple() as promises,
@@ -62,17 +65,17 @@ def decode_row(document: Document) -> AccountReport:
                 epoch=read_epoch(epoch),
                 shares=read_shares(shares),
                 version=read_version(version),
-                wants=_wants(wants),
+                wants=_read_demand(demand),
                 is_refusing=is_refusing,
                 is_frozen=is_frozen,
                 promises=tuple(_read_pending_transfer(item) for item in promises[:PROMISES_MAX]),
-                credits=tuple(_credit(item) for item in credits[:CREDITS_MAX]),
+                credits=tuple(_read_credit(item) for item in credits[:CREDITS_MAX]),
             )
         case _:
             raise Malformed("invalid power account report")
 
 
-def _wants(document: Document) -> PowerDemand:
+def _read_demand(document: Document) -> PowerDemand:
     match document:
         case (demand, minimum, maximum, priority, gain, str() as gang) if len(gang) <= _TEXT_MAX:
             return PowerDemand(
@@ -97,7 +100,7 @@ def _read_pending_transfer(value: Value) -> PendingTransfer:
             raise Malformed("invalid pending transfer in power account report")
 
 
-def _credit(value: Value) -> Credit:
+def _read_credit(value: Value) -> Credit:
     match value:
         case (bytes() as donor, sequence):
             return Credit(giver=NodeId.from_wire(donor), sequence=read_number(sequence))

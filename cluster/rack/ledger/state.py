@@ -50,9 +50,13 @@ class LedgerState:
     complied: BudgetVersion = NO_VERSION
     """The newest budget that the hardware is known to enforce."""
     outbox: Mapping[NodeId, OutboxTransfer] = field(default_factory=dict)
+    """Debited transfers that await their receipt, by recipient."""
     out_sequences: Mapping[NodeId, int] = field(default_factory=dict)
+    """The sequence number of the last debit in this epoch, by recipient."""
     last_in: Mapping[NodeId, int] = field(default_factory=dict)
+    """The sequence number of the last credit in this epoch, by donor."""
     frozen: Frozen | None = None
+    """Set while the epoch is closing. The balance then no longer changes."""
     last_statement: bytes | None = field(default=None, repr=False)
     """The previous epoch's signed closing statement, for peers that still need it."""
     founded: bytes = field(default=b"", repr=False)
@@ -74,7 +78,7 @@ class LedgerState:
     @property
     def sent_shares(self) -> int:
         """Total shares in unacknowledged transfers."""
-        return sum(debt.shares for debt in self.outbox.values())
+        return sum(transfer.shares for transfer in self.outbox.values())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -209,20 +213,10 @@ def apply_entry(book: LedgerState, entry: LedgerEntry) -> LedgerState:
             )
         case Debited():
             return _debit(book, entry)
-        case Credited(giver=donor, sequence=sequence, shares=shares):
-            if sequence != book.last_in.get(donor, 0) + 1 or shares <= 0 or not book.is_open:
-                raise Malformed(f"credit from {donor.short} is out of sequence")
-            return replace(
-                book,
-                own_shares=book.own_shares + shares,
-                last_in={**book.last_in, donor: sequence},
-            )
-        case Settled(to=to, sequence=sequence):
-            debt = book.outbox.get(to)
-            if debt is None or debt.sequence != sequence:
-                raise Malformed(f"receipt from {to.short} matches no pending transfer")
-            left = {node_id: transfer for node_id, transfer in book.outbox.items() if node_id != to}
-            return replace(book, outbox=left)
+        case Credited():
+            return _credit(book, entry)
+        case Settled():
+            return _settle(book, entry)
         case BudgetTaken(version=version):
             return replace(book, version=version)
         case Complied(version=version):
@@ -230,21 +224,22 @@ def apply_entry(book: LedgerState, entry: LedgerEntry) -> LedgerState:
         case MemberAdded(node_id=node_id):
             return replace(book, members=tuple(dict.fromkeys((*book.members, node_id))))
         case Froze(frozen=frozen):
-            before = book.frozen
-            if before is not None and frozen != before and frozen.rank <= before.rank:
+            previous = book.frozen
+            if previous is not None and frozen != previous and frozen.rank <= previous.rank:
                 raise Malformed("closing statement does not increase the retirement rank")
             return replace(book, frozen=frozen)
         case Switched():
             return _switch(book, entry)
         case Quarantined(reason=reason):
             return replace(book, quarantine=reason)
-        case LedgerSnapshot(book=whole) if (whole.node_id, whole.domain_id) == (
-            book.node_id,
-            book.domain_id,
-        ):
-            return whole
+        case LedgerSnapshot(book=snapshot) if _is_same_account(book, snapshot):
+            return snapshot
         case _:
             raise Malformed(f"unexpected ledger entry: {type(entry).__name__}")
+
+
+def _is_same_account(state: LedgerState, other: LedgerState) -> bool:
+    return state.node_id == other.node_id and state.domain_id == other.domain_id
 
 
 def _can_open(state: LedgerState, entry: Opened) -> bool:
@@ -266,6 +261,26 @@ def _debit(state: LedgerState, entry: Debited) -> LedgerState:
         outbox={**state.outbox, to: OutboxTransfer(sequence=entry.sequence, shares=entry.shares)},
         out_sequences={**state.out_sequences, to: entry.sequence},
     )
+
+
+def _credit(state: LedgerState, entry: Credited) -> LedgerState:
+    donor = entry.donor
+    if entry.sequence != state.last_in.get(donor, 0) + 1 or entry.shares <= 0 or not state.is_open:
+        raise Malformed(f"credit from {donor.short} is out of sequence")
+    return replace(
+        state,
+        own_shares=state.own_shares + entry.shares,
+        last_in={**state.last_in, donor: entry.sequence},
+    )
+
+
+def _settle(state: LedgerState, entry: Settled) -> LedgerState:
+    transfer = state.outbox.get(entry.to)
+    if transfer is None or transfer.sequence != entry.sequence:
+        raise Malformed(f"receipt from {entry.to.short} matches no pending transfer")
+    outbox = dict(state.outbox)
+    del outbox[entry.to]
+    return replace(state, outbox=outbox)
 
 
 def _switch(state: LedgerState, entry: Switched) -> LedgerState:

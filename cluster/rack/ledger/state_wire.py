@@ -43,7 +43,7 @@ def _encode(entry: LedgerEntry) -> Document:
         case Started(incarnation=incarnation):
             return "started", incarnation
         case Opened():
-            version = _version(entry.version)
+            version = _encode_version(entry.version)
             opened = ("opened", entry.epoch, entry.members, entry.own_shares, version)
             return (*opened, entry.founded) if entry.founded else opened
         case Debited(to=to, sequence=sequence, shares=shares):
@@ -53,9 +53,9 @@ def _encode(entry: LedgerEntry) -> Document:
         case Settled(to=to, sequence=sequence):
             return "settled", to, sequence
         case BudgetTaken(version=version):
-            return "budget", _version(version)
+            return "budget", _encode_version(version)
         case Complied(version=version):
-            return "complied", _version(version)
+            return "complied", _encode_version(version)
         case MemberAdded(node_id=node_id):
             return "member", node_id
         case Froze(frozen=frozen):
@@ -70,7 +70,7 @@ def _encode(entry: LedgerEntry) -> Document:
 
 def _encode_state(state: LedgerState) -> Document:
     frozen = state.frozen
-    later = (state.founded,) if state.founded else ()
+    optional_fields = (state.founded,) if state.founded else ()
     return (
         state.node_id,
         state.domain_id,
@@ -78,15 +78,18 @@ def _encode_state(state: LedgerState) -> Document:
         state.epoch,
         state.members,
         state.own_shares,
-        _version(state.version),
-        _version(state.complied),
-        tuple((to, debt.sequence, debt.shares) for to, debt in sorted(state.outbox.items())),
+        _encode_version(state.version),
+        _encode_version(state.complied),
+        tuple(
+            (to, transfer.sequence, transfer.shares)
+            for to, transfer in sorted(state.outbox.items())
+        ),
         tuple(sorted(state.out_sequences.items())),
         tuple(sorted(state.last_in.items())),
         None if frozen is None else (frozen.rank, frozen.digest),
         state.last_statement,
         state.quarantine,
-        *later,
+        *optional_fields,
     )
 
 
@@ -102,13 +105,13 @@ def _decode(document: Document) -> LedgerEntry:
     match document:
         case "started", int() as incarnation:
             return Started(incarnation=incarnation)
-        case "opened", epoch, members, int() as shares, version, *later:
+        case "opened", epoch, members, int() as shares, version, *optional_fields:
             return Opened(
                 epoch=read_epoch(epoch),
-                members=_nodes(members),
+                members=_read_members(members),
                 own_shares=shares,
                 version=read_version(version),
-                founded=_founded(later),
+                founded=_read_genesis_digest(optional_fields),
             )
         case "debited", bytes() as to, int() as sequence, int() as shares:
             return Debited(to=NodeId.from_wire(to), sequence=sequence, shares=shares)
@@ -127,7 +130,7 @@ def _decode(document: Document) -> LedgerEntry:
         case "switched", epoch, members, int() as shares, bytes() as statement:
             return Switched(
                 epoch=read_epoch(epoch),
-                members=_nodes(members),
+                members=_read_members(members),
                 own_shares=shares,
                 statement=statement,
             )
@@ -147,7 +150,7 @@ def _decode_state(document: Document) -> LedgerState:
             int() as incarnation,
             epoch,
             members,
-            int() as own,
+            int() as own_shares,
             version,
             complied,
             tuple() as outbox,
@@ -156,32 +159,32 @@ def _decode_state(document: Document) -> LedgerState:
             frozen,
             bytes() | None as statement,
             str() as quarantine,
-            *later,
+            *optional_fields,
         ):
             return LedgerState(
                 node_id=NodeId.from_wire(node_id),
                 currency=read_domain_id(domain_id),
                 incarnation=incarnation,
                 epoch=None if epoch is None else read_epoch(epoch),
-                members=_nodes(members),
-                own_shares=own,
+                members=_read_members(members),
+                own_shares=own_shares,
                 version=read_version(version),
                 complied=read_version(complied),
-                outbox=dict(_debt(item) for item in outbox),
-                out_sequences=_sequences(out_sequences),
-                last_in=_sequences(last_in),
-                frozen=_frozen(frozen),
+                outbox=dict(_read_outbox_entry(item) for item in outbox),
+                out_sequences=_read_counters(out_sequences),
+                last_in=_read_counters(last_in),
+                frozen=_read_freeze(frozen),
                 last_statement=statement,
                 quarantine=quarantine,
-                founded=_founded(later),
+                founded=_read_genesis_digest(optional_fields),
             )
         case _:
             raise Malformed("this version cannot read the ledger snapshot")
 
 
-def _founded(later: Sequence[Value]) -> bytes:
+def _read_genesis_digest(optional_fields: Sequence[Value]) -> bytes:
     """Read the genesis digest, which older entries lack."""
-    match later:
+    match optional_fields:
         case []:
             return b""
         case [bytes() as digest]:
@@ -190,7 +193,7 @@ def _founded(later: Sequence[Value]) -> bytes:
             raise Malformed("ledger entry has unsupported extra fields")
 
 
-def _frozen(value: Value) -> Frozen | None:
+def _read_freeze(value: Value) -> Frozen | None:
     match value:
         case None:
             return None
@@ -200,7 +203,7 @@ def _frozen(value: Value) -> Frozen | None:
             raise Malformed("invalid freeze: expected a rank and a digest")
 
 
-def _debt(value: Value) -> tuple[NodeId, OutboxTransfer]:
+def _read_outbox_entry(value: Value) -> tuple[NodeId, OutboxTransfer]:
     match value:
         case (bytes() as to, int() as sequence, int() as shares):
             return NodeId.from_wire(to), OutboxTransfer(sequence=sequence, shares=shares)
@@ -208,11 +211,11 @@ def _debt(value: Value) -> tuple[NodeId, OutboxTransfer]:
             raise Malformed("invalid pending transfer: expected a node, a sequence and shares")
 
 
-def _sequences(values: Document) -> Mapping[NodeId, int]:
-    return dict(_sequence(value) for value in values)
+def _read_counters(values: Document) -> Mapping[NodeId, int]:
+    return dict(_read_counter(value) for value in values)
 
 
-def _sequence(value: Value) -> tuple[NodeId, int]:
+def _read_counter(value: Value) -> tuple[NodeId, int]:
     match value:
         case (bytes() as node_id, int() as sequence):
             return NodeId.from_wire(node_id), sequence
@@ -220,13 +223,13 @@ def _sequence(value: Value) -> tuple[NodeId, int]:
             raise Malformed("invalid transfer counter: expected a node and a sequence")
 
 
-def _nodes(value: Value) -> tuple[NodeId, ...]:
+def _read_members(value: Value) -> tuple[NodeId, ...]:
     if not isinstance(value, tuple):
         raise Malformed("members must be a list of nodes")
     return tuple(NodeId.from_wire(item) for item in value)
 
 
-def _version(version: BudgetVersion) -> Document:
+def _encode_version(version: BudgetVersion) -> Document:
     return version.sequence, version.watts
 
 

@@ -36,7 +36,14 @@ GRANT_COPIES = 2
 
 
 class Transfers:
-    """The local node's transfers in one power domain."""
+    """The local node's transfers in one power domain, as donor and as recipient.
+
+    A donor reserves shares, and calls `debit` once its cap has settled. When the debit is durable,
+    the grant is sent, and `send_due` repeats it until `handle_receipt` empties the outbox. A grant
+    is never refunded on a timeout, because it may have arrived.
+
+    A recipient persists a credit in `handle_grant`, and sends the receipt once that is durable.
+    """
 
     def __init__(self, account: Account, recollections: RollbackDetector) -> None:
         self._account = account
@@ -58,16 +65,15 @@ class Transfers:
         Reservations for the same recipient merge into one transfer.
         """
         account = self._account
-        most = OUTBOX_MAX if len(account.state.members) <= SLOTS_MAX else _LARGE_OUTBOX_MAX
+        is_rack_sized = len(account.state.members) <= SLOTS_MAX
+        outbox_max = OUTBOX_MAX if is_rack_sized else _LARGE_OUTBOX_MAX
+        open_count = len(account.reserved) + len(account.pending_state.outbox)
         can_give = (
             account.state.is_open
             and to in account.state.members
             and to != account.state.node_id
             and to not in account.pending_state.outbox
-            and (
-                to in account.reserved
-                or len(account.reserved) + len(account.pending_state.outbox) < most
-            )
+            and (to in account.reserved or open_count < outbox_max)
             and self._rollback_detector.trusts(to)
             and 0 < shares <= account.spendable_shares
         )
@@ -101,16 +107,18 @@ class Transfers:
                 self._resends[to] = (now + wait_seconds, wait_seconds)
 
     def _send(self, to: NodeId, row: AccountReport, *, copies: int) -> bool:
+        """Send the grant for a recipient's open transfer; return False if there is none."""
         state = self._account.state
-        debt = state.outbox.get(to)
-        if debt is None or state.epoch is None:
+        transfer = state.outbox.get(to)
+        if transfer is None or state.epoch is None:
             self._resends.pop(to, None)
             return False
-        first = sorted(
-            row.promises, key=lambda transfer: transfer.to != to
-        )  # must survive truncation
-        row = replace(row, promises=tuple(first))
-        grant = Grant(epoch=state.epoch, sequence=debt.sequence, shares=debt.shares, row=row)
+        # The recipient requires this transfer in the report, and encoding truncates the list.
+        recipient_first = sorted(row.promises, key=lambda promise: promise.to != to)
+        row = replace(row, promises=tuple(recipient_first))
+        grant = Grant(
+            epoch=state.epoch, sequence=transfer.sequence, shares=transfer.shares, row=row
+        )
         self._account.send((to,), grant, copies=copies)
         return True
 
@@ -130,11 +138,14 @@ class Transfers:
         if grant.epoch != state.epoch or giver not in state.members:
             return
         if grant.sequence <= state.last_in.get(giver, 0):
-            self._acknowledge(giver, row)
+            self._acknowledge(giver, row)  # a duplicate; the receipt may have been lost
             return
         last = account.pending_state.last_in.get(giver, 0)
-        is_deaf = is_closing or account.is_deaf or not account.is_believed
-        if grant.sequence <= last or is_deaf or grant.shares <= 0:
+        if grant.sequence <= last:
+            return  # the credit is being written, and is acknowledged once it is durable
+        if is_closing or account.is_deaf:
+            return  # the closing statement must be final; it settles open transfers
+        if not account.is_believed or grant.shares <= 0:
             return
         if not self._rollback_detector.trusts(giver):
             return
@@ -151,17 +162,20 @@ class Transfers:
         local balance. A stale report may count shares twice; the grant then waits for a resend.
         """
         account = self._account
-        own = self._account.pending_state.own_shares
+        own_shares = self._account.pending_state.own_shares
         to = account.state.node_id
         row = grant.row
         promise = PendingTransfer(to=to, sequence=grant.sequence, shares=grant.shares)
-        if promise not in row.promises or grant.shares + own > SHARES_TOTAL:
+        if promise not in row.promises or grant.shares + own_shares > SHARES_TOTAL:
             account.alarm(
                 f"{donor.short} granted more shares than its account or the power domain holds; "
                 "the transfer is rejected"
             )
             return False
-        return row.shares + sum(transfer.shares for transfer in row.promises) + own <= SHARES_TOTAL
+        return (
+            row.shares + sum(transfer.shares for transfer in row.promises) + own_shares
+            <= SHARES_TOTAL
+        )
 
     def _acknowledge(self, donor: NodeId, row: AccountReport) -> None:
         """Acknowledge the last credited sequence, which also reveals a sender's rollback."""
@@ -178,9 +192,9 @@ class Transfers:
         if receipt.sequence > account.pending_state.out_sequences.get(taker, 0):
             self._rollback_detector.check_credit(taker, receipt.sequence)
             return
-        debt = account.pending_state.outbox.get(taker)
-        is_on_disk = account.state.outbox.get(taker) == debt
-        if debt is not None and is_on_disk and debt.sequence == receipt.sequence:
+        transfer = account.pending_state.outbox.get(taker)
+        is_on_disk = account.state.outbox.get(taker) == transfer
+        if transfer is not None and is_on_disk and transfer.sequence == receipt.sequence:
             account.persist(Settled(to=taker, sequence=receipt.sequence))
 
     def kept(self, entry: LedgerEntry, row: AccountReport, now: float) -> None:
@@ -204,22 +218,24 @@ class Transfers:
 
     def promises(self) -> tuple[PendingTransfer, ...]:
         """Return reserved and unacknowledged outgoing transfers."""
-        ahead = self._account.pending_state
-        prepared = (
-            PendingTransfer(to=to, sequence=ahead.out_sequences.get(to, 0) + 1, shares=shares)
+        pending_state = self._account.pending_state
+        reserved = (
+            PendingTransfer(
+                to=to, sequence=pending_state.out_sequences.get(to, 0) + 1, shares=shares
+            )
             for to, shares in self._account.reserved.items()
         )
         sent = (
-            PendingTransfer(to=to, sequence=debt.sequence, shares=debt.shares)
-            for to, debt in ahead.outbox.items()
+            PendingTransfer(to=to, sequence=transfer.sequence, shares=transfer.shares)
+            for to, transfer in pending_state.outbox.items()
         )
-        return (*prepared, *sent)
+        return (*reserved, *sent)
 
     def credits(self, now: float) -> tuple[Credit, ...]:
         """Return the last credit from each recent sender."""
         last_in = self._account.state.last_in
         return tuple(
             Credit(giver=donor, sequence=last_in[donor])
-            for donor, at in self._credited_seconds.items()
-            if now - at < CREDIT_TOLD_SECONDS and donor in last_in
+            for donor, credited_seconds in self._credited_seconds.items()
+            if now - credited_seconds < CREDIT_TOLD_SECONDS and donor in last_in
         )

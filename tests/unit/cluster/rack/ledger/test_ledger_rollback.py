@@ -182,7 +182,9 @@ def test_snapshot_rollback_is_detected_after_gossip_suspicion() -> None:
     bench = Bench()
     giver, taker, _ = bench.begin()
     set_back(bench, giver, taker)
-    giver.ledger._rollback_detector._began_seconds = None  # as if all had confirmed it long ago
+    giver.ledger._rollback_detector._check_started_seconds = (
+        None  # as if all had confirmed it long ago
+    )
     giver.ledger._rollback_detector._confirmed = {taker.id: None}
     giver.receive(taker, Receipt(epoch=FIRST_EPOCH, sequence=1, row=row_of(taker)))
     before = giver.ledger.allowance_watts
