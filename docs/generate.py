@@ -669,7 +669,7 @@ def render_job_fields() -> str:
 
 def _controllers() -> Iterator[tuple[str, bool]]:
     """Yield each controller that `esnode.daemon` builds by name, and whether it is advisory."""
-    for path in sorted((FOLDER.parent / "esnode" / "daemon").glob("*.py")):
+    for path in sorted((FOLDER.parent / "esnode" / "daemon").rglob("*.py")):
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
             match node:
                 case ast.Dict(keys=names, values=values):

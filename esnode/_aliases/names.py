@@ -397,17 +397,20 @@ NAMES: dict[str, dict[str, str]] = {
         "PART": "WEIGHT_DIVISOR",
         "Sharing": "PriorityThrottler",
     },
-    "esnode.daemon.control_factory": {
+    "esnode.daemon._assembly.control": {
         "make_acting": "make_executor",
     },
-    "esnode.daemon.migration_factory": {
+    "esnode.daemon._assembly.migration": {
         "make_moves": "make_migration_service",
     },
-    "esnode.daemon.power_factory": {
+    "esnode.daemon._assembly.power": {
         "make_powering": "make_power_controller",
     },
-    "esnode.daemon.workload_factory": {
+    "esnode.daemon._assembly.workloads": {
         "make_own_acts": "make_local_controllers",
+    },
+    "esnode.daemon.node": {
+        "QUICK_SECONDS": "esnode.daemon._collection:QUICK_SECONDS",
     },
     "esnode.drivers.access": {
         "SwitchedGpus": "GatedGpuDriver",

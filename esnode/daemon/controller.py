@@ -12,7 +12,7 @@ from esnode.readings.snapshot import Snapshot
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Controller:
-    """A control loop. To add one, list it in `Node._make_controllers`."""
+    """A control loop. To add one, list it in `_assembly/controllers.py`."""
 
     run: Callable[..., Awaitable[None]]
     """Runs until cancelled."""

@@ -35,7 +35,7 @@ class TickedAgent:
         loaded: Any = SimpleNamespace(config=Config(state_dir=str(folder), **settings))
         self.now = 1000.0
         self.node: Any = Node(loaded, reload=lambda: loaded, environment={}, clock=lambda: self.now)
-        self.node._lasting._clock = lambda: self.now
+        self.node._components.lasting_conditions._clock = lambda: self.now
         self.node.work.error = ""
         self.node.work.deps.scheduler.why_held_back = dict  # no task confirms ownership here
         self.snapshot = Snapshot(taken_at_seconds=self.now, sequence=0)

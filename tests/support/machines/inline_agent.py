@@ -14,7 +14,7 @@ from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.api.status import describe
 from esnode.cli.power import slowdown
-from esnode.daemon import power_factory
+from esnode.daemon._assembly import power as power_factory
 from esnode.drivers.nvml import session, slow_fields
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity._domain_part import Setting
@@ -57,7 +57,7 @@ class InlineAgent:
         self.writer.devices.track_originals(OriginalLimits({}))
         self.node.power._discovery.check_gpu_count = self._skip_boot_records
         self._collection = CollectorScheduler(clock=trio.current_time, crew=InlineWorkerPool())
-        plan = make_plan(self.node.config, self.node._hardware)
+        plan = make_plan(self.node.config, self.node._components.hardware)
         gpus = tuple(one for one in plan.collectors if one.collector.name.startswith("gpu"))
         patch.setattr(gpu_detail, "LISTING_WAIT_SECONDS", 0)  # a wait in real time
         nursery.start_soon(self._collection.run, replace(plan, collectors=gpus))

@@ -54,8 +54,8 @@ class DyingJournal(JobJournal):
 
 
 if __name__ == "__main__":
-    import esnode.daemon.workload_factory
+    import esnode.daemon._assembly.workloads
 
-    esnode.daemon.workload_factory.JobJournal = DyingJournal  # type: ignore[misc]
+    esnode.daemon._assembly.workloads.JobJournal = DyingJournal  # type: ignore[misc]
     sys.argv = ["esnode", *sys.argv[4:]]
     main()

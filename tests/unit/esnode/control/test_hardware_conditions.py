@@ -13,7 +13,7 @@ from esnode.api.events import _why_unusable
 from esnode.cli.status import _problem_lines
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.status_conditions import telemetry_conditions
-from esnode.daemon.migration_factory import _excluded_gpus
+from esnode.daemon._assembly.migration import _excluded_gpus
 from esnode.drivers.ipmi_supplies import _missing_supplies, parse_supplies
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.faults import explain_unavailable

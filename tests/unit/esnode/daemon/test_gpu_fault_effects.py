@@ -62,7 +62,7 @@ def effects(agent, present_drain=""):
         "state": node.migration.gpus._own_rows()[0]["state"],
         "healthy": state.gpu_healthy_count,
         "drain": drain and drain.cause,
-        "migrates": GPU in node._monitor.poll().failing,
+        "migrates": GPU in node._components.condition_monitor.poll().failing,
     }
 
 

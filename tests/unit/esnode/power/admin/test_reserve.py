@@ -3,7 +3,7 @@
 import pytest
 
 from esnode.config import Config
-from esnode.daemon.power_factory import _may_be_workstation
+from esnode.daemon._assembly.power import _may_be_workstation
 from esnode.power.admin._floors import explain_floor
 from esnode.power.enforce.boot_records import _record_current_reserves
 from esnode.power.enforce.setter import RangesListed

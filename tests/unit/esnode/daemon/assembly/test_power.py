@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from esnode.config import Config
-from esnode.daemon import power_factory
-from esnode.daemon.power_factory import make_power_controller
+from esnode.daemon._assembly import power as power_factory
+from esnode.daemon._assembly.power import make_power_controller
 from esnode.power.dependencies import NoPowerHardware
 from esnode.telemetry.registry import Hardware
 

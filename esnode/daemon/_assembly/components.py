@@ -1,0 +1,266 @@
+"""Builds every component of the agent, in dependency order."""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING
+
+from esnode import __version__
+from esnode.accounting import collector
+from esnode.api.publisher import AgentCounters
+from esnode.api.report import ReportApi
+from esnode.api.snapshot_cache import SnapshotCache
+from esnode.config import Config, state_directory
+from esnode.control.calibration.service import Calibrator
+from esnode.control.conditions import ConditionMonitor
+from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.freeze import FreezeMonitor
+from esnode.control.guardrails.rules import Pause
+from esnode.control.lasting_conditions import LastingConditions
+from esnode.daemon._assembly.control import make_executor
+from esnode.daemon._assembly.events import make_events
+from esnode.daemon._assembly.migration import make_migration_service
+from esnode.daemon._assembly.power import make_power_controller
+from esnode.daemon._assembly.workloads import make_local_controllers, make_workloads
+from esnode.daemon.insights import Insights
+from esnode.daemon.supervisor import Supervisor
+from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.gate_reports import GateReporter
+from esnode.federation.service import ClusterService
+from esnode.policy.dependencies import PolicyDependencies
+from esnode.policy.job_limits import JobLimits
+from esnode.policy.service import PolicyService
+from esnode.policy.serving_reserves import ServingReserves
+from esnode.power._held_back import SiteLimitMonitor
+from esnode.power.curtailment._fallback_recorder import FallbackRecorder
+from esnode.power.curtailment.recorder import LimitRecorder
+from esnode.runtime.clock import boottime_seconds, unix_seconds
+from esnode.telemetry.registry import Hardware
+from esnode.telemetry.worker import Clock
+from esnode.workloads._inventory.workloads import OWN
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import Job
+
+if TYPE_CHECKING:
+    from esnode.accounting.recorder import UsageRecorder
+    from esnode.schedulers.service import SchedulerService
+
+
+class Components:
+    """The parts of one agent.
+
+    Each `_build_*` step uses only what the earlier steps have built. Where a component needs one
+    that is built later, it gets a method of this class as a callback, which looks the later
+    component up when it is called. No constructor may call such a callback.
+    """
+
+    def __init__(
+        self, current_config: Callable[[], Config], environment: Mapping[str, str], clock: Clock
+    ) -> None:
+        """Only components that follow a reload keep `current_config`; the others get its value."""
+        self.current_config = current_config
+        self.environment = environment
+        self.clock = clock
+        config = current_config()
+        self.state_folder = state_directory(config, environment)
+        self.snapshots = SnapshotCache(run_id=f"{int(unix_seconds() * 1000):x}")
+        self.hardware = Hardware(config, environment)
+        self._build_guardrails(config)
+        self._build_power_and_cluster(config)
+        self._build_jobs(config)
+        self._build_insights_and_policies(config)
+        self._build_accounting(config)
+
+    def _build_guardrails(self, config: Config) -> None:
+        self.executor = make_executor(
+            config, self.state_folder, self.emitter("control"), self._freeze_pause
+        )
+        self.supervisor = Supervisor(self.clock, self.executor.closing_tickets)
+        self.counters = AgentCounters(controller_failures_total=self.supervisor.failures_total)
+
+    def _build_power_and_cluster(self, config: Config) -> None:
+        self.power = make_power_controller(
+            config,
+            self.hardware,
+            self.state_folder,
+            self.emitter("power"),
+            guard=self.supervisor.guard,
+            environment=self.environment,
+        )
+        self.freeze_monitor = FreezeMonitor(self.power)
+        self.power.deps.meters.configure(config.drivers)
+        self.hardware_events = make_events(
+            config, self.hardware, self.state_folder, self.power, self.emitter("gpu")
+        )
+        self.cluster = ClusterService(
+            state_folder=self.state_folder,
+            config=config,
+            agent_version=__version__,
+            power=self.power,
+        )
+        self.power.deps.rack_state.release_of = self.cluster.release_of
+        self.gate_reporter = GateReporter(self.cluster, self.power, config.cluster_bind.host)
+        self.limit_recorder = LimitRecorder(self.power, self.emitter("power"))
+        self.fallback_recorder = FallbackRecorder(self.power, self.emitter("power"))
+
+    def _build_jobs(self, config: Config) -> None:
+        self.thermal_monitor = ThermalMonitor(self.executor.rules_line, self.emitter("heat"))
+        self.work = make_workloads(
+            config,
+            self.hardware,
+            self.state_folder,
+            self.power,
+            self.executor,
+            self.thermal_monitor,
+            self._emit_job_event,
+            risk_scores=self._risk_scores,
+            is_own_limit_binding=self._is_own_limit_binding,
+            describe_own_limit=lambda job: self._describe_own_limit(OWN, job.id),
+        )
+        self.local_controllers = make_local_controllers(
+            config, self.executor, self.thermal_monitor, self.power, self.work, self.emitter("heat")
+        )
+        self.condition_monitor = ConditionMonitor(
+            neighbours=ClusterPeers(self.cluster, self.state_folder),
+            heat=self.thermal_monitor,
+            power=self.power,
+            work=self.work,
+            clock=boottime_seconds,
+            emit=self.emitter("power"),
+            emit_hardware=self._emit,
+        )
+        self.lasting_conditions = LastingConditions(self.power, boottime_seconds)
+        self.migration = make_migration_service(
+            config,
+            self.work,
+            self.cluster,
+            self.executor,
+            self.thermal_monitor,
+            self.power,
+            self.state_folder,
+            self._emit_migration_event,
+            self.condition_monitor,
+        )
+
+    def _build_insights_and_policies(self, config: Config) -> None:
+        self.insights = Insights(
+            config,
+            self.environment,
+            state_folder=self.state_folder,
+            cache=self.snapshots,
+            cluster=self.cluster,
+            power=self.power,
+            work=self.work,
+            hardware_events=self.hardware_events,
+        )
+        self.scheduler = self._make_scheduler(config)
+        self.policies = PolicyService(
+            PolicyDependencies(
+                config=config,
+                state_folder=self.state_folder,
+                executor=self.executor,
+                power=self.power,
+                jobs=self.work,
+                migration=self.migration,
+                cluster=self.cluster,
+                risk_scores=self._risk_scores,
+                emit=self.emitter("policy"),
+                scheduler=self.scheduler,
+            )
+        )
+        self.job_limits = JobLimits(
+            self.state_folder,
+            lambda: self.current_config().job_power_limits,
+            power=self.power,
+            jobs=self.work,
+            scheduler=self.scheduler,
+            executor=self.executor,
+        )
+        self.serving_reserves = ServingReserves(
+            lambda: self.current_config().power_serving_reserve,
+            power=self.power,
+            jobs=self.work,
+            scheduler=self.scheduler,
+            executor=self.executor,
+        )
+        self.calibrator = Calibrator(
+            self.power, self.work, self.migration.peers, self.executor, self.state_folder
+        )
+        self.site_limits = SiteLimitMonitor(self.power)
+
+    def _build_accounting(self, config: Config) -> None:
+        self.usage_recorder = self._make_usage_recorder(config)
+        self.report_api = ReportApi(
+            self.usage_recorder, ClusterPeers(self.cluster, self.state_folder)
+        )
+        self.cluster.rpc_handlers[collector.RPC] = self.report_api.answer
+
+    def _make_scheduler(self, config: Config) -> "SchedulerService | None":
+        if config.scheduler == "none":
+            return None
+        from esnode.daemon._assembly.scheduler import make_scheduler
+
+        return make_scheduler(
+            config,
+            self.environment,
+            state_folder=self.state_folder,
+            executor=self.executor,
+            heat=self.thermal_monitor,
+            power=self.power,
+            migration=self.migration,
+            cluster=self.cluster,
+            pods=self.insights.pods,
+            emit=self.emitter("control"),
+            monitor=self.condition_monitor,
+            describe_own_limit=partial(self._describe_own_limit, config.scheduler),
+            is_own_limit_binding=self._is_own_limit_binding,
+        )
+
+    def _make_usage_recorder(self, config: Config) -> "UsageRecorder | None":
+        if not config.enable_accounting:
+            return None
+        from esnode.accounting import recorder, sources, store
+
+        usage_sources = sources.UsageSources(
+            self.current_config,
+            jobs=self.work,
+            power=self.power,
+            policies=self.policies,
+            curves=self.migration.scheduler.curves,
+            scheduler=self.scheduler,
+        )
+        return recorder.UsageRecorder(
+            usage_sources, store.UsageStore(self.state_folder), self.power.uncapped_draws
+        )
+
+    # Callbacks that lead to a component that is built later than their caller.
+
+    def emitter(self, kind: str) -> Callable[[str], None]:
+        """Return a function that adds a message of this kind to the node's timeline."""
+        return partial(self._emit, kind)
+
+    def _emit(self, kind: str, message: str) -> None:
+        self.cluster.events.add(kind, kind, reason=message)
+
+    def _emit_job_event(self, kind: str, job: Job, message: str) -> None:
+        self.cluster.events.add("job", job.name, step=kind, reason=message, jobs=(job.name, job.id))
+        if self.insights.aiops:
+            self.insights.aiops.job_changed(job)
+        self.migration.handle_job_event(kind)
+
+    def _emit_migration_event(self, kind: str, job_id: JobId, message: str) -> None:
+        job = self.work.job_table.get(job_id)
+        name = job.name if job is not None and job.name else job_id
+        self.cluster.events.add("job", name, step=kind, reason=message, jobs=(name, job_id))
+        self.migration.handle_job_event(kind)
+
+    def _freeze_pause(self) -> Pause | None:
+        return self.freeze_monitor.pause()
+
+    def _risk_scores(self) -> Mapping[str, int]:
+        return self.insights.risk_scores()
+
+    def _describe_own_limit(self, kind: str, job: str) -> str:
+        return self.job_limits.describe(kind, job)
+
+    def _is_own_limit_binding(self, gpu: str) -> bool:
+        return self.job_limits.is_binding(gpu)

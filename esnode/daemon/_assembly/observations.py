@@ -1,0 +1,92 @@
+"""What the agent derives from several components at once: conditions, idleness and gossip state."""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from cluster.base.structs import replace
+from cluster.rack.conditions import Condition, ConditionKind
+from cluster.rack.model import NodeState
+from esnode import __version__
+from esnode.control.status_conditions import (
+    controller_conditions,
+    gpu_conditions,
+    telemetry_conditions,
+)
+from esnode.daemon._assembly.components import Components
+from esnode.daemon.controller import Controller
+from esnode.federation.condition_flags import flags_of
+from esnode.federation.discovery import metrics_endpoint_of
+from esnode.federation.node_state import digest
+from esnode.federation.reports import membership_conditions
+from esnode.migration.stats import count_for_rack
+from esnode.readings.snapshot import Snapshot
+
+_DRAINS = (ConditionKind.DRAINED, ConditionKind.SCHEDULER_DRAINED)
+
+
+def node_conditions(
+    components: Components, controllers: Iterable[Controller], snapshot: Snapshot
+) -> Iterator[Condition]:
+    """Yield the conditions that telemetry and the controllers report."""
+    # Failing controllers come first, so that they are reported even if a later source raises.
+    yield from components.supervisor.conditions()
+    for controller in controllers:
+        yield from controller.conditions()
+    yield from components.freeze_monitor.conditions()
+    yield from components.fallback_recorder.conditions()
+    yield from components.lasting_conditions.update(snapshot)
+    yield from components.site_limits.conditions(snapshot)
+    yield from membership_conditions(components.cluster.host)
+    yield from telemetry_conditions(snapshot)
+    yield from gpu_conditions(
+        snapshot,
+        components.thermal_monitor.decisions,
+        components.migration.scheduler.local_scheduler.refusals(),
+    )
+    is_budget_observed = (
+        components.current_config().power_control == "observe"
+        and components.cluster.rack_power.budget_watts is not None
+    )
+    executor = components.executor
+    yield from controller_conditions(
+        executor.rules, executor.now, is_budget_observed=is_budget_observed
+    )
+    if components.scheduler:
+        yield from components.scheduler.conditions()
+
+
+def unusable_gpus(components: Components) -> dict[str, str]:
+    """Return the GPUs that get no new jobs, by UUID, with the reason."""
+    snapshot = components.work.snapshot
+    gpus = snapshot.gpus if snapshot else ()
+    down = {gpu.uuid: f"it does not answer: {gpu.reason}" for gpu in gpus if gpu.is_up is False}
+    return {**down, **components.migration.scheduler.local_scheduler.refusals()}
+
+
+def observe_power(components: Components, snapshot: Snapshot) -> None:
+    """Pass a snapshot to the power controller, with the work and drains that it cannot see."""
+    scheduler = components.scheduler
+    has_jobs = components.work.is_any_held or bool(scheduler and scheduler.jobs.running)
+    conditions = components.condition_monitor.conditions
+    components.power.deps.departure.observe(
+        snapshot,
+        is_drained=any(condition.kind in _DRAINS for condition in conditions),
+        has_work=has_jobs or components.calibrator.is_active,
+    )
+    components.power.tick(snapshot)
+
+
+def gossiped_state(
+    components: Components, snapshot: Snapshot, addresses: Sequence[str]
+) -> NodeState:
+    """Return what this node tells its peers about its hardware, jobs and conditions."""
+    lag_seconds = components.counters.tick_lateness_seconds
+    state = digest(snapshot, agent_version=__version__, loop_lag_seconds=lag_seconds)
+    conditions = components.condition_monitor.conditions
+    return replace(
+        state,
+        metrics_endpoint=metrics_endpoint_of(addresses[0]) if addresses else None,
+        jobs=count_for_rack(components.work, components.migration),
+        work=components.migration.listing.digest(),
+        flags=flags_of(conditions),
+        conditions=conditions,
+    )
