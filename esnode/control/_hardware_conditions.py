@@ -1,4 +1,7 @@
-"""Conditions that follow the hardware's present state: each is found after a restart too."""
+"""Derives conditions from the hardware's present state.
+
+None of them depends on having seen an event, so each is found again after a restart.
+"""
 
 from collections.abc import Iterator
 
@@ -16,7 +19,9 @@ def hardware_conditions(snapshot: Snapshot) -> Iterator[Condition]:
             yield problem.condition
     if ipmi := snapshot.ipmi:
         states = dict.fromkeys(ipmi.missing_supplies, "no supply")
-        states |= {one.sensor: one.state for one in ipmi.supplies if not one.is_ok}
+        for supply in ipmi.supplies:
+            if not supply.is_ok:
+                states[supply.sensor] = supply.state
         for sensor, state in states.items():
             text = f"Power supply sensor {sensor} reports: {state}"
             yield Condition.of(ConditionKind.SUPPLY_FAULT, text, sensor)
@@ -36,9 +41,12 @@ def braked_gpus(snapshot: Snapshot) -> list[str]:
 
 
 def _host_faults(snapshot: Snapshot) -> Iterator[tuple[str, str]]:
+    """Yield the subject and the text of each fault of a drive, the memory or a RAID array."""
     hardware = snapshot.hardware
     for drive in hardware.drives if hardware else ():
-        faults = [*(drive.health.warnings if drive.health else ()), *{drive.state} & {"dead"}]
+        faults = list(drive.health.warnings) if drive.health else []
+        if drive.state == "dead":
+            faults.append(drive.state)
         if faults and not _is_only_worn(drive):
             yield drive.device, f"Drive {drive.device} reports: {', '.join(faults)}"
     for memory in hardware.memory_errors if hardware else ():
@@ -69,7 +77,10 @@ def _wear(snapshot: Snapshot) -> Iterator[tuple[str, str]]:
 
 
 def _is_only_worn(drive: NvmeReading) -> bool:
-    """Some drives report degraded reliability as soon as they pass their rated endurance."""
+    """Whether a drive's only warning is explained by wear.
+
+    Some drives report degraded reliability as soon as they pass their rated endurance.
+    """
     health = drive.health
     return (
         health is not None

@@ -85,6 +85,6 @@ def signal_permission_error(status: Path = STATUS) -> str:
     except OSError as error:
         return f"{status}: {error.strerror}"
     effective = next((int(line.split()[1], 16) for line in lines if line.startswith("CapEff:")), 0)
-    if effective >> CAP_KILL & 1:
+    if effective & (1 << CAP_KILL):
         return ""
     return "the agent is not root and lacks CAP_KILL, so it can stop only its own user's jobs"

@@ -1,6 +1,7 @@
 """One controller's view of the node's `LimitManager`.
 
-A controller changes its claims, persists them, and then calls `write`.
+A controller changes its claims, persists them, and then calls `write`. The *original* is the limit
+that a GPU had before its first claim, and to which it returns afterwards.
 """
 
 from collections.abc import Mapping
@@ -27,13 +28,18 @@ class ClaimedLimit:
 
 
 class ClaimedLimits:
-    """One controller's power limits of this node."""
+    """One controller's power limits on this node.
+
+    To limit a GPU, read its present limit with `poll`, and claim a lower one. `update_target` moves
+    or lifts the claim. None of this reaches the hardware before `write`.
+    """
 
     def __init__(self, power: PowerController, source: ClaimSource, reason: str) -> None:
         self._source = source
         self._reason = reason
         self._power = power
-        self._manager, self._table = power.limits, power.limits.table
+        self._manager = power.limits
+        self._table = power.limits.table
         self._polled: dict[tuple[str, int | None], int | None] = {}
         """The original at the time of `poll`, by GPU and result."""
 
@@ -73,8 +79,8 @@ class ClaimedLimits:
             return self._power.static_reason
         if isinstance(hardware, NoPowerHardware):
             return hardware.reason
-        is_any = any(view.range.kind == "gpu" for view in hardware.devices.views())
-        return hardware.error or ("" if is_any else "no GPU on this node supports power limits")
+        has_gpu = any(view.range.kind == "gpu" for view in hardware.devices.views())
+        return hardware.error or ("" if has_gpu else "no GPU on this node supports power limits")
 
     def gpu_error(self, gpu: str) -> str:
         """Return why this GPU cannot be power-limited, or "" if it can."""
@@ -107,7 +113,8 @@ class ClaimedLimits:
 
     def hold(self, gpu: str, watts: int, before_watts: int) -> None:
         """Set a limit. `before_watts` is the original, unless it is another claim's limit."""
-        found = self._polled.pop((gpu, before_watts), before_watts)  # that claim may have ended
+        # If `before_watts` was another claim's limit, that claim may have ended since the poll.
+        found = self._polled.pop((gpu, before_watts), before_watts)
         self._table.claim(self._source, gpu, watts, found_watts=found)
 
     def resume(self, gpu: str, watts: int, before_watts: int | None) -> None:
@@ -124,8 +131,9 @@ class ClaimedLimits:
     def update_target(self, gpu: str, watts: int | None) -> bool:
         """Update the target (None lifts it); return whether the episode is over."""
         hold = self.holds[gpu]
-        before = None if self._manager.has_budget else hold.before_watts
-        if watts is None or (before is not None and watts >= before and watts > hold.watts):
+        # Under a budget, the original is no bound on the target: the governor applies it.
+        original = None if self._manager.has_budget else hold.before_watts
+        if watts is None or (original is not None and watts >= original and watts > hold.watts):
             self._table.release(self._source, gpu)
             return True
         self._table.claim(self._source, gpu, watts, found_watts=None)
@@ -163,5 +171,7 @@ class ClaimedLimits:
         return tuple((await self._manager.sync(self._source, self._reason)).items())
 
     def _view(self, gpu: str) -> DeviceView | None:
-        views = writer.devices.views() if (writer := self._manager.writer) else ()
+        if (writer := self._manager.writer) is None:
+            return None
+        views = writer.devices.views()
         return next((view for view in views if view.range.device == gpu), None)

@@ -1,6 +1,7 @@
-"""The node's one list of conditions, and the part of it that moves jobs and drains the node.
+"""Maintains the node's one list of conditions, and derives the inputs of migrations and drains.
 
-Unknown readings never trigger a migration.
+A *condition* is a named state of the node, such as an overheating GPU. A *trigger* is a condition
+that moves jobs or drains the node. Unknown readings never trigger a migration.
 """
 
 from collections import defaultdict
@@ -68,7 +69,12 @@ _SLOT_FAULTS = {
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class ConditionMonitor:
-    """Keeps the list from which status, gossip and metrics are derived."""
+    """Maintains the list from which status, gossip and metrics are derived.
+
+    The daemon passes the other components' conditions to `update` on each tick. The monitor adds
+    the triggers, and puts the start and end of each notable condition on the timeline. The
+    migration policy calls `poll`, and the scheduler `unusable_gpus`.
+    """
 
     neighbours: MigrationPeers
     heat: ThermalMonitor
@@ -82,7 +88,9 @@ class ConditionMonitor:
     emit_hardware: Callable[[str, str], None] = lambda kind, line: None
     """Adds an event of the given kind to the timeline."""
     _announced_faults: dict[tuple[str, str], str] = field(default_factory=dict)
+    """The text of each hardware condition on the timeline, by kind and subject."""
     _announced: list[str] = field(default_factory=list)
+    """The kinds of the power conditions on the timeline."""
     _short_since: float | None = field(default=None)
     _gate_closed_since: float | None = field(default=None)
     peers = FieldAlias[MigrationPeers]("neighbours")
@@ -101,13 +109,15 @@ class ConditionMonitor:
                 first = since.get(key, new.since_unix_seconds or now)
                 current[key] = replace(new, since_unix_seconds=first)
         finally:
+            # "Power-capped as intended" would be false under a cap that no operator intended.
             if any((kind, "") in current for kind in _UNINTENDED_CAPS):
                 current.pop((ConditionKind.POWER_CAPPED, ""), None)
+            # The node's own power brake condition replaces those of its GPUs.
             if (ConditionKind.POWER_BRAKE, "") in current:
                 current = {
-                    key: one
-                    for key, one in current.items()
-                    if not is_brake_only(one.kind, one.text)
+                    key: condition
+                    for key, condition in current.items()
+                    if not is_brake_only(condition.kind, condition.text)
                 }
             self.conditions = tuple(sorted(current.values(), key=_importance))
         self._announce_changes()  # not after a failure, which would look like a recovery
@@ -135,11 +145,16 @@ class ConditionMonitor:
             else:
                 fault = before[key].partition(";")[0]  # without the remedy
                 message = EventMessage(f"No longer reported: {fault}", EventCode.FAULT_ENDED)
-            self.emit_hardware(KIND_TRAITS[key[0]].event_kind, message)
+            kind, _ = key
+            self.emit_hardware(KIND_TRAITS[kind].event_kind, message)
 
     def _announce_changes(self) -> None:
         """Put the start and the end of power conditions on the timeline."""
-        active = {one.kind: one.text for one in self.conditions if one.kind in _ANNOUNCED}
+        active = {
+            condition.kind: condition.text
+            for condition in self.conditions
+            if condition.kind in _ANNOUNCED
+        }
         changes = [kind for kind in self._announced if kind not in active]
         changes += [kind for kind in active if kind not in self._announced]
         self._announced = list(active)
@@ -235,10 +250,13 @@ class ConditionMonitor:
         shortfall = self.power_shortfall()
         self._short_since = _since(self._short_since, now, holds=shortfall is not None)
         if shortfall is not None:
-            message = "power-capped: demand {} W, cap {} W".format(*shortfall)
+            demand_watts, cap_watts = shortfall
+            message = f"power-capped: demand {demand_watts} W, cap {cap_watts} W"
             yield Condition.of(ConditionKind.POWER_SHORTAGE, message)
+
         is_closed = not gate.is_open and gate.is_governed
-        since = self._gate_closed_since = _since(self._gate_closed_since, now, holds=is_closed)
+        since = _since(self._gate_closed_since, now, holds=is_closed)
+        self._gate_closed_since = since
         if since is not None and now - since >= GATE_SECONDS:
             message = GATE_CLOSED_PREFIX + gate.reason
             for uuid, name in names.items():
@@ -277,7 +295,9 @@ class ConditionMonitor:
             for name, slot in named
             if slot["state"] in _SLOT_FAULTS
         ]
-        exceeding = [n for n, slot in named if slot["budget_control"] == BudgetControl.EXCEEDED]
+        exceeding = [
+            name for name, slot in named if slot["budget_control"] == BudgetControl.EXCEEDED
+        ]
         return "; ".join(causes) or f"{', '.join(exceeding) or status.node} cannot draw less"
 
     def power_shortfall(self) -> tuple[int, int] | None:
@@ -291,7 +311,9 @@ class ConditionMonitor:
             return None
         demand = governor.floor_watts + view.wants.demand_watts
         cap = governor.floor_watts + view.actuator.in_force_watts
-        return (demand, cap) if demand - cap > SHORTFALL_RATIO * demand > 0 else None
+        if demand > 0 and demand - cap > SHORTFALL_RATIO * demand:
+            return demand, cap
+        return None
 
 
 def _importance(condition: Condition) -> tuple[int, int]:
@@ -299,4 +321,7 @@ def _importance(condition: Condition) -> tuple[int, int]:
 
 
 def _since(before: float | None, now: float, *, holds: bool) -> float | None:
-    return None if not holds else now if before is None else before
+    """Return since when a condition has held, given the previous answer; None if it does not."""
+    if not holds:
+        return None
+    return now if before is None else before

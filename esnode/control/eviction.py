@@ -20,6 +20,8 @@ from esnode.migration._transfer.outbound import OutboundMigration
 from esnode.workloads._model.job import Job
 from esnode.workloads._placement.decisions import JobActionPermit
 
+_EVIDENCE_SOURCES = {MigrationCause.HOT: "thermal monitor", MigrationCause.SHORT: "rack power"}
+
 
 class EvictionAuthorizer:
     """Authorizes evictions and records their results."""
@@ -61,10 +63,10 @@ class EvictionAuthorizer:
             await self._executor.done(ticket, ActionResult.FAILED, read_back=why_not)
             return
         await trip.decided.wait()
-        is_gone = trip.departure.outcome is MigrationStep.RELEASED
+        has_moved = trip.departure.outcome is MigrationStep.RELEASED
         name = trip.deps.peers.name_of(trip.departure.plan.to)
-        outcome = f"migrated to {name}" if is_gone else f"not migrated: {trip.departure.reason}"
-        await self.record(leave, outcome, has_moved=is_gone)
+        outcome = f"migrated to {name}" if has_moved else f"not migrated: {trip.departure.reason}"
+        await self.record(leave, outcome, has_moved=has_moved)
 
     async def record(self, permit: JobActionPermit, outcome: str, *, has_moved: bool) -> None:
         """Record the result of a move, to another node or to other GPUs."""
@@ -78,9 +80,7 @@ class EvictionAuthorizer:
             value=proposal.evidence,
             age_seconds=0.0,
             interval_seconds=self._interval_seconds,
-            source={MigrationCause.HOT: "thermal monitor", MigrationCause.SHORT: "rack power"}.get(
-                proposal.cause, "GPU telemetry"
-            ),
+            source=_EVIDENCE_SOURCES.get(proposal.cause, "GPU telemetry"),
         )
         return Proposal(
             feature=MIGRATION.name,

@@ -1,6 +1,11 @@
 """Action executor: connects the guardrails to the audit log, state file and kill switch.
 
-An action is authorized only after its audit record is durable. Pause files are checked twice a
+A controller describes an action in a *proposal*. If the guardrails allow it, the controller gets a
+*ticket*, acts, and closes the ticket with the result. A *lease* is a temporary change, which the
+executor reverts when it expires.
+
+Invariant: an action is authorized only after its audit record and the guardrails' state are
+durable, so no crash can hide an action or reset a rate limit. Pause files are checked twice a
 second and again before each action.
 """
 
@@ -66,6 +71,7 @@ IDLE_POLL_SECONDS = 2.0
 STEP_SECONDS = 2.0
 """A larger jump in clock offsets between polls means a clock step or a suspend."""
 RETRY_SECONDS = 10.0
+"""The pause before a failed revert is tried again."""
 DISK_SECONDS = 3.0
 """Timeout per file operation, so that a hung disk blocks neither cooling nor shutdown."""
 
@@ -86,7 +92,13 @@ class Clocks:
 
 
 class ActionExecutor:
-    """Authorizes and audits this node's automatic actions. Does no I/O before `run`."""
+    """Authorizes and audits this node's automatic actions. Does no I/O before `run`.
+
+    `rules` makes the decisions and `leases` lists the temporary changes; both do no I/O. This class
+    adds the files: the audit log, the state file and the pause files. Controllers call `authorize`
+    before an action, and report its result afterwards. Operators call `pause`, `resume` and `undo`.
+    All disk I/O runs in one thread at a time, under a timeout.
+    """
 
     status_sections = FieldAlias[dict[str, Callable[[], object]]]("more")
 
@@ -109,16 +121,18 @@ class ActionExecutor:
         self._modes = modes
         self._clocks = clocks
         self._settling_seconds = settling_seconds
-        self.rules = self._rules(GuardrailState())
+        self.rules = self._make_guardrails(GuardrailState())
         self.leases = Leases()
         self.error = "the control state has not been loaded yet"
         """An error that blocks all actions; otherwise empty."""
         self._is_file_newer = False
+        """The state file is from a newer esnode, and is never overwritten."""
         self._open_tickets: dict[str, tuple[Ticket, tuple[object, ...]]] = {}
+        """Each open ticket with the `closing_tickets` blocks that were around it, by ID."""
         self._audit = AuditJournal(self.folder, clocks.unix)
         self._notify = tell
         self.restores = dict(restores or {})
-        self._held: dict[str, Pause] = {}
+        self._memory_pauses: dict[str, Pause] = {}
         """In-memory pauses whose file could not be created. They last until resumed."""
         self._retry_at: dict[str, float] = {}
         """Next retry time for each lease that could not be reverted."""
@@ -141,7 +155,7 @@ class ActionExecutor:
         pause = self.rules.pause_of(feature)
         return "" if pause is None else f"{feature} is paused: {pause.reason or 'no reason given'}"
 
-    def _rules(self, memory: GuardrailState) -> Guardrails:
+    def _make_guardrails(self, memory: GuardrailState) -> Guardrails:
         return Guardrails(
             self._features,
             self._modes,
@@ -153,16 +167,17 @@ class ActionExecutor:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Restore state, then watch the kill switch, clocks and leases until cancelled."""
-        await self._begin()
+        await self._restore_state()
         async with trio.open_nursery() as nursery:
             await nursery.start(self._watch_signal)
             task_status.started()
             await self._watch()
 
-    async def _begin(self) -> None:
+    async def _restore_state(self) -> None:
+        """Load the state file and the pauses, and audit the actions that a restart interrupted."""
         while True:
             try:
-                memory, leases, bad = await self._in_thread(self._read_memory)
+                state, leases, read_error = await self._in_thread(self._read_memory)
                 break
             except NewerStateFile:
                 self._is_file_newer = True
@@ -174,23 +189,27 @@ class ActionExecutor:
                 return
             except TimeoutError:  # retry: starting without the file would lose active leases
                 await trio.lowlevel.checkpoint()
-        self.rules = self._rules(memory)
+        self.rules = self._make_guardrails(state)
         self.leases = Leases(leases)
         self.error = ""
         await self.reload_pauses()
-        if bad:
-            reason = f"{STATE_FILE} cannot be read ({bad}); review the audit log before resuming"
+        if read_error:
+            # The rate limits and leases are lost, so an operator must decide whether to go on.
+            reason = (
+                f"{STATE_FILE} cannot be read ({read_error}); review the audit log before resuming"
+            )
             await self.pause(EVERYTHING, reason=reason, by="agent")
             self._alarm(reason)
         for ticket, target in self.rules.interrupted:
-            line = f"{ticket} was in progress when the agent stopped; its result is unknown"
-            await self.note(line, id=ticket, target=target, result=ActionResult.UNKNOWN.value)
+            message = f"{ticket} was in progress when the agent stopped; its result is unknown"
+            await self.note(message, id=ticket, target=target, result=ActionResult.UNKNOWN.value)
         await self._persist()
         log.info(
             "control_modes", **{name: self.rules.mode(name).value for name in self.rules.features}
         )
 
     def _read_memory(self) -> tuple[GuardrailState, tuple[Lease, ...], str]:
+        """Return the stored state, the leases and an error. A damaged file is set aside."""
         path = self.folder / STATE_FILE
         now = self.now
         unix = self._clocks.unix()
@@ -200,7 +219,8 @@ class ActionExecutor:
                 return GuardrailState(), (), ""
             saved = document.get("saved_at_unix_seconds")
             elapsed = unix - saved if isinstance(saved, int | float) else 0.0
-            return *decode_guardrail_state(document, now=now, elapsed_seconds=elapsed), ""
+            state, leases = decode_guardrail_state(document, now=now, elapsed_seconds=elapsed)
+            return state, leases, ""
         except NewerStateFile:
             raise
         except (OSError, ValueError, ArithmeticError, RecursionError) as error:
@@ -209,24 +229,31 @@ class ActionExecutor:
             return GuardrailState(last_number=int(unix)), (), str(error)
 
     async def _watch(self) -> None:
-        ahead = self._offsets()
+        """Poll the clocks, the pause files and the leases until cancelled."""
+        previous_offsets = self._clock_offsets()
         while True:
             may_act = any(self.rules.mode(name) is Mode.ENFORCE for name in self.rules.features)
             if may_act:
                 await sleep_aligned(POLL_SECONDS)  # bounds the delay before a pause takes effect
             else:
                 await sleep_aligned(IDLE_POLL_SECONDS)
-            offsets = self._offsets()
-            if any(abs(a - b) > STEP_SECONDS for a, b in zip(offsets, ahead, strict=True)):
+            offsets = self._clock_offsets()
+            if any(
+                abs(offset - previous) > STEP_SECONDS
+                for offset, previous in zip(offsets, previous_offsets, strict=True)
+            ):
                 self.rules.unsettle(self.now)
                 await self.note("clock step or system suspend detected: new actions are delayed")
-            ahead = offsets
+            previous_offsets = offsets
             await self.reload_pauses()
             for lease in self.leases.expired(self.now):
                 if self.now >= self._retry_at.get(lease.id, 0.0):
-                    await self._put_back(lease)
+                    await self._revert(lease)
 
-    def _offsets(self) -> tuple[float, float]:
+    def _clock_offsets(self) -> tuple[float, float]:
+        """Return two differences between clocks. A suspend moves the first, a clock step the
+        second.
+        """
         boottime = self._clocks.boottime()
         return boottime - self._clocks.monotonic(), self._clocks.unix() - boottime
 
@@ -242,9 +269,9 @@ class ActionExecutor:
         """Reload the pause files and audit any changes."""
         try:
             found = await self._in_thread(read_pauses, self.folder)
-        except TimeoutError as silent:
-            found = pause_unread(self.folder, silent)
-        pauses = {**self._held, **found}
+        except TimeoutError as timeout:
+            found = pause_unread(self.folder, timeout)
+        pauses = {**self._memory_pauses, **found}
         before = self.rules.memory.pauses
         self.rules.memory.pauses = pauses
         for name in pauses.keys() - before.keys():
@@ -258,7 +285,7 @@ class ActionExecutor:
         pause = Pause(reason=reason, by=by, at_unix_seconds=self._clocks.unix())
         error = await self._change_pause(make_pause, feature, pause)
         if error:
-            self._held[feature] = pause
+            self._memory_pauses[feature] = pause
         await self.reload_pauses()
         return error
 
@@ -267,7 +294,7 @@ class ActionExecutor:
         names = [feature] if feature else [EVERYTHING, *self.rules.features]
         error = ""
         for name in names:
-            self._held.pop(name, None)
+            self._memory_pauses.pop(name, None)
             error = await self._change_pause(end_pause, name) or error
         await self.reload_pauses()
         if not error:
@@ -281,17 +308,16 @@ class ActionExecutor:
         ended = self.leases.end(lease_id, self.now)
         for lease in ended:
             await self.note(f"an operator is reverting {lease.line}", id=lease.id, by=by)
-            await self._put_back(lease)
-        return tuple(
-            lease for lease in self.leases.all if lease.id in {lease.id for lease in ended}
-        )
+            await self._revert(lease)
+        ended_ids = {lease.id for lease in ended}
+        return tuple(lease for lease in self.leases.all if lease.id in ended_ids)
 
     async def authorize(self, proposal: Proposal) -> Verdict:
         """Evaluate a proposal. On `Execute` it is already audited; report the result to `done`."""
         if self.error:
             return Skip(reason="settling", line=self.error)
         if self.rules.mode(proposal.feature) is Mode.ENFORCE:
-            await self.reload_pauses()
+            await self.reload_pauses()  # a pause file that was just created must stop this action
         verdict = self.rules.evaluate(proposal, self.now)
         match verdict:
             case Skip(alarm=alarm) if alarm:
@@ -299,17 +325,18 @@ class ActionExecutor:
                 await self.note(alarm, feature=proposal.feature)
                 await self._persist()
             case DryRun():
-                with self._reporting():
-                    await self._write_line(entry_dry_run(proposal, verdict))
+                with self._ignoring_audit_failure():
+                    await self._write_audit_entry(entry_dry_run(proposal, verdict))
             case Execute(ticket=ticket):
-                return await self._write_before(ticket, verdict)
+                return await self._commit_ticket(ticket, verdict)
             case _:
                 pass
         return verdict
 
-    async def _write_before(self, ticket: Ticket, verdict: Execute) -> Verdict:
+    async def _commit_ticket(self, ticket: Ticket, verdict: Execute) -> Verdict:
+        """Make the audit record and the state durable; if either fails, cancel the ticket."""
         try:
-            await self._write_line(entry_before(ticket, by="agent"))
+            await self._write_audit_entry(entry_before(ticket, by="agent"))
         except AuditFailed as error:
             self.rules.cancel(ticket)
             return Skip(reason="no-audit", line=f"action skipped: {error}")
@@ -331,7 +358,8 @@ class ActionExecutor:
         An open ticket blocks further actions on its target. Cancellation closes none: the next
         agent reports those actions as interrupted.
         """
-        token = _scopes.set((*_scopes.get(), scope := object()))
+        scope = object()
+        token = _scopes.set((*_scopes.get(), scope))
         try:
             yield
         except Exception:
@@ -363,8 +391,8 @@ class ActionExecutor:
             has_effect=has_effect,
             latency_seconds=now - ticket.at_seconds,
         )
-        with self._reporting():
-            await self._write_line(fields)
+        with self._ignoring_audit_failure():
+            await self._write_audit_entry(fields)
         if alarm:
             self._alarm(alarm)
             await self.note(alarm, feature=ticket.proposal.feature)
@@ -387,9 +415,10 @@ class ActionExecutor:
         """Revert a lease now. It stays active until the revert succeeds."""
         for lease in self.leases.end(lease_id, self.now):
             await self.note(f"{lease.id} ends: {why}", id=lease.id, target=lease.target)
-            await self._put_back(lease)
+            await self._revert(lease)
 
-    async def _put_back(self, lease: Lease) -> None:
+    async def _revert(self, lease: Lease) -> None:
+        """Restore a lease's original value. After a failure the lease stays, and is retried."""
         restore = self.restores.get(lease.kind)
         if restore is None or not await restore(lease):
             self._retry_at[lease.id] = self.now + RETRY_SECONDS
@@ -400,6 +429,7 @@ class ActionExecutor:
         await self._persist()
 
     async def _persist(self) -> bool:
+        """Write the state file, and return whether it is durable."""
         if self._is_file_newer:
             return False
         document = encode_guardrail_state(self.rules.memory, self.leases.all, self.now)
@@ -415,32 +445,32 @@ class ActionExecutor:
     async def note(self, line: str, **fields: object) -> None:
         """Audit an event that is not an action."""
         log.info("control", line=line)
-        with self._reporting():
-            await self._write_line(entry_note(line, **fields))
+        with self._ignoring_audit_failure():
+            await self._write_audit_entry(entry_note(line, **fields))
 
     @contextlib.contextmanager
-    def _reporting(self) -> Iterator[None]:
+    def _ignoring_audit_failure(self) -> Iterator[None]:
         """Log and suppress audit write failures."""
         try:
             yield
         except AuditFailed as error:
             log.warning("control_audit_not_written", detail=str(error))
 
-    def _alarm(self, line: str) -> None:
-        log.warning("control_alarm", line=line)
-        self._notify(line)
+    def _alarm(self, message: str) -> None:
+        log.warning("control_alarm", line=message)
+        self._notify(message)
 
     async def _change_pause(self, change: Callable[..., str], *arguments: object) -> str:
         try:
             return await self._in_thread(change, self.folder, *arguments)
-        except TimeoutError as silent:
-            return f"{self.folder}: {silent}"
+        except TimeoutError as timeout:
+            return f"{self.folder}: {timeout}"
 
-    async def _write_line(self, fields: Mapping[str, object]) -> None:
+    async def _write_audit_entry(self, fields: Mapping[str, object]) -> None:
         try:
             await self._in_thread(self._audit.add, fields)
-        except TimeoutError as silent:
-            raise AuditFailed(f"{self.folder}: cannot write the audit log: {silent}") from None
+        except TimeoutError as timeout:
+            raise AuditFailed(f"{self.folder}: cannot write the audit log: {timeout}") from None
 
     async def _in_thread(self, call: Callable[..., T], *arguments: object) -> T:
         """Run disk I/O serially, shielded from cancellation. Raises TimeoutError if it hangs."""

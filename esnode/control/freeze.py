@@ -25,6 +25,9 @@ class FreezeMonitor:
         self._power = power
         self._host: ClusterHost | None = None
         self._goal: tuple[PowerGovernor, list[int]] | None = None
+        """The governor and each domain's static cap. A change restarts the wait for fixed
+        limits.
+        """
         self._goal_seconds = 0.0
         self._is_reached = False
 
@@ -33,7 +36,8 @@ class FreezeMonitor:
         """The freeze in force. It also holds while the cluster service restarts."""
         if (governor := self._power.governor) is not None:
             return governor.freeze
-        host = self._host = self._power.host or self._host
+        self._host = self._power.host or self._host
+        host = self._host
         if host is None or host.withdrawn is not None:
             return None
         return freeze_of(active_freezes(host.peer.roster.log), host.keys.identity.rack)
@@ -73,22 +77,24 @@ class FreezeMonitor:
         writer = self._power.hardware
         now = deps.clock()
         configs = deps.rack_state.domain_configs.values()
-        goal = governor, [static_watts(config) for config in configs]
+        static_caps = [static_watts(config) for config in configs]
+        goal = (governor, static_caps)
         if goal != self._goal:
             self._goal = goal
             self._goal_seconds = now
             self._is_reached = False
         cap = governor.actuator.view(now)
-        if cap.in_force_watts is None or cap.in_force_watts > min(goal[1]):
+        if cap.in_force_watts is None or cap.in_force_watts > min(static_caps):
             self._is_reached = False
         elif not self._is_reached and now - self._goal_seconds >= GRACE_SECONDS:
-            is_moving = cap.in_force_watts < (cap.wanted_watts or 0) or (
-                isinstance(writer, CapWriter) and writer.devices.is_raise_waiting
+            is_raise_waiting = isinstance(writer, CapWriter) and writer.devices.is_raise_waiting
+            is_moving = cap.in_force_watts < (cap.wanted_watts or 0) or is_raise_waiting
+            self._is_reached = not is_moving and all(
+                self._has_finished_transfers(config, now) for config in configs
             )
-            self._is_reached = not is_moving and all(self._is_even(one, now) for one in configs)
         return self._is_reached
 
-    def _is_even(self, config: DomainConfig, now: float) -> bool:
+    def _has_finished_transfers(self, config: DomainConfig, now: float) -> bool:
         """Whether the frozen nodes of a domain have finished their transfers."""
         rows = {
             node_id: fact.row
@@ -100,4 +106,6 @@ class FreezeMonitor:
         }
         if any(transfer.to in rows for row in rows.values() for transfer in row.promises):
             return False
-        return not imbalance(rows, {node: row.shares for node, row in rows.items()}, config)[1]
+        shares = {node: row.shares for node, row in rows.items()}
+        _, shortfalls = imbalance(rows, shares, config)
+        return not shortfalls

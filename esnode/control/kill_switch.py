@@ -50,7 +50,7 @@ def pause_unread(folder: Path, why: object) -> dict[str, Pause]:
 def make_pause(folder: Path, feature: str, pause: Pause) -> str:
     """Create a pause file, empty if the disk is full. Return an error, or "" on success."""
     path = pause_file(folder, feature)
-    words = {"by": pause.by, "reason": pause.reason, "at_unix_seconds": pause.at_unix_seconds}
+    document = {"by": pause.by, "reason": pause.reason, "at_unix_seconds": pause.at_unix_seconds}
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         descriptor = os.open(
@@ -59,7 +59,7 @@ def make_pause(folder: Path, feature: str, pause: Pause) -> str:
         try:
             with contextlib.suppress(OSError):  # an empty file also pauses
                 os.ftruncate(descriptor, 0)
-                os.write(descriptor, json.dumps(words).encode() + b"\n")
+                os.write(descriptor, json.dumps(document).encode() + b"\n")
                 os.fsync(descriptor)
         finally:
             os.close(descriptor)
@@ -83,11 +83,11 @@ def end_pause(folder: Path, feature: str) -> str:
 def _read(path: Path) -> Pause:
     """Parse a pause file, falling back to its owner and modification time."""
     by = "somebody"
-    at = 0.0
+    modified_seconds = 0.0
     text = ""
     try:
         status = path.lstat()
-        at = status.st_mtime
+        modified_seconds = status.st_mtime
         with contextlib.suppress(KeyError):
             by = system.find_user(status.st_uid).pw_name
         descriptor = os.open(path, os.O_RDONLY | system.NOFOLLOW | system.NONBLOCK)
@@ -95,12 +95,12 @@ def _read(path: Path) -> Pause:
             text = os.read(descriptor, _BYTES_MAX).decode("utf-8", "replace").strip()
         finally:
             os.close(descriptor)
-        words = json.loads(text)
+        document = json.loads(text)
         return Pause(
-            reason=str(words["reason"]),
-            by=str(words["by"]),
-            at_unix_seconds=float(words["at_unix_seconds"]),
+            reason=str(document["reason"]),
+            by=str(document["by"]),
+            at_unix_seconds=float(document["at_unix_seconds"]),
         )
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
         reason = text.partition("\n")[0][:200] or f"{path} exists"
-        return Pause(reason=reason, by=by, at_unix_seconds=at)
+        return Pause(reason=reason, by=by, at_unix_seconds=modified_seconds)

@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Iterator
 from statistics import fmean
+from typing import NamedTuple
 
 from cluster.base.structs import replace
 from cluster.rack.conditions import Condition, ConditionKind
@@ -19,6 +20,17 @@ _MEAN_SECONDS = 60.0
 """Under a peak, the budget bounds the mean draw of this period."""
 
 
+class _RackDraw(NamedTuple):
+    at_seconds: float
+    watts: float
+
+
+class _MeanDraws(NamedTuple):
+    minute_watts: float
+    recent_watts: float
+    """Over the last `_LASTING_SECONDS`."""
+
+
 class LastingConditions:
     """Reports the power conditions that have held without a break."""
 
@@ -26,22 +38,27 @@ class LastingConditions:
         self._power = power
         self._clock = clock
         self._since: dict[str, float] = {}
-        self._draws: deque[tuple[float, float]] = deque()
-        """(time, rack watts) under `_continuous_watts`. Only the first is older than a minute."""
+        """When each present kind of condition was first observed."""
+        self._draws: deque[_RackDraw] = deque()
+        """The rack's draws under `_continuous_watts`. Only the first is older than a minute."""
         self._continuous_watts: int | None = None
 
     def update(self, snapshot: Snapshot) -> list[Condition]:
         """Return the lasting conditions, each dated from its first observation."""
         now = self._clock()
         present = [*self._overload(), *_power_brake(snapshot)]
-        self._since = {one.kind: self._since.get(one.kind, now) for one in present}
-        return [
-            replace(one, since_unix_seconds=int(unix_seconds() - age))
-            for one in present
-            if (age := now - self._since[one.kind]) >= _LASTING_SECONDS
-        ]
+        self._since = {
+            condition.kind: self._since.get(condition.kind, now) for condition in present
+        }
+        lasting = []
+        for condition in present:
+            age = now - self._since[condition.kind]
+            if age >= _LASTING_SECONDS:
+                lasting.append(replace(condition, since_unix_seconds=int(unix_seconds() - age)))
+        return lasting
 
     def _overload(self) -> Iterator[Condition]:
+        """Yield an emergency throttle, an overloaded rack, and this node's part in the overload."""
         deps = self._power.deps
         governor = self._power.governor
         if (config := deps.rack_state.rack_config) is None:
@@ -51,6 +68,7 @@ class LastingConditions:
         draw = deps.rack_state.reported_draw_watts(deps.clock() - FRESH_SECONDS)
         if deps.meters.rack is not None:
             draw = max(draw, deps.meters.rack.watts or 0.0)
+
         bound = "budget"
         limit = config.budget_watts
         if config.peak_watts:
@@ -60,27 +78,31 @@ class LastingConditions:
         text = f"The rack draws {draw:,.0f} W of a {bound} of {limit:,} W"
         is_ongoing = True
         if draw <= limit:
-            if means is None or means[0] <= config.budget_watts:
+            # Under a peak, the budget still bounds the mean draw of a minute.
+            if means is None or means.minute_watts <= config.budget_watts:
                 return
             bound = "budget"
-            is_ongoing = means[1] > config.budget_watts
+            is_ongoing = means.recent_watts > config.budget_watts
             text = (
-                f"The rack drew {means[0]:,.0f} W over the last minute, of a budget of "
+                f"The rack drew {means.minute_watts:,.0f} W over the last minute, of a budget of "
                 f"{config.budget_watts:,} W"
             )
         yield Condition.of(ConditionKind.RACK_OVER_BUDGET, text)
+
+        # An open gate means that this node's cap is confirmed, so the excess is elsewhere.
         own_draw = deps.demand_estimator.draw.watts
         if governor is None or own_draw is None or deps.gate.is_open or not is_ongoing:
             return
         target = governor.power.view(deps.clock()).actuator.wanted_watts
-        if own_draw > (cap := governor.floor_watts + (target or 0)):
+        cap = governor.floor_watts + (target or 0)
+        if own_draw > cap:
             text = (
                 f"Ignores its cap while the rack is over {bound}: draws {own_draw:,.0f} W, but was "
                 f"told to stay under {cap:,} W"
             )
             yield Condition.of(ConditionKind.POWER_CAP_IGNORED, text)
 
-    def _means(self, draw_watts: float, continuous_watts: int | None) -> tuple[float, float] | None:
+    def _means(self, draw_watts: float, continuous_watts: int | None) -> _MeanDraws | None:
         """Return the mean draw of the last minute and of its last seconds, under a peak.
 
         None until one budget has applied for a minute.
@@ -90,16 +112,16 @@ class LastingConditions:
         if continuous_watts is None or continuous_watts != self._continuous_watts:
             draws.clear()
         self._continuous_watts = continuous_watts
-        draws.append((now, draw_watts))
-        while len(draws) > 1 and now - draws[1][0] >= _MEAN_SECONDS:
+        draws.append(_RackDraw(now, draw_watts))
+        while len(draws) > 1 and now - draws[1].at_seconds >= _MEAN_SECONDS:
             draws.popleft()
-        if now - draws[0][0] < _MEAN_SECONDS:
+        if now - draws[0].at_seconds < _MEAN_SECONDS:
             return None
-        minute, recent = (
-            fmean(watts for at, watts in draws if now - at < seconds)
-            for seconds in (_MEAN_SECONDS, _LASTING_SECONDS)
-        )
-        return minute, recent
+
+        def mean_watts(seconds: float) -> float:
+            return fmean(draw.watts for draw in draws if now - draw.at_seconds < seconds)
+
+        return _MeanDraws(mean_watts(_MEAN_SECONDS), mean_watts(_LASTING_SECONDS))
 
 
 def _power_brake(snapshot: Snapshot) -> Iterator[Condition]:

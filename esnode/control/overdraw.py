@@ -33,6 +33,7 @@ _POLL_SECONDS = 2.0
 _SETTLE_SECONDS = 10.0
 """Time after a job has left for the rack's draw to show the effect."""
 _STOP_MARGIN_SECONDS = 30.0
+"""Extra wait beyond a job's drain, checkpoint and stop timeouts."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -51,12 +52,13 @@ class OverdrawController:
         while True:
             await trio.sleep(_POLL_SECONDS)
             for cause in self.monitor.conditions:
-                if cause.kind == ConditionKind.POWER_CAP_IGNORED and (
-                    await self._stop_own_job(cause) or await self._migrate_scheduler_job(cause)
-                ):
+                if cause.kind != ConditionKind.POWER_CAP_IGNORED:
+                    continue
+                if await self._stop_own_job(cause) or await self._migrate_scheduler_job(cause):
                     await trio.sleep(_SETTLE_SECONDS)
 
     async def _stop_own_job(self, cause: Condition) -> bool:
+        """Stop the first of this agent's GPU jobs that may be stopped; return whether one was."""
         work = self.monitor.work
         running = [job for job in work.job_table.held(Phase.RUNNING) if job.gpus]
         for job in sorted(running, key=_stop_order):
@@ -72,6 +74,7 @@ class OverdrawController:
         return False
 
     async def _stop(self, job: Job, purpose: StopPurpose, cause: Condition, ticket: Ticket) -> None:
+        """Stop a job, wait for its attempt to end, and record the result."""
         work = self.monitor.work
         spec = job.spec
         assert spec is not None
@@ -83,8 +86,8 @@ class OverdrawController:
         seconds = spec.drain_timeout_seconds + spec.checkpoint_timeout_seconds
         with trio.move_on_after(seconds + spec.stop_grace_seconds + _STOP_MARGIN_SECONDS) as wait:
             while True:
-                now = work.job_table.get(job.id)
-                if now is None or not now.is_live or now.attempt != job.attempt:
+                current = work.job_table.get(job.id)
+                if current is None or not current.is_live or current.attempt != job.attempt:
                     break
                 await trio.sleep(0.5)
         if wait.cancelled_caught:
@@ -145,5 +148,6 @@ class OverdrawController:
 
 
 def _stop_order(job: Job) -> tuple[int, bool, int]:
+    """Sort by lowest priority, then restartable jobs first, then most GPUs."""
     assert job.spec is not None
     return job.spec.priority, not job.spec.may_run_again, -len(job.gpus)

@@ -46,11 +46,11 @@ class PreemptionAuthorizer:
         self, room: PreemptionRequest, book: JobTable, pids_of: Callable[[JobId], Sequence[int]]
     ) -> JobActionPermit:
         """Request a permit for a preemption plan."""
-        for target in room.victims:
-            job = book.get(target.job)
+        for victim in room.victims:
+            job = book.get(victim.job)
             if job is None:
-                return JobActionPermit(why_not=f"job {target.job} no longer exists")
-            pids = pids_of(target.job)
+                return JobActionPermit(why_not=f"job {victim.job} no longer exists")
+            pids = pids_of(victim.job)
             reason = await trio.to_thread.run_sync(why_job_protected, job, pids)
             if reason:
                 return JobActionPermit(why_not=f"{shown(job)} cannot be preempted: {reason}")
@@ -63,31 +63,37 @@ class PreemptionAuthorizer:
 
     def proposal(self, room: PreemptionRequest, book: JobTable) -> Proposal:
         """Convert a preemption plan to a guardrail proposal."""
-        waiter = book.get(room.for_job)
-        owners = sorted({target.owner: None for target in room.victims if target.gpus})
-        gpus = [gpu for target in room.victims for gpu in target.gpus]
-        promises = [target for target in room.victims if target.promised_by_unix_seconds]
+        waiting_job = book.get(room.for_job)
+        owners = sorted({victim.owner for victim in room.victims if victim.gpus})
+        gpus = [gpu for victim in room.victims for gpu in victim.gpus]
+        promises = [victim for victim in room.victims if victim.promised_by_unix_seconds]
         promise = ""
         if promises:
-            left = max(target.promised_by_unix_seconds for target in promises) - self._unix_clock()
-            promise = f"; requeued, to restart within {left / 3600:.1f} h"
-        lines = "; ".join(target.line for target in room.victims)
-        named = (book.get(job) for job in (room.for_job, *(target.job for target in room.victims)))
-        names = [job.name for job in named if job is not None]
+            remaining_seconds = (
+                max(victim.promised_by_unix_seconds for victim in promises) - self._unix_clock()
+            )
+            promise = f"; requeued, to restart within {remaining_seconds / 3600:.1f} h"
+        details = "; ".join(victim.line for victim in room.victims)
+        job_ids = (room.for_job, *(victim.job for victim in room.victims))
+        names = [job.name for job in map(book.get, job_ids) if job is not None]
         return Proposal(
             feature=PREEMPTION.name,
             rule=RULE,
             target=f"job {room.for_job}",
             action=f"preempt {room.victims_shown} ({room.level})",
-            evidence=self._evidence(room, waiter),
-            expects=f"frees {len(gpus)} GPUs for {shown(waiter, room.for_job)}{promise}; {lines}",
-            about=(*(target.job for target in room.victims), *gpus, *names),
+            evidence=self._evidence(room, waiting_job),
+            expects=(
+                f"frees {len(gpus)} GPUs for {shown(waiting_job, room.for_job)}{promise}; {details}"
+            ),
+            about=(*(victim.job for victim in room.victims), *gpus, *names),
             gpu_owners=tuple(owners),
         )
 
-    def _evidence(self, request: PreemptionRequest, waiter: Job | None) -> tuple[Evidence, ...]:
-        assert waiter is not None
-        assert waiter.spec is not None
+    def _evidence(
+        self, request: PreemptionRequest, waiting_job: Job | None
+    ) -> tuple[Evidence, ...]:
+        assert waiting_job is not None
+        assert waiting_job.spec is not None
 
         def evidence(what: str, value: float, unit: str = "") -> Evidence:
             return Evidence(
@@ -99,58 +105,62 @@ class PreemptionAuthorizer:
                 source="job journal",
             )
 
-        since = waiter.requeued_unix_seconds or waiter.waits_since_unix_seconds
-        facts = [
-            evidence(f"priority of {waiter.name}", waiter.spec.priority),
-            evidence(f"queue time of {waiter.name}", round(self._unix_clock() - since), "s"),
+        since = waiting_job.requeued_unix_seconds or waiting_job.waits_since_unix_seconds
+        items = [
+            evidence(f"priority of {waiting_job.name}", waiting_job.spec.priority),
+            evidence(f"queue time of {waiting_job.name}", round(self._unix_clock() - since), "s"),
         ]
-        for target in request.victims:
-            facts.append(evidence(f"priority of {target.job[-8:]}", target.priority))
-            facts.append(
-                evidence(f"lost work of {target.job[-8:]}", round(target.lost_gpu_seconds), "GPU s")
+        for victim in request.victims:
+            items.append(evidence(f"priority of {victim.job[-8:]}", victim.priority))
+            items.append(
+                evidence(f"lost work of {victim.job[-8:]}", round(victim.lost_gpu_seconds), "GPU s")
             )
         age = request.reading_age_seconds
-        read = Evidence(
+        freed_count = sum(len(victim.gpus) for victim in request.victims)
+        gpus_freed = Evidence(
             what="GPUs freed",
-            value=None
-            if age is None
-            else float(sum(len(target.gpus) for target in request.victims)),
+            value=None if age is None else float(freed_count),  # unknown blocks the action
             age_seconds=age or 0.0,
             interval_seconds=self._interval_seconds,
             source="GPU telemetry",
         )
-        return (*facts, read)
+        return (*items, gpus_freed)
 
     async def follow(self, ticket: str, room: PreemptionRequest, book: JobTable) -> None:
         """Wait, with timeouts, for the victims to stop and the job to start; record the result."""
-        before = {target.job: book.get(target.job) for target in room.victims}
-        with trio.move_on_after(max(map(_stop_timeout_seconds, before.values()))):
-            await _until(lambda: all(_is_gone(book, job) for job in before.values()))
-        are_gone = all(_is_gone(book, job) for job in before.values())
+        victims = {victim.job: book.get(victim.job) for victim in room.victims}
+        with trio.move_on_after(max(map(_stop_timeout_seconds, victims.values()))):
+            await _wait_until(
+                lambda: all(_has_attempt_ended(book, job) for job in victims.values())
+            )
+        have_stopped = all(_has_attempt_ended(book, job) for job in victims.values())
         started_at = trio.current_time()
-        with trio.move_on_after(START_SECONDS if are_gone else 0.0):
-            await _until(lambda: not _is_waiting(book.get(room.for_job)))
-        waiter = book.get(room.for_job)
-        is_on = not _is_waiting(waiter)
+        with trio.move_on_after(START_SECONDS if have_stopped else 0.0):
+            await _wait_until(lambda: not _is_waiting(book.get(room.for_job)))
+        waiting_job = book.get(room.for_job)
+        has_started = not _is_waiting(waiting_job)
         phases = [
-            f"{shown(book.get(job_id), job_id)} is {_phase(book.get(job_id))}" for job_id in before
+            f"{shown(book.get(job_id), job_id)} is {_phase(book.get(job_id))}" for job_id in victims
         ]
-        name = shown(waiter, room.for_job)
-        after = trio.current_time() - started_at
+        name = shown(waiting_job, room.for_job)
+        delay_seconds = trio.current_time() - started_at
+        effect = (
+            f"{name} was scheduled {delay_seconds:.0f} s later"
+            if has_started
+            else f"{name} is still queued"
+        )
         await self._executor.done(
             self._tickets.pop(ticket),
-            ActionResult.DONE if are_gone else ActionResult.UNKNOWN,
+            ActionResult.DONE if have_stopped else ActionResult.UNKNOWN,
             read_back=", ".join(phases),
-            effect=f"{name} was scheduled {after:.0f} s later"
-            if is_on
-            else f"{name} is still queued",
-            has_effect=is_on if are_gone else None,
+            effect=effect,
+            has_effect=has_started if have_stopped else None,
         )
 
 
-async def _until(is_so: Callable[[], bool]) -> None:
+async def _wait_until(condition: Callable[[], bool]) -> None:
     while True:
-        if is_so():
+        if condition():
             return
         await trio.sleep(POLL_SECONDS)
 
@@ -159,16 +169,18 @@ def _stop_timeout_seconds(job: Job | None) -> float:
     spec = None if job is None else job.spec
     if spec is None:
         return STOP_SECONDS
-    own = spec.drain_timeout_seconds + spec.checkpoint_timeout_seconds + spec.stop_grace_seconds
-    return own + STOP_SECONDS
+    job_seconds = (
+        spec.drain_timeout_seconds + spec.checkpoint_timeout_seconds + spec.stop_grace_seconds
+    )
+    return job_seconds + STOP_SECONDS
 
 
-def _is_gone(job_table: JobTable, before: Job | None) -> bool:
+def _has_attempt_ended(job_table: JobTable, before: Job | None) -> bool:
     """Whether this attempt has ended, even if a later attempt is running."""
     if before is None:
         return True
-    now = job_table.get(before.id)
-    return now is None or not now.is_live or now.attempt != before.attempt
+    current = job_table.get(before.id)
+    return current is None or not current.is_live or current.attempt != before.attempt
 
 
 def _is_waiting(job: Job | None) -> bool:

@@ -58,57 +58,64 @@ class PriorityThrottler:
     async def reconcile(self) -> None:
         """Throttle jobs that run beside a higher-priority job, and restore the rest."""
         running = self._work.job_table.held(Phase.RUNNING)
-        behind = {job.id: first for job in running if (first := _higher_priority_job(job, running))}
+        higher_job_of = {
+            job.id: higher for job in running if (higher := _higher_priority_job(job, running))
+        }
         lease_by_job = {_job_of(lease): lease for lease in self._leases()}
         for job in running:
-            if job.id in behind and job.id not in lease_by_job:
-                await self._lower(job, behind[job.id])
+            if job.id in higher_job_of and job.id not in lease_by_job:
+                await self._throttle(job, higher_job_of[job.id])
         for job_id, lease in lease_by_job.items():
-            if job_id not in behind:
+            if job_id not in higher_job_of:
                 await self._executor.end(
                     lease.id, f"no higher-priority job runs beside job {job_id}"
                 )
             elif lease.until_seconds - self._executor.now < LEASE_SECONDS - RENEW_SECONDS:
                 await self._renew(lease)
-        self._weigh(running)
+        self._update_power_weights(running)
 
     def _leases(self) -> tuple[Lease, ...]:
         return tuple(lease for lease in self._executor.leases.all if lease.feature == SHARING.name)
 
     async def _renew(self, lease: Lease) -> None:
+        """Extend a lease, unless the controller cannot act: the lease then expires."""
         if not self._executor.rules_line(SHARING.name):
             await self._executor.renew(lease.id, self._executor.now + LEASE_SECONDS)
 
-    def _weigh(self, running: tuple[Job, ...]) -> None:
+    def _update_power_weights(self, running: tuple[Job, ...]) -> None:
         """Give the GPUs of throttled jobs a lower power weight."""
-        lowered = {_job_of(lease): None for lease in self._leases()}
+        lowered = {_job_of(lease) for lease in self._leases()}
         weights: dict[str, int] = {}
         if lowered:
             for job in running:
                 weights |= dict.fromkeys(job.gpus, 1 if job.id in lowered else WEIGHT_DIVISOR)
         self._share_power(weights)
 
-    async def _lower(self, job: Job, first: Job) -> None:
+    async def _throttle(self, job: Job, higher: Job) -> None:
+        """Propose a lower CPU weight for the job, and apply it if that is authorized."""
         weight = await trio.to_thread.run_sync(
             read_cpu_weight, self._work.deps.adapter.groups_of(job)
         )
         if weight is None:
             return  # no cgroup CPU controller; the capability probe reports this
-        lower = max(weight.lowest, weight.value // WEIGHT_DIVISOR)
-        if lower >= weight.value:
+        lower_weight = max(weight.lowest, weight.value // WEIGHT_DIVISOR)
+        if lower_weight >= weight.value:
             return
-        verdict = await self._executor.authorize(_proposal(job, first, weight, lower))
+        verdict = await self._executor.authorize(_proposal(job, higher, weight, lower_weight))
         if isinstance(verdict, Execute):
-            await self._do(job, weight, lower, verdict.ticket)
+            await self._apply_weight(job, weight, lower_weight, verdict.ticket)
 
-    async def _do(self, job: Job, weight: CpuWeight, lower: int, ticket: Ticket) -> None:
+    async def _apply_weight(
+        self, job: Job, weight: CpuWeight, lower_weight: int, ticket: Ticket
+    ) -> None:
+        """Persist the lease first, so that the weight is restored even after a crash."""
         lease = Lease(
             id=ticket.id,
             feature=SHARING.name,
             kind=LeaseKind.CPU_WEIGHT,
             target=f"{job.id} {weight.path}",
             original=str(weight.value),
-            changed=str(lower),
+            changed=str(lower_weight),
             until_seconds=self._executor.now + LEASE_SECONDS,
         )
         if not await self._executor.lend(lease):
@@ -116,13 +123,13 @@ class PriorityThrottler:
                 ticket, ActionResult.FAILED, read_back="cannot persist the lease"
             )
             return
-        error = await trio.to_thread.run_sync(set_weight, weight.path, lower)
+        error = await trio.to_thread.run_sync(set_weight, weight.path, lower_weight)
         if error:
             await self._executor.end(lease.id, error)
         await self._executor.done(
             ticket,
             ActionResult.FAILED if error else ActionResult.DONE,
-            read_back=error or f"{weight.path.name} is {lower}, was {weight.value}",
+            read_back=error or f"{weight.path.name} is {lower_weight}, was {weight.value}",
             has_effect=not error,
         )
 
@@ -136,11 +143,11 @@ def _higher_priority_job(job: Job, running: tuple[Job, ...]) -> Job | None:
     return next((other for other in running if other.spec and other.spec.priority > priority), None)
 
 
-def _proposal(job: Job, first: Job, weight: CpuWeight, lower: int) -> Proposal:
+def _proposal(job: Job, higher: Job, weight: CpuWeight, lower_weight: int) -> Proposal:
     assert job.spec is not None
-    assert first.spec is not None
+    assert higher.spec is not None
     facts = (
-        (f"priority of {first.name}", first.spec.priority, "job journal"),
+        (f"priority of {higher.name}", higher.spec.priority, "job journal"),
         (f"priority of {job.name}", job.spec.priority, "job journal"),
         (weight.path.name, weight.value, str(weight.path.parent)),
     )
@@ -148,7 +155,7 @@ def _proposal(job: Job, first: Job, weight: CpuWeight, lower: int) -> Proposal:
         feature=SHARING.name,
         rule=RULE,
         target=f"job {job.id}",
-        action=f"lower {weight.path.name} from {weight.value} to {lower} (L1)",
+        action=f"lower {weight.path.name} from {weight.value} to {lower_weight} (L1)",
         evidence=tuple(
             Evidence(
                 what=what,
@@ -159,18 +166,20 @@ def _proposal(job: Job, first: Job, weight: CpuWeight, lower: int) -> Proposal:
             )
             for what, value, source in facts
         ),
-        expects=f"{shown(first)} gets more CPU time and power under contention",
-        about=(first.id, job.name, first.name),
+        expects=f"{shown(higher)} gets more CPU time and power under contention",
+        about=(higher.id, job.name, higher.name),
     )
 
 
 def _job_of(lease: Lease) -> str:
-    return lease.target.partition(" ")[0]
+    job_id, _, _ = lease.target.partition(" ")
+    return job_id
 
 
 async def restore_weight(lease: Lease) -> bool:
     """Restore a CPU weight. Return True if it was restored or no longer needs to be."""
-    path = Path(lease.target.partition(" ")[2])
+    _, _, file = lease.target.partition(" ")
+    path = Path(file)
     current_weight = await trio.to_thread.run_sync(read_weight, path)
     if current_weight is None or str(current_weight) != lease.changed:
         return True  # the cgroup was removed or the weight was changed externally

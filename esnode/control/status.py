@@ -57,15 +57,15 @@ def _pause(pause: Pause | None) -> Document | None:
     return {"by": pause.by, "reason": pause.reason, "at": utc_text(pause.at_unix_seconds)}
 
 
-def _decision(standing: RecentVerdict, now: float) -> Document:
-    proposal = standing.proposal
-    verdict = standing.verdict
+def _decision(recent: RecentVerdict, now: float) -> Document:
+    proposal = recent.proposal
+    verdict = recent.verdict
     return {
-        "word": standing.word,
-        "is_over": standing.result is not None,
+        "word": recent.word,
+        "is_over": recent.result is not None,
         "line": verdict.line,
         "ticket": verdict.ticket.id if isinstance(verdict, Execute) else "",
-        "age_seconds": round(now - standing.at_seconds, 1),
+        "age_seconds": round(now - recent.at_seconds, 1),
         **_proposal(proposal),
     }
 

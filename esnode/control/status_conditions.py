@@ -56,13 +56,16 @@ def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
         if source.state in kinds:
             failing.setdefault((source.collector, source.state), []).append(source.target)
     names = gpu_names(snapshot)
-    reasons = {one.target: one.reason for one in snapshot.sources if one.collector == "gpu"}
+    reasons = {
+        source.target: source.reason for source in snapshot.sources if source.collector == "gpu"
+    }
     for (collector, state), targets in failing.items():
         message = f"The {collector} collector has {state}"
         if all(target in names for target in targets):
             message += f" for GPU {', '.join(sorted(names[target] for target in targets))}"
             if (collector, state) == ("gpu", "failed") and reasons[targets[0]]:
-                message += f": {reasons[targets[0]].removeprefix(f'{targets[0]}: ')}"
+                uuid = targets[0]
+                message += ": " + reasons[uuid].removeprefix(f"{uuid}: ")
         elif all(targets):
             message += f" for {len(targets)} of its targets"
         yield Condition.of(kinds[state], message, collector)
@@ -87,16 +90,16 @@ def gpu_conditions(
         if sample.is_slowed_by_heat:
             readings.append("thermal slowdown active")
         tense = "was overheating when last read" if decision.word == "unknown" else "is overheating"
-        yield Condition.of(
-            ConditionKind.THERMAL_SLOWDOWN
-            if sample.is_slowed_by_heat
-            else ConditionKind.OVERHEATING,
-            f"GPU {names[decision.gpu]} {tense}: {', '.join(readings)}",
-            decision.gpu,
-        )
+        kind = ConditionKind.OVERHEATING
+        if sample.is_slowed_by_heat:
+            kind = ConditionKind.THERMAL_SLOWDOWN
+        text = f"GPU {names[decision.gpu]} {tense}: {', '.join(readings)}"
+        yield Condition.of(kind, text, decision.gpu)
+
     for uuid, reason in excluded.items():
         text = f"GPU {names.get(uuid, uuid)} gets no new jobs: {reason}"
         yield Condition.of(GPU_EXCLUDED, text, uuid)
+
     capped = [
         names[gpu.uuid]
         for gpu in snapshot.gpus

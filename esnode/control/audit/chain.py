@@ -10,7 +10,9 @@ import json
 from collections.abc import Mapping
 
 FIRST = "0" * 64
+"""The hash that the first line holds in place of a previous line's."""
 NAMES = ("number", "previous")
+"""The fields that the chain adds to each line."""
 
 
 def hash_of(line: bytes) -> str:
@@ -20,20 +22,20 @@ def hash_of(line: bytes) -> str:
 
 def make_line(fields: Mapping[str, object], *, number: int, previous: str) -> bytes:
     """Encode a line, without the newline."""
-    whole = {"number": number, **fields, "previous": previous}
-    return json.dumps(whole, ensure_ascii=True, separators=(",", ":"), allow_nan=False).encode()
+    record = {"number": number, **fields, "previous": previous}
+    return json.dumps(record, ensure_ascii=True, separators=(",", ":"), allow_nan=False).encode()
 
 
 def read_line(line: bytes) -> dict[str, object] | None:
     """Decode a line, or return None if it is malformed."""
     try:
-        whole = json.loads(line)
+        record = json.loads(line)
     except (ValueError, RecursionError):
         return None
-    if not isinstance(whole, dict) or not isinstance(whole.get("previous"), str):
+    if not isinstance(record, dict) or not isinstance(record.get("previous"), str):
         return None
-    number = whole.get("number")
-    return whole if isinstance(number, int) and not isinstance(number, bool) else None
+    number = record.get("number")
+    return record if isinstance(number, int) and not isinstance(number, bool) else None
 
 
 def lines_of(data: bytes) -> list[bytes]:

@@ -16,7 +16,8 @@ from esnode.runtime.times import utc_text
 
 BYTES_MAX = 8 << 20
 FILES_MAX = 16
-_CUT_SHOWN_BYTES = 400
+_QUOTED_BYTES_MAX = 400
+"""How much of a partial line the note quotes."""
 
 
 class AuditFailed(Exception):
@@ -49,8 +50,8 @@ class AuditJournal:
         Raises:
             AuditFailed: the line is not durable, so the action must not proceed.
         """
-        taken = [name for name in (*NAMES, "at") if name in fields]
-        assert not taken, f"{taken}: reserved field names"
+        reserved = [name for name in (*NAMES, "at") if name in fields]
+        assert not reserved, f"{reserved}: reserved field names"
         try:
             if not self._file_number:
                 self._find_end()
@@ -61,22 +62,25 @@ class AuditJournal:
             raise AuditFailed(f"{where}: {error.strerror or error}") from None
 
     def _add(self, fields: Mapping[str, object]) -> str:
-        whole = {"at": utc_text(self._unix_clock()), **fields}
+        record = {"at": utc_text(self._unix_clock()), **fields}
         number = self._number + 1
-        line = make_line(whole, number=number, previous=self._previous)
+        line = make_line(record, number=number, previous=self._previous)
         self._make_room(len(line) + 1)
         append_lines(file_of(self.folder, self._file_number), line + b"\n", fsync=True)
-        self._number, self._previous = number, hash_of(line)
+        self._number = number
+        self._previous = hash_of(line)
         return self._previous
 
-    def _make_room(self, more: int) -> None:
-        if not is_full(file_of(self.folder, self._file_number), more, self._bytes_max):
+    def _make_room(self, line_bytes: int) -> None:
+        """Start a new file if the line does not fit, and delete the oldest files."""
+        if not is_full(file_of(self.folder, self._file_number), line_bytes, self._bytes_max):
             return
         self._file_number += 1
-        for _, old in files_in(self.folder)[: -self._files_max + 1]:
-            old.unlink()
+        for _, path in files_in(self.folder)[: -self._files_max + 1]:
+            path.unlink()
 
     def _find_end(self) -> None:
+        """Find the last line's number and hash, and note any damage that a crash has left."""
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         files = files_in(self.folder)
         self._number = 0
@@ -84,7 +88,8 @@ class AuditJournal:
         if not files:
             self._file_number = 1
             return
-        torn = _cut_torn(files[-1][1])
+        last_file_number, last_path = files[-1]
+        partial_line = _truncate_partial_line(last_path)
         is_readable = True
         for _, path in reversed(files):
             lines = lines_of(path.read_bytes())
@@ -94,13 +99,13 @@ class AuditJournal:
                 self._number = _number_of(last)
                 self._previous = hash_of(lines[-1])
                 break
-        self._file_number = files[-1][0]
-        if torn:
+        self._file_number = last_file_number
+        if partial_line:
             self._add(
                 {
                     "phase": "note",
-                    "line": f"removed a partial line of {len(torn)} bytes",
-                    "cut": torn[:_CUT_SHOWN_BYTES].decode("ascii", "backslashreplace"),
+                    "line": f"removed a partial line of {len(partial_line)} bytes",
+                    "cut": partial_line[:_QUOTED_BYTES_MAX].decode("ascii", "backslashreplace"),
                 }
             )
         if not is_readable:
@@ -112,15 +117,15 @@ def _number_of(last: Mapping[str, object] | None) -> int:
     return number if isinstance(number, int) else 0
 
 
-def _cut_torn(path: Path) -> bytes:
+def _truncate_partial_line(path: Path) -> bytes:
     """Truncate the file after its last complete line and return the removed bytes."""
     descriptor = open_log(path)
     try:
         data = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
-        whole = data.rfind(b"\n") + 1
-        if whole < len(data):
-            os.ftruncate(descriptor, whole)
+        complete_bytes = data.rfind(b"\n") + 1
+        if complete_bytes < len(data):
+            os.ftruncate(descriptor, complete_bytes)
             os.fsync(descriptor)
-        return data[whole:]
+        return data[complete_bytes:]
     finally:
         os.close(descriptor)

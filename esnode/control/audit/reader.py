@@ -95,13 +95,15 @@ def verify(folder: Path) -> AuditVerification:
                 is_torn = line_number == len(lines) and not data.endswith(b"\n")
                 broken = f"{where}: {'is truncated' if is_torn else 'is not an audit record'}"
                 break
+            # Once the first file has been rotated away, the oldest line's hash cannot be checked.
             if previous is None and file_number == 1:
                 previous = FIRST
             broken = _chain_error(fields, previous=previous, number=number, where=where)
             if broken:
                 break
             number = _as_int(fields["number"])
-            first = number if first is None else first
+            if first is None:
+                first = number
             previous = hash_of(line)
             count += 1
         if broken:
@@ -135,7 +137,7 @@ def _as_int(value: object) -> int:
 def is_about(entry: AuditEntry, what: str) -> bool:
     """Whether an entry mentions the given job, GPU, PID, unit, controller or ticket."""
     query = what.lower()
-    return any(_is_named(word.lower(), query) for word in _search_terms(entry.fields))
+    return any(_matches(word.lower(), query) for word in _search_terms(entry.fields))
 
 
 def _search_terms(fields: Mapping[str, object]) -> Iterator[str]:
@@ -148,7 +150,8 @@ def _search_terms(fields: Mapping[str, object]) -> Iterator[str]:
         yield from (word for word in about if isinstance(word, str))
 
 
-def _is_named(word: str, query: str) -> bool:
+def _matches(word: str, query: str) -> bool:
+    """Whether the query is this word, or an abbreviation of it."""
     if word == query:
         return True
     if word.replace("_", "").isdigit():  # PIDs and Slurm job ids have no abbreviations

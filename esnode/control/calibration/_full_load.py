@@ -13,12 +13,17 @@ FULL_RATIO = 0.8
 HOLD_SECONDS_MIN = 20.0
 """A shorter `--hold` asks for a quick run, which omits the full load."""
 _CHECKED_WINDOWS = (30, 45, 60, 90)
-"""The lengths at which the draw is judged. Noise would let one of many checks pass by chance."""
+"""The lengths at which the draw is tested. Noise would let one of many tests pass by chance."""
 _WINDOWS_MAX = 120
+"""The run ends after this many windows, even if the load was often interrupted."""
 _LIGHT_WINDOWS_MAX = 6
+"""The run also ends after this many windows without full load."""
 _READINGS_MIN = 5
 _RISE_RATIO_MAX = 0.02
-"""Over the second half. With a time constant of 300 s, the default margin covers what remains."""
+"""The largest rise over the second half that counts as flat.
+
+With a time constant of 300 s, the default margin covers the rise that remains.
+"""
 
 
 class _Trend(NamedTuple):
@@ -28,7 +33,7 @@ class _Trend(NamedTuple):
 
 
 class FullLoad:
-    """The windows since the load was last broken."""
+    """Collects the non-GPU draw of each window since the full load was last interrupted."""
 
     def __init__(self) -> None:
         self._rest_watts: list[float | None] = []
@@ -91,7 +96,9 @@ class FullLoad:
         if len(readings) < max(_READINGS_MIN, len(half) / 2):
             return None
         slope, start = linear_regression(times, readings)
-        errors = (watts - start - slope * at for at, watts in zip(times, readings, strict=True))
+        errors = (
+            watts - start - slope * index for index, watts in zip(times, readings, strict=True)
+        )
         deviation = sqrt(sum(error**2 for error in errors) / (len(readings) - 2))
         end_error = 2 * deviation / sqrt(len(readings))  # twice that of the line's middle
         end_watts = max(fmean(readings), start + slope * len(half))

@@ -48,11 +48,11 @@ class Phase(Struct, kw_only=True):
 
     def draw_watts(self, gpu: int) -> float:
         """Return a GPU's steady draw."""
-        return fmean(one.draw_watts for one in self.steady(gpu))
+        return fmean(reading.draw_watts for reading in self.steady(gpu))
 
     def limit_watts(self, gpu: int) -> int:
         """Return a GPU's steady limit."""
-        return max(one.limit_watts for one in self.steady(gpu))
+        return max(reading.limit_watts for reading in self.steady(gpu))
 
     @property
     def step(self) -> float:
@@ -87,4 +87,8 @@ class Readings(Struct, kw_only=True):
 
     def named(self, name: str, mode: str = "") -> list[Phase]:
         """Return the phases of one kind in which every GPU was read."""
-        return [p for p in self.phases if p.name == name and mode in ("", p.mode) and all(p.gpus)]
+        return [
+            phase
+            for phase in self.phases
+            if phase.name == name and mode in ("", phase.mode) and all(phase.gpus)
+        ]

@@ -1,4 +1,7 @@
-"""Takes a calibrated node through the self-test's load modes and limits. `_checks` judges them."""
+"""Takes a calibrated node through the self-test's load modes and limits. `_checks` evaluates them.
+
+A *phase* holds one load mode at one limit *level*, from 0 (the lowest limit) to 1 (the highest).
+"""
 
 import os
 import tempfile
@@ -15,6 +18,7 @@ from esnode.readings.limits import EnforcedLimit
 
 LEVELS = (1.0, 0.0, 0.25, 0.5, 0.75)
 _LEVELS_WITHOUT_STEPS = (1.0, 0.0, 0.5)
+"""A load that prints no step times gives no speed curve, so fewer levels are enough."""
 PULSES = ("pulse-5", "pulse-50", "pulse-500")
 POLL_SECONDS = 0.1
 """At least the rate of an agent under a budget."""
@@ -43,7 +47,11 @@ async def sync_file(folder: Path) -> None:
 
 
 class SelfTest(Experiment):
-    """An experiment that times its polls, and has further phases."""
+    """An experiment that times its polls, and has further phases.
+
+    The command runs the load. It reads the wanted `mode` from this object, and reports back through
+    `record_load`. Everything that is measured goes into `readings`.
+    """
 
     def __init__(
         self, *arguments: Any, sync: Callable[[], Awaitable[None]], **options: Any
@@ -56,55 +64,67 @@ class SelfTest(Experiment):
         self.mode = "full"
         """What the load should do now."""
         self._sync = sync
-        self._seconds = min(self._hold_seconds, HOLD_SECONDS_MAX)
+        self._phase_seconds = min(self._hold_seconds, HOLD_SECONDS_MAX)
         self._load_mode = ""
         self._has_steps = False
-        self._steps: list[float] = []
-        self._top: dict[str, int] = {}
+        self._step_seconds: list[float] = []
+        """Where step times are appended: the running phase's list."""
+        self._highest_seen_watts: dict[str, int] = {}
         self._unanswered_since: float | None = None
-        self._bmc: object = None
+        self._last_bmc_reading: object = None
         self._metered_since = 0.0
 
     def record_load(self, mode: str, step_seconds: Sequence[float]) -> None:
         """Record the mode that the load last confirmed, if any, and its new step times."""
         self._load_mode = mode
         self._has_steps |= bool(step_seconds)
-        self._steps += step_seconds[: SAMPLES_MAX - len(self._steps)]
+        self._step_seconds += step_seconds[: SAMPLES_MAX - len(self._step_seconds)]
 
     async def run_phases(self, settle_seconds: float | None) -> None:
         """Run the phases that the load supports, each long enough for the measured settle time."""
-        seconds = max(self._seconds, 5 * (settle_seconds or 0))
+        seconds = max(self._phase_seconds, 5 * (settle_seconds or 0))
         has_modes = bool(self._load_mode)
         self.mode = "steady"
         for mode in ("steady", "memory") if has_modes else ("steady",):
-            if not has_modes or await self._switch(mode):
+            if not has_modes or await self._switch_mode(mode):
                 for level in LEVELS if self._has_steps else _LEVELS_WITHOUT_STEPS:
-                    await self._phase("curve", level, seconds / 2)
+                    await self._run_phase("curve", level, seconds / 2)
         if has_modes:
-            await self._switch("steady")
+            await self._switch_mode("steady")
         await self._wait_for_load()
         await self._read_each_gpu()
-        for level in LEVELS[:2] if self.readings.has_modules else ():
-            await self._phase("module", level, max(seconds, MODULE_SECONDS))
-        for name in ("silent", "polling", "writing") * 4 if self._has_steps else ():
-            await self._phase(name, 0.75, seconds / 2)
-        for mode in (*PULSES, "pin") if has_modes else ():
-            if await self._switch(mode):
-                await self._phase(mode.partition("-")[0], 0.3, seconds)
+
+        if self.readings.has_modules:
+            for level in LEVELS[:2]:
+                await self._run_phase("module", level, max(seconds, MODULE_SECONDS))
+        if self._has_steps:
+            # The overhead of polls and writes is measured in four alternating rounds.
+            for name in ("silent", "polling", "writing") * 4:
+                await self._run_phase(name, 0.75, seconds / 2)
+        if has_modes:
+            for mode in (*PULSES, "pin"):
+                if await self._switch_mode(mode):
+                    name, _, _ = mode.partition("-")
+                    await self._run_phase(name, 0.3, seconds)
         for mode in (EXIT, DISK):
-            if await self._switch(mode):
-                await self._phase(mode, 0.0, self._seconds / 2)
+            if await self._switch_mode(mode):
+                await self._run_phase(mode, 0.0, self._phase_seconds / 2)
+        self._record_hardware()
+
+    def _record_hardware(self) -> None:
+        """Record the GPU models, the driver's version and whether the BMC fails."""
         if snapshot := self._snapshot():
             readings = (gpu.reading for gpu in snapshot.gpus if gpu.reading)
-            self.readings.models = sorted({one.identity.name for one in readings})
+            self.readings.models = sorted({reading.identity.name for reading in readings})
             if inventory := snapshot.gpu_inventory:
                 self.readings.driver_version = inventory.driver_version
             self.readings.is_bmc_failing = any(
-                one.collector == "ipmi" and one.state in ("failed", "stalled")
-                for one in snapshot.sources
+                source.collector == "ipmi" and source.state in ("failed", "stalled")
+                for source in snapshot.sources
             )
 
     async def _read_each_gpu(self) -> None:
+        """Time reads of each GPU alone, and record its highest clock."""
         self.progress = "self-test: timing each GPU"
         for gpu in self._lowest:
             load = self._writer.devices.draws.snapshot_loads.get(gpu)
@@ -124,7 +144,8 @@ class SelfTest(Experiment):
         detail = next((gpu.detail for gpu in gpus if gpu.uuid == uuid), None)
         return dict(detail.scope_power_watts).get("module") if detail else None
 
-    async def _switch(self, mode: str) -> bool:
+    async def _switch_mode(self, mode: str) -> bool:
+        """Ask the load for a mode, and return whether it has confirmed that in time."""
         self.mode = mode
         self.progress = f"self-test: switching the load to {mode}"
         deadline = self._clock() + MODE_SECONDS
@@ -133,70 +154,96 @@ class SelfTest(Experiment):
             await trio.sleep(POLL_SECONDS)
         return self._load_mode == mode
 
-    async def _phase(self, name: str, level: float, seconds: float) -> None:
+    async def _run_phase(self, name: str, level: float, seconds: float) -> None:
+        """Set the limits to a level, and record every GPU for this many seconds."""
         self.progress = f"self-test: {name} phase, limits at {level:.0%} of their range"
         limits = self._highest
         if level < 1:
             limits = {
-                gpu: round(low + level * (self._top.get(gpu, low) - low))
+                gpu: round(low + level * (self._highest_seen_watts.get(gpu, low) - low))
                 for gpu, low in self._lowest.items()
             }
         await self._set_limits(limits)
         deadline = self._clock() + WRITE_SECONDS
         while self._clock() < deadline:
-            if all((one.requested_watts or 0) <= limits[one.device] for one in await self._read()):
+            if all(
+                (poll.requested_watts or 0) <= limits[poll.device] for poll in await self._read()
+            ):
                 break
             await trio.sleep(SAMPLE_SECONDS)
         gpus: dict[str, list[Reading]] = {gpu: [] for gpu in limits}
         phase = Phase(name=name, mode=self.mode, level_ratio=level, gpus=list(gpus.values()))
-        self._steps, started, count = phase.step_seconds, self._clock(), 0
+        self._step_seconds = phase.step_seconds
+        started = self._clock()
+        count = 0
         while (now := self._clock()) < started + seconds:
             if name == DISK:
                 await self._sync()
                 phase.sync_seconds.append(round(self._clock() - now, 4))
             if name == "writing" and count % 2 == 0:
-                await self._set_limits({gpu: w - count // 2 % 2 for gpu, w in limits.items()})
+                offset_watts = count // 2 % 2  # alternate by one watt, so that each write is real
+                await self._set_limits({gpu: watts - offset_watts for gpu, watts in limits.items()})
             await self._record(gpus, started, is_writing=name == "writing")
-            pauses = {"silent": seconds, "pulse": 1.3 * SAMPLE_SECONDS}  # no divisor of a pulse
+            # The pause between polls of a pulsed load divides none of the pulses' periods.
+            pauses = {"silent": seconds, "pulse": 1.3 * SAMPLE_SECONDS}
             await trio.sleep(pauses.get(name, POLL_SECONDS))
             count += 1
-        self._steps = []
+        self._step_seconds = []
         self.readings.phases.append(phase)
 
     async def _record(
         self, gpus: dict[str, list[Reading]], started: float, *, is_writing: bool
     ) -> None:
-        for one in await self._read():
-            if (draw := self._draw(one)) is None or one.enforced_watts is None:
+        """Poll the GPUs and append a reading to each. Telemetry fills in what a poll lacks."""
+        for poll in await self._read():
+            if (draw := self._draw(poll)) is None or poll.enforced_watts is None:
                 continue
-            flag = one.is_held_back
-            load = self._writer.devices.draws.snapshot_loads.get(one.device)
-            if flag is None and load:
-                flag = load.is_capped
-            at = round(self._clock() - started, 3)
-            limit = one.requested_watts or one.enforced_watts
-            limit = limit if is_writing else min(limit, one.enforced_watts)  # which lags
-            clock = one.clock_megahertz
+            is_throttled = poll.is_held_back
+            load = self._writer.devices.draws.snapshot_loads.get(poll.device)
+            if is_throttled is None and load:
+                is_throttled = load.is_capped
+            at_seconds = round(self._clock() - started, 3)
+            limit = poll.requested_watts or poll.enforced_watts
+            if not is_writing:
+                limit = min(limit, poll.enforced_watts)  # the enforced limit lags behind a raise
+            clock = poll.clock_megahertz
             if clock is None and load and load.clock_hertz:
                 clock = round(load.clock_hertz / 1e6)
-            module = self._module_draw_watts(one.device), one.module_watts
-            gpus[one.device].append(Reading(at, draw, limit, flag, clock, *module))
+            gpus[poll.device].append(
+                Reading(
+                    at_seconds=at_seconds,
+                    draw_watts=draw,
+                    limit_watts=limit,
+                    is_throttled=is_throttled,
+                    clock_megahertz=clock,
+                    module_draw_watts=self._module_draw_watts(poll.device),
+                    module_limit_watts=poll.module_watts,
+                )
+            )
 
     async def _read(self) -> list[EnforcedLimit]:
-        """Time each poll. One that timed out counts on until every GPU answers again."""
+        """Poll the GPUs, and time the poll. After a timeout, the time runs until all
+        answer again.
+        """
         since = self._clock() if self._unanswered_since is None else self._unanswered_since
         limits = await super()._read()
-        known = {one.device: one.enforced_watts for one in limits if one.enforced_watts}
+        known = {limit.device: limit.enforced_watts for limit in limits if limit.enforced_watts}
         self._unanswered_since = None if len(known) == len(self._lowest) else since
-        self._top |= {gpu: max(watts, self._top.get(gpu, 0)) for gpu, watts in known.items()}
+        self._highest_seen_watts |= {
+            gpu: max(watts, self._highest_seen_watts.get(gpu, 0)) for gpu, watts in known.items()
+        }
         polls = self.readings.polls.setdefault(self.mode, [])
         seconds = self._clock() - since
         if len(polls) < SAMPLES_MAX or seconds > POLL_SECONDS:
             polls.append(round(seconds, 4))
-        self.readings.has_modules |= any(one.module for one in limits)
+        self.readings.has_modules |= any(limit.module for limit in limits)
         self._record_meter(limits)
-        if (snapshot := self._snapshot()) and (bmc := snapshot.ipmi) and bmc is not self._bmc:
-            self._bmc = bmc
+        if (
+            (snapshot := self._snapshot())
+            and (bmc := snapshot.ipmi)
+            and bmc is not self._last_bmc_reading
+        ):
+            self._last_bmc_reading = bmc
             if bmc.total_call_seconds is not None:
                 self.readings.bmc_polls.append(round(bmc.total_call_seconds, 3))
         return limits
@@ -211,6 +258,6 @@ class SelfTest(Experiment):
         readings = self.readings.meter
         if not readings:
             self._metered_since = self._clock()
-        at = round(self._clock() - self._metered_since)
-        if len(readings) < SAMPLES_MAX and not (readings and readings[-1].at_seconds == at):
-            readings.append(MeterReading(at, round(meter.power_watts), round(sum(draws))))
+        at_seconds = round(self._clock() - self._metered_since)
+        if len(readings) < SAMPLES_MAX and not (readings and readings[-1].at_seconds == at_seconds):
+            readings.append(MeterReading(at_seconds, round(meter.power_watts), round(sum(draws))))

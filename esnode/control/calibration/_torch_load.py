@@ -30,10 +30,11 @@ class Load:
         self._gpus = [device for device in devices if device != "cpu"]
         dtype = torch.float16 if self._gpus else torch.float32
 
-        def pairs(rows: int) -> list[Any]:  # random values draw more power than zeros
-            return [torch.randn(2, rows, size, dtype=dtype, device=one) for one in devices]
+        def random_pairs(rows: int) -> list[Any]:  # random values draw more power than zeros
+            return [torch.randn(2, rows, size, dtype=dtype, device=device) for device in devices]
 
-        self._matrices, self._buffers = pairs(size), pairs(16 * size)
+        self._matrices = random_pairs(size)
+        self._buffers = random_pairs(16 * size)
         self._pinned: Any = None
         self._loads_cpus = threading.Event()
         threading.Thread(target=self._load_cpus, daemon=True).start()
@@ -57,22 +58,27 @@ class Load:
 
     def run(self, mode: str) -> float:
         """Work for a moment, and return the mean step time."""
-        (self._loads_cpus.set if mode == "full" else self._loads_cpus.clear)()
+        if mode == "full":
+            self._loads_cpus.set()
+        else:
+            self._loads_cpus.clear()
         if mode == "pin" and self._gpus and self._pinned is None:
             free = os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
             count = min(PINNED_BYTES_MAX, free // 4)
             self._pinned = self._torch.empty(count, dtype=self._torch.uint8, pin_memory=True)
-        pulse = int(mode.removeprefix("pulse-")) / 1000 if mode.startswith("pulse-") else 0.0
+        pulse_seconds = (
+            int(mode.removeprefix("pulse-")) / 1000 if mode.startswith("pulse-") else 0.0
+        )
         steps = list[float]()
         end = time.perf_counter() + REPORT_SECONDS
         while not steps or time.perf_counter() < end:
             # A fixed period would alias with the GPU's sensor, which samples every 100 ms.
-            pause_at = time.perf_counter() + pulse * random.uniform(0.5, 1.5)
+            pause_at = time.perf_counter() + pulse_seconds * random.uniform(0.5, 1.5)
             steps.append(self._step(mode))
             while time.perf_counter() < pause_at:
                 steps.append(self._step(mode))
-            if pulse:
-                time.sleep(pulse * random.uniform(0.5, 1.5))
+            if pulse_seconds:
+                time.sleep(pulse_seconds * random.uniform(0.5, 1.5))
         return sum(steps) / len(steps)
 
 
@@ -91,7 +97,8 @@ def main() -> None:
     while True:
         if path := os.environ.get("ESNODE_LOAD_MODE_FILE"):
             wanted = Path(path).read_text(encoding="utf-8")
-            mode = wanted if wanted in MODES else mode
+            if wanted in MODES:
+                mode = wanted
         sys.stdout.write(f"step {load.run(mode):.6g} {mode}\n")
         sys.stdout.flush()
 

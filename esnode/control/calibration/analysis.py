@@ -1,6 +1,8 @@
 """Derives a node's power settings from the samples of a calibration. No I/O.
 
-The second half of each step counts as steady. A figure that was not measured is None.
+A calibration alternates between *high* steps, with the GPUs at their highest allowed limit, and
+*low* steps, at their lowest. The second half of each step counts as *steady*. The *rest* is the
+node's non-GPU draw. A figure that was not measured is None.
 """
 
 import math
@@ -39,6 +41,7 @@ _UPPER_BOUND = (
     f"and the reserve is not changed. Run uncapped, with a --hold of {HOLD_SECONDS_MIN:g}s or more."
 )
 _FINAL_SAMPLES = 5
+"""The last samples of a low step, whose median is the draw at which the GPU has settled."""
 _REST_RATIO_MIN = 0.03
 """A smaller non-GPU draw, relative to the GPUs' draw, is implausible."""
 _RESPONSE_RATIO_MIN = 1.1
@@ -76,7 +79,11 @@ class Step:
     def steady_watts(self, gpu: str, since_seconds: float = -math.inf) -> list[float]:
         """Return a GPU's steady readings."""
         since_seconds = max(since_seconds, self.steady_from_seconds)
-        return [s.draw_watts for s in self.samples.get(gpu, []) if s.at_seconds >= since_seconds]
+        return [
+            sample.draw_watts
+            for sample in self.samples.get(gpu, [])
+            if sample.at_seconds >= since_seconds
+        ]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,33 +140,35 @@ def analyze(
 ) -> Result:
     """Return the result for the devices in `parts`."""
     gpus = [_analyze_gpu(steps, gpu, watts) for gpu, watts in lowest_limits(parts).items()]
-    highest, _ = _rest_watts(steps)
+    highest_rest_watts, _ = _rest_watts(steps)
     meter_problem = _meter_problem(steps)
     if full_load and full_load.rest_watts:
-        highest = max(highest, full_load.rest_watts)
+        highest_rest_watts = max(highest_rest_watts, full_load.rest_watts)
     gpus_watts = sum(gpu.high_draw_watts or 0 for gpu in gpus)
-    if not meter_problem and highest < _REST_RATIO_MIN * gpus_watts:
+    if not meter_problem and highest_rest_watts < _REST_RATIO_MIN * gpus_watts:
         meter_problem = _PARTIAL_METER
-    rest = None if meter_problem else highest
+    rest = None if meter_problem else highest_rest_watts
     settle = _worst([gpu.settle_seconds for gpu in gpus])
     excess = sum(map(_excess_watts, gpus))
 
-    def scaled(factor: float) -> Parameters:
-        watts = None if rest is None else math.ceil(rest * factor)
-        return Parameters(
-            floor_watts=None
-            if watts is None or any(gpu.verdict == "unknown" for gpu in gpus)
-            else floor_watts(parts, Chassis(rest_watts=watts + excess, efficiency=efficiency)),
-            settle_seconds=None
-            if settle is None
-            else max(SETTLE_SECONDS_MIN, round(settle * factor, 2)),
-            rest_watts=watts,
-        )
+    def with_margin(factor: float) -> Parameters:
+        rest_watts = None if rest is None else math.ceil(rest * factor)
+        floor = None
+        if rest_watts is not None and all(gpu.verdict != "unknown" for gpu in gpus):
+            chassis = Chassis(rest_watts=rest_watts + excess, efficiency=efficiency)
+            floor = floor_watts(parts, chassis)
+        settle_seconds = None
+        if settle is not None:
+            settle_seconds = max(SETTLE_SECONDS_MIN, round(settle * factor, 2))
+        return Parameters(floor_watts=floor, settle_seconds=settle_seconds, rest_watts=rest_watts)
 
-    capped = list(_cap_warnings(steps, parts))
-    doubts = [*capped, *_heat_warnings(steps, full_load)]
-    if not (meter_problem or capped):
-        doubts += filter(None, [full_load.problem if full_load else _QUICK_RUN])
+    # Each of these warnings is a reason why the fans may have run slower than they can.
+    cap_warnings = list(_cap_warnings(steps, parts))
+    warnings = [*cap_warnings, *_heat_warnings(steps, full_load)]
+    if not (meter_problem or cap_warnings):
+        load_problem = full_load.problem if full_load else _QUICK_RUN
+        if load_problem:
+            warnings.append(load_problem)
     is_fitted = any(step.is_rest_fitted for step in steps)
     metered_rest = None
     if is_fitted and full_load and full_load.rest_watts:
@@ -168,11 +177,11 @@ def analyze(
     meter_warning = _UPPER_BOUND if is_upper_bound else meter_problem
     return Result(
         gpus=gpus,
-        measured=scaled(1.0),
-        recommended=scaled(1.0 + margin_ratio),
-        warnings=[*doubts, *filter(None, [meter_warning])],
-        is_capped=bool(capped),
-        is_rest_understated=bool(doubts),
+        measured=with_margin(1.0),
+        recommended=with_margin(1.0 + margin_ratio),
+        warnings=[*warnings, meter_warning] if meter_warning else warnings,
+        is_capped=bool(cap_warnings),
+        is_rest_understated=bool(warnings),
         has_levelled_off=bool(full_load and full_load.has_levelled_off),
         metered_rest_watts=metered_rest,
         is_upper_bound=is_upper_bound,
@@ -194,15 +203,19 @@ def _rest_watts(steps: Sequence[Step]) -> tuple[float, list[float]]:
     """Return the highest non-GPU draw of any step, and that of each step under load."""
     rests = [(step.is_low, fmean(step.rest_watts)) for step in steps if step.rest_watts]
     under_load = [watts for is_low, watts in rests if not is_low]
-    return max(watts for _, watts in rests) if under_load else 0.0, under_load
+    highest = max(watts for _, watts in rests) if under_load else 0.0
+    return highest, under_load
 
 
 def lowest_limits(parts: Sequence[NodePart]) -> Mapping[str, int]:
     """Return the lowest limit of each GPU."""
-    return {p.range.device: p.range.minimum_watts for p in parts if p.range.kind == "gpu"}
+    return {
+        part.range.device: part.range.minimum_watts for part in parts if part.range.kind == "gpu"
+    }
 
 
 def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResult:
+    """Decide whether a GPU obeyed its limits, and how fast."""
     if not all(step.steady_watts(gpu) for step in steps):
         return GpuResult(uuid=gpu, verdict="unknown", lowest_limit_watts=lowest_watts)
     low = [step for step in steps if step.is_low]
@@ -211,29 +224,36 @@ def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResul
     high_watts = max(fmean(step.steady_watts(gpu)) for step in high)
     reachable = float(lowest_watts)
     responds = high_watts >= _RESPONSE_RATIO_MIN * low_watts
-    if not _allows(lowest_watts, low_watts) and _is_near_minimum(lowest_watts, low_watts):
-        reachable = low_watts if responds else reachable
+    misses_limit = not _allows(lowest_watts, low_watts)
+    if misses_limit and responds and _is_near_minimum(lowest_watts, low_watts):
+        # Some GPUs cannot quite reach their lowest limit. If the draw does respond to the limit,
+        # the GPU is measured against the draw that it reaches.
+        reachable = low_watts
     ratios = []
     for step in steps:
-        limit = reachable if step.is_low else max(s.limit_watts for s in step.samples[gpu])
+        limit = (
+            reachable if step.is_low else max(sample.limit_watts for sample in step.samples[gpu])
+        )
         ratios.append([watts / limit for watts in _settled_watts(step, gpu)])
     verdict: Verdict = "obeyed"
     if not all(gpu in step.written_seconds for step in low):
         verdict = "rejected"
     elif max(map(fmean, ratios)) > 1.0 + ERROR_RATIO:
         verdict = "exceeded"
+    settle_seconds = None
+    if verdict == "obeyed":
+        settle_seconds = _worst([_settle_seconds(step, gpu, reachable) for step in low])
+    overshoot_ratio = None
+    if verdict != "rejected":
+        overshoot_ratio = round(max(0.0, max(map(max, ratios)) - 1.0), 3)
     return GpuResult(
         uuid=gpu,
         verdict=verdict,
         lowest_limit_watts=lowest_watts,
         low_draw_watts=round(low_watts),
         high_draw_watts=round(high_watts),
-        settle_seconds=_worst([_settle_seconds(step, gpu, reachable) for step in low])
-        if verdict == "obeyed"
-        else None,
-        overshoot_ratio=None
-        if verdict == "rejected"
-        else round(max(0.0, max(map(max, ratios)) - 1.0), 3),
+        settle_seconds=settle_seconds,
+        overshoot_ratio=overshoot_ratio,
     )
 
 
@@ -249,23 +269,29 @@ def _settled_watts(step: Step, gpu: str) -> list[float]:
 
 
 def _settle_seconds(step: Step, gpu: str, limit_watts: float) -> float | None:
+    """Return the time from the write until the draw stayed within the limit; None if never."""
     allowed = limit_watts * (1.0 + ERROR_RATIO)
     samples = step.samples[gpu]
     for index, sample in enumerate(samples):
         if sample.limit_watts > limit_watts or sample.draw_watts > allowed:
             continue
         end = sample.at_seconds + AVERAGE_SECONDS
-        if fmean(s.draw_watts for s in samples[index:] if s.at_seconds <= end) <= allowed:
+        if (
+            fmean(later.draw_watts for later in samples[index:] if later.at_seconds <= end)
+            <= allowed
+        ):
             return round(max(0.0, sample.at_seconds - step.written_seconds[gpu]), 2)
     return None
 
 
 def _worst(values: Sequence[float | None]) -> float | None:
+    """Return the highest value; None if any is unknown."""
     known = [value for value in values if value is not None]
     return max(known) if len(known) == len(values) else None
 
 
 def _cap_warnings(steps: Sequence[Step], parts: Sequence[NodePart]) -> Iterator[str]:
+    """Yield one warning if a limit below the default held a GPU back in the high steps."""
     for part in parts:
         gpu = part.range.device
         default = part.range.default_watts or part.range.maximum_watts
@@ -283,7 +309,9 @@ def _cap_warnings(steps: Sequence[Step], parts: Sequence[NodePart]) -> Iterator[
 
 def _heat_warnings(steps: Sequence[Step], full_load: FullLoad | None) -> Iterator[str]:
     hot = {gpu for step in steps for gpu in step.hot_gpus}
-    if hot := hot | (full_load.hot_gpus if full_load else set()):
+    if full_load:
+        hot |= full_load.hot_gpus
+    if hot:
         yield (
             f"{len(hot)} GPU(s) were thermally throttled, so the figures may be too low. "
             "Check the cooling, then calibrate again."

@@ -42,7 +42,12 @@ LOADED_RATIO = 1.2
 
 
 class Experiment:
-    """One series of steps."""
+    """One series of steps, on GPUs that the client keeps loaded.
+
+    The calibrator calls `run` for the steps, `allow_for_meter_delay` and `repeat_for_late_meter` to
+    get usable readings from a slow node meter, and then `hold_full_load`. `progress` describes the
+    current activity to the operator.
+    """
 
     def __init__(
         self,
@@ -60,7 +65,8 @@ class Experiment:
         self._clock = clock
         self._hold_seconds = hold_seconds
         self._is_quick = hold_seconds < HOLD_SECONDS_MIN
-        self.parts, self.efficiency = writer.devices.parts(), writer.devices.efficiency
+        self.parts = writer.devices.parts()
+        self.efficiency = writer.devices.efficiency
         self._lowest = lowest_limits(self.parts)
         self._highest = {
             part.range.device: part.range.maximum_watts
@@ -69,6 +75,7 @@ class Experiment:
         }
         self._total_limit_watts = 0
         self._changed_seconds = 0.0
+        """When the limits last changed notably. The step's hold time counts from then."""
         self._steady: dict[str, tuple[float, int]] = {}
         """The sum and count of each GPU's steady readings since the limits last changed."""
         self.progress = "waiting for the load to reach every GPU"
@@ -100,8 +107,9 @@ class Experiment:
         return full_load
 
     async def _watch_window(self, full_load: FullLoad) -> None:
+        """Measure one window of the full load, and add it to `full_load`."""
         draws: dict[str, list[float]] = {gpu: [] for gpu in self._lowest}
-        others: list[float] = []
+        meter_loads: list[float] = []
         end = self._clock() + WINDOW_SECONDS
         while self._clock() < end:
             for limit in await self._read():
@@ -111,7 +119,7 @@ class Experiment:
             full_load.hot_gpus |= _hot_gpus(snapshot)
             meter = snapshot.power.node if snapshot else None
             if meter and not meter.is_estimated and meter.age_seconds <= METER_AGE_SECONDS_MAX:
-                others.append(self._without_cpus(meter.power_watts))
+                meter_loads.append(self._without_cpus(meter.power_watts))
             await trio.sleep(_FULL_LOAD_POLL_SECONDS)
         means = {gpu: fmean(watts or [0.0]) for gpu, watts in draws.items()}
         ranges = (part.range for part in self.parts if part.range.device in means)
@@ -119,7 +127,8 @@ class Experiment:
             means[gpu.device] >= FULL_RATIO * (gpu.default_watts or gpu.maximum_watts)
             for gpu in ranges
         )
-        full_load.add(fmean(others) - sum(means.values()) if others else None, is_full=is_full)
+        rest_watts = fmean(meter_loads) - sum(means.values()) if meter_loads else None
+        full_load.add(rest_watts, is_full=is_full)
 
     def _without_cpus(self, meter_watts: float) -> float:
         """Return the supplies' load, less the CPUs that have a limit and a known draw."""
@@ -145,8 +154,9 @@ class Experiment:
         delay = meter["delay_seconds"]
         if meter["problem"] or delay is None:
             return meter
-        if 2 * delay + (meter["period_seconds"] or 0.0) <= max(2.0, self._hold_seconds / 2):
-            return meter
+        lag_seconds = 2 * delay + (meter["period_seconds"] or 0.0)
+        if lag_seconds <= max(2.0, self._hold_seconds / 2):
+            return meter  # the meter has caught up before the steady half of a step
         cpus = [part.range.device for part in self.parts if part.range.kind == "cpu"]
         for step in steps:
             draws = [step.steady_watts(gpu) for gpu in self._lowest]
@@ -159,6 +169,7 @@ class Experiment:
         return meter
 
     async def _wait_for_load(self) -> None:
+        """Set the highest limits, and wait until every GPU draws enough to test its lowest one."""
         self.is_waiting_for_load = True
         started_at = self._clock()
         while True:
@@ -190,6 +201,7 @@ class Experiment:
                 yield f"{gpu} draws less than {needed:.0f} W: {advice}"
 
     async def _hold(self, *, is_low: bool) -> Step:
+        """Run one step. A high step needs no write: `_wait_for_load` has set its limits."""
         step = Step(is_low=is_low, steady_from_seconds=float("inf"))
         if is_low:
             await self._set_limits(self._lowest)
@@ -197,7 +209,8 @@ class Experiment:
             while len(step.written_seconds) < len(self._lowest) and self._clock() < deadline:
                 await self._sample(step)
         step.steady_from_seconds = self._clock() + self._hold_seconds / 2
-        self._changed_seconds, previous = self._clock(), self._snapshot()
+        self._changed_seconds = self._clock()
+        previous = self._snapshot()
         self._steady = {}
         deadline = self._clock() + HOLDS_MAX * self._hold_seconds
         while self._clock() < min(self._changed_seconds + self._hold_seconds, deadline):
@@ -209,6 +222,7 @@ class Experiment:
         return step
 
     async def _sample(self, step: Step) -> None:
+        """Poll the GPUs once, and add their draws to the step."""
         started_at = self._clock()
         limits = await self._read()
         now = self._clock()
@@ -238,6 +252,7 @@ class Experiment:
             self._steady = {}
 
     def _sample_meter(self, step: Step, snapshot: Snapshot) -> None:
+        """Add the non-GPU draw to the step, if the meter's reading is from its steady half."""
         meter = snapshot.power.node
         if meter is None or meter.is_estimated:
             return

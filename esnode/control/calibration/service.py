@@ -36,8 +36,10 @@ log = structlog.get_logger("esnode.control")
 
 PAUSED = "control is paused; run `esnode control resume`"
 LEASE_SECONDS = 10.0
+"""A run ends if its client has not renewed it for this long."""
 POLL_SECONDS = 0.25
 BUSY_RATIO = 0.1
+"""A GPU above this utilization is in use, and blocks the start of a calibration."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -56,7 +58,11 @@ class Run:
 
 
 class Calibrator:
-    """The calibration controller of an agent."""
+    """The calibration controller of an agent.
+
+    The API calls `start` and `renew`. `run` carries out each request: it persists the original
+    limits, runs the experiment while it watches for reasons to stop, and restores the limits.
+    """
 
     def __init__(
         self,
@@ -123,14 +129,16 @@ class Calibrator:
         from esnode.control.calibration.experiment import Experiment
 
         sync = partial(sync_file, self._state_folder)
-        experiment = (partial(SelfTest, sync=sync) if is_self_test else Experiment)(
+        make_experiment = partial(SelfTest, sync=sync) if is_self_test else Experiment
+        experiment = make_experiment(
             self.check(),
             set_limits=self._set_limits,
             snapshot=lambda: self._work.snapshot,
             clock=self._clock,
             hold_seconds=hold_seconds,
         )
-        if self_test := experiment if isinstance(experiment, SelfTest) else None:
+        self_test = experiment if isinstance(experiment, SelfTest) else None
+        if self_test:
             self_test.readings.speed_curve = self._power.deps.settings.speed_curve
         self._run = Run(
             self_test=self_test,
@@ -155,6 +163,7 @@ class Calibrator:
         return run
 
     async def _calibrate(self, run: Run) -> None:
+        """Measure until there is a result, the lease expires, or a reason to stop appears."""
         await self._executor.note(f"power calibration started by {run.user}")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._measure, run)
@@ -177,12 +186,12 @@ class Calibrator:
             meter = experiment.allow_for_meter_delay(steps, tracker)
             if await experiment.repeat_for_late_meter(steps):
                 meter = experiment.allow_for_meter_delay(steps, tracker)
-            judge = partial(
+            analyze_steps = partial(
                 analyze, steps, experiment.parts, experiment.efficiency, run.margin_ratio
             )
-            result = await trio.to_thread.run_sync(judge)
+            result = await trio.to_thread.run_sync(analyze_steps)
             if full_load := await experiment.hold_full_load(result):
-                result = await trio.to_thread.run_sync(judge, full_load)
+                result = await trio.to_thread.run_sync(analyze_steps, full_load)
             if run.self_test:
                 await run.self_test.run_phases(result.measured.settle_seconds)
             run.result = replace(result, node_meter=meter)
@@ -193,6 +202,7 @@ class Calibrator:
             run.error = "internal error; see the agent's log, and report this as a bug"
 
     async def _save_originals(self, gpus: Mapping[str, int]) -> None:
+        """Claim each GPU at its present limit, and persist that before any limit is lowered."""
         try:
             for gpu in gpus:
                 if (watts := await self._limits.poll(gpu)) is None:
@@ -233,10 +243,10 @@ class Calibrator:
     def _forget_removed_gpus(self) -> None:
         """Give up on GPUs that were replaced while the agent was down."""
         writer = self._power.hardware
-        if isinstance(writer, CapWriter) and not (
-            self._limits.node_error() or writer.is_any_missing
-        ):
-            for gpu in filter(self._limits.gpu_error, self._limits.holds):
+        if not isinstance(writer, CapWriter) or self._limits.node_error() or writer.is_any_missing:
+            return  # a GPU that is not listed now may still be there
+        for gpu in self._limits.holds:
+            if self._limits.gpu_error(gpu):
                 self._limits.forget(gpu)
 
     def _restore_failures(self) -> Iterator[str]:

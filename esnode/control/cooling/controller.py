@@ -1,8 +1,23 @@
 """Thermal controller: lowers power limits, checkpoints jobs and evicts them from hot GPUs.
 
-Each step passes the guardrails and is audited first. One overheating episode counts as one action,
-from the first reduction until the original limit is restored. While the controller is paused,
-rate-limited or settling, limits are neither lowered nor raised.
+`ThermalMonitor` decides what each GPU needs. This module carries those decisions out, in four
+escalating steps, each of which is a *rule* of the guardrails:
+
+1. `NO_NEW_WORK`: exclude the GPU from scheduling.
+2. `LESS_POWER`: lower its power limit. The *ceiling* is the limit that the policy asks for.
+3. `DRAIN`: ask its jobs to checkpoint.
+4. `STOP`: stop and requeue the jobs that are preemptible and restartable.
+
+Each step is *proposed* to the executor, which checks the guardrails, writes the audit log and
+issues a *ticket*. The ticket is closed with the step's result. The first three steps are authorized
+once per overheating *episode*; further changes of the power limit need no new ticket.
+
+Invariants:
+
+- A GPU's original limit is on disk before its limit is lowered, so a restarted agent can restore
+  it.
+- While the controller is *frozen* (not enforcing, paused, rate-limited, or settling after a start
+  or a clock step), limits are neither lowered nor raised. Exiting leaves them in place.
 """
 
 import os
@@ -15,7 +30,7 @@ import trio
 
 from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass
-from esnode.control.cooling import proposals as orders
+from esnode.control.cooling import proposals
 from esnode.control.cooling.limits import ThermalLimits
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.cooling.policy import ThermalDecision
@@ -53,13 +68,22 @@ PERSIST_SECONDS = 30.0
 class _Episode:
     """Thermal actions in progress on one GPU."""
 
-    rules: dict[str, None] = field(default_factory=dict)
-    logged: dict[str, None] = field(default_factory=dict)
+    active_rules: set[str] = field(default_factory=set)
+    """The steps that are authorized, and so are not proposed again."""
+    warnings: set[str] = field(default_factory=set)
     """Warnings already emitted in this episode."""
 
 
 class CoolingController:
-    """Applies the thermal policy to this node's GPUs and jobs."""
+    """Applies the thermal policy to this node's GPUs and jobs.
+
+    Every second, `run` applies each GPU's decision, persists the thermal state, and writes the
+    power limits, in that order. Until that write, a change to `limits` is only a claim in memory. A
+    step whose result takes time to show is followed by a background task, which closes its ticket.
+
+    Whenever the policy's ceiling is not applied, the monitor is given the limit that is, so that
+    the policy's next step starts from the real limit.
+    """
 
     def __init__(
         self,
@@ -76,15 +100,19 @@ class CoolingController:
         self.limits = limits
         self._executor = acting
         self._monitor = heat
-        self._work = work
+        self._workloads = work
         self._interval_seconds = interval_seconds
         self._unix_clock = unix_clock
         self._notify = tell
         self._folder = acting.folder
-        self._open: dict[str, _Episode] = {}
+        self._episodes: dict[str, _Episode] = {}
         self._is_file_newer = False
+        """The state file is from a newer esnode. It is never overwritten, so no limit is
+        lowered.
+        """
         self._persisted_at = 0.0
-        self._persisted: object = None
+        self._persisted_summary: object = None
+        """What the last successful write held, without its timers; None before the first."""
         self._nursery: trio.Nursery | None = None
         self.next_poll = trio.Event()
         """Set when the next control cycle completes."""
@@ -93,31 +121,31 @@ class CoolingController:
 
     def describe(self) -> list[dict[str, object]]:
         """Return the active thermal power limits as JSON."""
-        words = {decision.gpu: decision for decision in self._monitor.decisions}
+        decisions = {decision.gpu: decision for decision in self._monitor.decisions}
         indices = self.gpu_indices()
         return [
             {
                 "gpu": gpu,
                 "index": indices.get(gpu),
-                "word": words[gpu].word if gpu in words else "unknown",
+                "word": decisions[gpu].word if gpu in decisions else "unknown",
                 "watts": hold.watts,
                 "before_watts": hold.before_watts,
                 "in_force_watts": self.limits.in_force_watts(gpu),
                 "limited_by": self.limits.limited_by(gpu),
                 "is_returning": hold.is_returning,
-                "lines": list(words[gpu].lines) if gpu in words else [],
+                "lines": list(decisions[gpu].lines) if gpu in decisions else [],
             }
             for gpu, hold in self.limits.holds.items()
         ]
 
     def gpu_indices(self) -> dict[str, int | None]:
         """Return GPU indices by UUID."""
-        snapshot = self._work.snapshot
+        snapshot = self._workloads.snapshot
         return {} if snapshot is None else {gpu.uuid: gpu.index for gpu in snapshot.gpus}
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Restore state and run until cancelled. Limits stay in place on exit."""
-        await self._begin()
+        await self._restore_state()
         damaged = self._folder / f"{FILE}.unreadable"
         if await trio.to_thread.run_sync(os.path.exists, damaged):
             self.limits.report_damaged_file(damaged)
@@ -130,15 +158,18 @@ class CoolingController:
                     await self._apply_decision(decision)
                 # Persist first, or after a restart the reduction would look like an external write.
                 await self._persist()
-                for gpu, line in await self.limits.write():
-                    await self._executor.note(f"GPU {gpu} thermal limit lifted: {line}", target=gpu)
-                looked = self.next_poll
+                for gpu, outcome in await self.limits.write():
+                    await self._executor.note(
+                        f"GPU {gpu} thermal limit lifted: {outcome}", target=gpu
+                    )
+                completed = self.next_poll
                 self.next_poll = trio.Event()
-                looked.set()
+                completed.set()
 
-    async def _begin(self) -> None:
+    async def _restore_state(self) -> None:
+        """Load the persisted state, and resume the power limits that it lists."""
         try:
-            memory = await trio.to_thread.run_sync(
+            saved = await trio.to_thread.run_sync(
                 load_thermal_state, self._folder, self._unix_clock()
             )
         except NewerStateFile:
@@ -151,152 +182,197 @@ class CoolingController:
             self._warn(f"thermal control sets no power limits: {self.error}")
             return
         except (InvalidThermalState, OSError) as error:
-            line = (
+            message = (
                 f"cannot read the saved thermal state ({error}): GPUs get no new jobs until they "
                 "report a temperature, and lowered power limits stay in place"
             )
             self._monitor.begin(None)
             await trio.to_thread.run_sync(set_aside, self._folder)
-            self._warn(line)
+            self._warn(message)
             return
-        self._monitor.begin(memory.kept)
-        for state in memory.kept:
+        self._monitor.begin(saved.kept)
+        for state in saved.kept:
             if state.ceiling_watts is not None:
-                before = dict(memory.befores).get(state.gpu)
-                self.limits.resume(state.gpu, state.ceiling_watts, before)
-                self._opened(state.gpu).rules[orders.LESS_POWER] = None
+                original_watts = dict(saved.befores).get(state.gpu)
+                self.limits.resume(state.gpu, state.ceiling_watts, original_watts)
+                self._episode_of(state.gpu).active_rules.add(proposals.LESS_POWER)
                 log.info("heat_ceiling_held", gpu=state.gpu, ceiling_watts=state.ceiling_watts)
 
     async def _apply_decision(self, decision: ThermalDecision) -> None:
-        episode = self._opened(decision.gpu)
-        facts = orders.evidence_of(
+        """Take the four steps for one GPU, as far as its decision calls for them."""
+        episode = self._episode_of(decision.gpu)
+        evidence = proposals.evidence_of(
             decision, now=self._monitor.now or 0.0, interval_seconds=self._interval_seconds
         )
+        await self._apply_exclusion(decision, episode, evidence)
+        await self._apply_power_limit(decision, episode, evidence)
+        jobs = self._jobs_on(decision.gpu)
+        await self._apply_drain(decision, episode, evidence, jobs)
+        if decision.must_leave:
+            for job in jobs:
+                await self._evict(decision, episode, evidence, job)
+
+    async def _apply_exclusion(
+        self, decision: ThermalDecision, episode: _Episode, evidence: tuple[Evidence, ...]
+    ) -> None:
+        """Audit the start and the end of an exclusion. The monitor itself excludes the GPU."""
+        is_excluded = proposals.NO_NEW_WORK in episode.active_rules
         if decision.is_taking_work:
-            if episode.rules.pop(orders.NO_NEW_WORK, "none") is None:
+            if is_excluded:
+                episode.active_rules.remove(proposals.NO_NEW_WORK)
                 await self._executor.note(
                     f"GPU {decision.gpu} accepts new jobs again", target=decision.gpu
                 )
-            episode.logged.clear()
-        elif orders.NO_NEW_WORK not in episode.rules and facts and not self._has_failed(decision):
-            await self._ask(episode, orders.exclude_gpu(decision, facts), self._keep_away)
-        await self._apply_power_limit(decision, episode, facts)
-        jobs = self._jobs_on(decision.gpu)
-        if not decision.must_drain:
-            episode.rules.pop(orders.DRAIN, None)
-        elif orders.DRAIN not in episode.rules:
-            # Many jobs exit after a checkpoint, so signal only those that may be stopped.
-            stoppable = tuple([job for job in jobs if not await self._stop_refusal(job)])
-            if stoppable:
-                proposal = orders.drain(decision, facts, tuple(map(self._hot_job, stoppable)))
-                await self._ask(episode, proposal, partial(self._drain, stoppable))
-        if decision.must_leave:
-            for job in jobs:
-                await self._send_away(decision, episode, facts, job)
+            episode.warnings.clear()
+        elif not is_excluded and evidence and not self._is_gpu_down(decision):
+            await self._run_if_authorized(
+                episode, proposals.exclude_gpu(decision, evidence), self._record_exclusion
+            )
 
-    def _has_failed(self, decision: ThermalDecision) -> bool:
+    async def _apply_drain(
+        self,
+        decision: ThermalDecision,
+        episode: _Episode,
+        evidence: tuple[Evidence, ...],
+        jobs: tuple[Job, ...],
+    ) -> None:
+        """Ask the jobs to checkpoint, once for each time that the GPU must be drained."""
+        if not decision.must_drain:
+            episode.active_rules.discard(proposals.DRAIN)
+            return
+        if proposals.DRAIN in episode.active_rules:
+            return
+        # Many jobs exit after a checkpoint, so signal only those that may be stopped.
+        stoppable = tuple([job for job in jobs if not await self._why_unstoppable(job)])
+        if stoppable:
+            proposal = proposals.drain(decision, evidence, tuple(map(self._hot_job, stoppable)))
+            await self._run_if_authorized(
+                episode, proposal, partial(self._start_checkpoints, stoppable)
+            )
+
+    def _is_gpu_down(self, decision: ThermalDecision) -> bool:
         """Whether the temperature is missing because of a GPU fault, which is no thermal matter."""
-        snapshot = self._work.snapshot
+        snapshot = self._workloads.snapshot
         if decision.word != "unknown" or snapshot is None:
             return False
         return not any(gpu.uuid == decision.gpu and gpu.is_up for gpu in snapshot.gpus)
 
-    def _opened(self, gpu: str) -> _Episode:
-        return self._open.setdefault(gpu, _Episode())
+    def _episode_of(self, gpu: str) -> _Episode:
+        return self._episodes.setdefault(gpu, _Episode())
 
-    async def _ask(
-        self, episode: _Episode, proposal: Proposal, do: Callable[[Ticket], Awaitable[None]]
+    async def _run_if_authorized(
+        self, episode: _Episode, proposal: Proposal, action: Callable[[Ticket], Awaitable[None]]
     ) -> bool:
         """Run the action if the guardrails allow it; return whether they did."""
         verdict = await self._executor.authorize(proposal)
         if not isinstance(verdict, Execute):
             return False
-        episode.rules[proposal.rule] = None
-        await do(verdict.ticket)
+        episode.active_rules.add(proposal.rule)
+        await action(verdict.ticket)
         return True
 
-    async def _keep_away(self, ticket: Ticket) -> None:
+    async def _record_exclusion(self, ticket: Ticket) -> None:
         await self._executor.done(
             ticket, ActionResult.DONE, read_back="excluded from scheduling", has_effect=True
         )
 
     async def _apply_power_limit(
-        self, decision: ThermalDecision, episode: _Episode, facts: tuple[Evidence, ...]
+        self, decision: ThermalDecision, episode: _Episode, evidence: tuple[Evidence, ...]
     ) -> None:
+        """Move the GPU's limit to the ceiling, or start limiting the GPU if that is authorized."""
         gpu = decision.gpu
-        wished = decision.ceiling_watts
+        target_watts = decision.ceiling_watts
         if self._is_frozen and self.limits.freeze(gpu):
-            episode.rules[orders.LESS_POWER] = None
-        limit_watts = self.limits.watts(gpu)
-        if orders.LESS_POWER in episode.rules:
-            if self._is_frozen:
-                self._monitor.settle(gpu, limit_watts)
-            elif wished != limit_watts and self.limits.update_target(gpu, wished):
-                episode.rules.pop(orders.LESS_POWER)
-                if wished is not None:  # back at the original limit, so recovery is complete
-                    self._monitor.settle(gpu, None)
+            # The original limit was being restored. That is a raise, so it stops, and the episode
+            # continues until the controller may act again.
+            episode.active_rules.add(proposals.LESS_POWER)
+        if proposals.LESS_POWER in episode.active_rules:
+            self._adjust_limit(gpu, episode, target_watts)
             return
-        if wished is None:
+        if target_watts is None:
             return
         reason = self.limits.gpu_error(gpu)
         if reason:
             self._monitor.settle(gpu, None)
             self._warn_once(episode, f"GPU {gpu}: cannot set a power limit: {reason}")
             return
-        before = await self.limits.poll(gpu)
-        proposal = orders.lower_power_limit(
+        # Read the limit afresh: it is the proposal's evidence, and the original to restore.
+        before_watts = await self.limits.poll(gpu)
+        proposal = proposals.lower_power_limit(
             decision,
-            facts,
-            in_force=orders.limit_evidence(
-                gpu, before, age_seconds=0.0, interval_seconds=self._interval_seconds
+            evidence,
+            in_force=proposals.limit_evidence(
+                gpu, before_watts, age_seconds=0.0, interval_seconds=self._interval_seconds
             ),
             jobs=tuple(map(self._hot_job, self._jobs_on(gpu))),
         )
-        if not await self._ask(episode, proposal, partial(self._lower, decision, before)):
+        if not await self._run_if_authorized(
+            episode, proposal, partial(self._start_limiting, decision, before_watts)
+        ):
             self._monitor.settle(gpu, None)
 
-    async def _lower(
+    def _adjust_limit(self, gpu: str, episode: _Episode, target_watts: int | None) -> None:
+        """Follow the ceiling of a GPU that is already limited. None lifts the limit."""
+        limit_watts = self.limits.watts(gpu)
+        if self._is_frozen:
+            self._monitor.settle(gpu, limit_watts)
+            return
+        if target_watts == limit_watts:
+            return
+        is_lifted = self.limits.update_target(gpu, target_watts)
+        if is_lifted:
+            episode.active_rules.remove(proposals.LESS_POWER)
+            if target_watts is not None:
+                # The ceiling has risen to the original limit, so recovery is complete.
+                self._monitor.settle(gpu, None)
+
+    async def _start_limiting(
         self, decision: ThermalDecision, before_watts: int | None, ticket: Ticket
     ) -> None:
+        """Claim the first reduction and persist it. `run` writes it at the end of this cycle."""
         gpu = decision.gpu
-        wished = decision.ceiling_watts
-        assert wished is not None
+        target_watts = decision.ceiling_watts
+        assert target_watts is not None
         assert before_watts is not None  # the guardrails reject unknown evidence
-        self.limits.hold(gpu, wished, before_watts)
+        self.limits.hold(gpu, target_watts, before_watts)
         if not await self._persist(is_urgent=True):
+            # Without the original on disk, a restart would leave the GPU slow for good. Drop the
+            # claim, which has not been written yet.
             self.limits.forget(gpu)
             self._monitor.settle(gpu, None)
-            self._opened(gpu).rules.pop(orders.LESS_POWER, None)
+            self._episode_of(gpu).active_rules.discard(proposals.LESS_POWER)
             await self._executor.done(ticket, ActionResult.FAILED, read_back=self.error)
             return
-        self._nursery_of().start_soon(self._see_effect, ticket, decision, before_watts)
+        self._running_nursery().start_soon(
+            self._record_limit_result, ticket, decision, before_watts
+        )
 
-    async def _see_effect(
+    async def _record_limit_result(
         self, ticket: Ticket, decision: ThermalDecision, before_watts: int
     ) -> None:
+        """Wait for a reduction to take effect, and close its ticket.
+
+        Success means that the device enforces a lower limit. The temperatures are only recorded.
+        """
         await trio.sleep(EFFECT_SECONDS)
-        after = next(
-            (
-                thermal_decision
-                for thermal_decision in self._monitor.decisions
-                if thermal_decision.gpu == decision.gpu
-            ),
-            None,
-        )
-        in_force = self.limits.in_force_watts(decision.gpu)
-        is_lower = None if in_force is None else in_force < before_watts
-        refusal = self.limits.refusal(decision.gpu)
-        shown = "unknown" if in_force is None else f"{in_force} W"
+        gpu = decision.gpu
+        after = next((latest for latest in self._monitor.decisions if latest.gpu == gpu), None)
+        in_force_watts = self.limits.in_force_watts(gpu)
+        if in_force_watts is None:
+            is_lower = None
+            result = ActionResult.UNKNOWN
+            read_back = f"power limit unknown, was {before_watts} W"
+        else:
+            is_lower = in_force_watts < before_watts
+            result = ActionResult.DONE if is_lower else ActionResult.FAILED
+            read_back = f"power limit {in_force_watts} W, was {before_watts} W"
+        if refusal := self.limits.refusal(gpu):
+            read_back += f"; {refusal}"
         await self._executor.done(
             ticket,
-            ActionResult.UNKNOWN
-            if is_lower is None
-            else ActionResult.DONE
-            if is_lower
-            else ActionResult.FAILED,
-            read_back=f"power limit {shown}, was {before_watts} W"
-            + (f"; {refusal}" if refusal else ""),
-            effect=orders.effect_line(decision, after),
+            result,
+            read_back=read_back,
+            effect=proposals.effect_line(decision, after),
             has_effect=is_lower,
         )
 
@@ -307,13 +383,18 @@ class CoolingController:
         return bool(executor.rules_line(FEATURE)) or executor.rules.is_settling(executor.now)
 
     def _jobs_on(self, gpu: str) -> tuple[Job, ...]:
-        return tuple(job for job in self._work.job_table.held(Phase.RUNNING) if gpu in job.gpus)
+        return tuple(
+            job for job in self._workloads.job_table.held(Phase.RUNNING) if gpu in job.gpus
+        )
 
     def _hot_job(self, job: Job) -> HotJob:
+        """Describe a job for a proposal."""
         spec = job.spec
         assert spec is not None
-        reason = "" if spec.is_preemptible else "the job is not preemptible"
-        if not reason and not spec.may_run_again:
+        reason = ""
+        if not spec.is_preemptible:
+            reason = "the job is not preemptible"
+        elif not spec.may_run_again:
             reason = "the job is not restartable"
         return HotJob(
             id=job.id,
@@ -323,111 +404,130 @@ class CoolingController:
             why_it_stays=reason,
         )
 
-    async def _stop_refusal(self, job: Job) -> str:
-        return self._hot_job(job).why_it_stays or await trio.to_thread.run_sync(
-            why_job_protected, job, self._work.pids_of(job.id)
+    async def _why_unstoppable(self, job: Job) -> str:
+        """Return why a job must not be stopped; empty if it may be."""
+        if reason := self._hot_job(job).why_it_stays:
+            return reason
+        return await trio.to_thread.run_sync(
+            why_job_protected, job, self._workloads.pids_of(job.id)
         )
 
-    async def _drain(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
-        self._nursery_of().start_soon(self._have_saved, jobs, ticket)
+    async def _start_checkpoints(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
+        self._running_nursery().start_soon(self._checkpoint_jobs, jobs, ticket)
 
-    async def _have_saved(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
-        """Checkpoint the jobs concurrently, each with its own timeout."""
-        last_reasons: dict[str, str] = {}
+    async def _checkpoint_jobs(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
+        """Checkpoint the jobs concurrently, each with its own timeout, and close the ticket."""
+        outcomes: dict[str, str] = {}
 
-        async def ask(job: Job) -> None:
-            runner = self._work.runners.get(job.id)
+        async def checkpoint(job: Job) -> None:
+            runner = self._workloads.runners.get(job.id)
             if runner is None or not self._hot_job(job).can_save:
-                last_reasons[job.name] = "does not support checkpoints"
+                outcomes[job.name] = "does not support checkpoints"
+            elif await runner.save():
+                outcomes[job.name] = "checkpointed"
+            elif runner.save_failure:
+                outcomes[job.name] = "failed to checkpoint"
             else:
-                has_saved = await runner.save()
-                why_not = (
-                    "failed to checkpoint" if runner.save_failure else "did not checkpoint in time"
-                )
-                last_reasons[job.name] = "checkpointed" if has_saved else why_not
+                outcomes[job.name] = "did not checkpoint in time"
 
         async with trio.open_nursery() as nursery:
             for job in jobs:
-                nursery.start_soon(ask, job)
-        lines = "; ".join(f"{name} {line}" for name, line in sorted(last_reasons.items()))
-        await self._executor.done(ticket, ActionResult.DONE, read_back=lines, has_effect=None)
+                nursery.start_soon(checkpoint, job)
+        summary = "; ".join(f"{name} {outcome}" for name, outcome in sorted(outcomes.items()))
+        await self._executor.done(ticket, ActionResult.DONE, read_back=summary, has_effect=None)
 
-    async def _send_away(
-        self, decision: ThermalDecision, episode: _Episode, facts: tuple[Evidence, ...], job: Job
+    async def _evict(
+        self, decision: ThermalDecision, episode: _Episode, evidence: tuple[Evidence, ...], job: Job
     ) -> None:
-        hot = self._hot_job(job)
-        if reason := await self._stop_refusal(job):
-            line = (
+        """Stop and requeue a job if it may be stopped; otherwise warn the operator."""
+        hot_job = self._hot_job(job)
+        if reason := await self._why_unstoppable(job):
+            message = (
                 f"GPU {decision.gpu} is {decision.word} but "
-                f"{hot.shown} is not stopped: {reason}; "
-                f"`esnode why {hot.name}` shows whether it can move instead; if not, check the GPU"
+                f"{hot_job.shown} is not stopped: {reason}; "
+                f"`esnode why {hot_job.name}` shows whether it can move instead; if not, check the "
+                "GPU"
             )
-            self._warn_once(episode, line)
+            self._warn_once(episode, message)
             return
-        verdict = await self._executor.authorize(orders.stop(decision, facts, hot))
+        verdict = await self._executor.authorize(proposals.stop(decision, evidence, hot_job))
         if isinstance(verdict, Execute):
             await self._stop(decision, job, verdict.ticket)
 
     async def _stop(self, decision: ThermalDecision, job: Job, ticket: Ticket) -> None:
-        line = (
+        reason = (
             f"GPU {decision.gpu} is {decision.word}: {'; '.join(decision.lines[:1])} ({ticket.id})"
         )
         try:
-            await self._work.stop(
+            await self._workloads.stop(
                 job.id,
                 StopPurpose.REQUEUE,
                 by=FEATURE,
-                reason=line,
-                promised_by_unix_seconds=self._unix_clock() + orders.RESTART_DEADLINE_SECONDS,
+                reason=reason,
+                promised_by_unix_seconds=self._unix_clock() + proposals.RESTART_DEADLINE_SECONDS,
             )
         except JobRefused as refused:
             await self._executor.done(ticket, ActionResult.FAILED, read_back=str(refused))
             return
-        self._nursery_of().start_soon(self._see_stopped, job, ticket)
+        self._running_nursery().start_soon(self._record_stop_result, job, ticket)
 
-    async def _see_stopped(self, job: Job, ticket: Ticket) -> None:
+    async def _record_stop_result(self, job: Job, ticket: Ticket) -> None:
+        """Wait for a job to stop, and close the ticket. After the timeout, the result is
+        unknown.
+        """
         spec = job.spec
         assert spec is not None
-        patience = spec.drain_timeout_seconds + spec.checkpoint_timeout_seconds
-        with trio.move_on_after(patience + spec.stop_grace_seconds + STOP_SECONDS):
-            while True:
-                if self._has_gone(job):
-                    break
+        save_seconds = spec.drain_timeout_seconds + spec.checkpoint_timeout_seconds
+        with trio.move_on_after(save_seconds + spec.stop_grace_seconds + STOP_SECONDS):
+            while not self._has_attempt_ended(job):  # noqa: ASYNC110
                 await trio.sleep(POLL_SECONDS)
-        now = self._work.job_table.get(job.id)
-        is_gone = self._has_gone(job)
-        again = now is not None and now.is_live and is_gone
-        where = "" if now is None or not again else f" again, on {', '.join(now.gpus) or 'no GPU'}"
+        current = self._workloads.job_table.get(job.id)
+        has_ended = self._has_attempt_ended(job)
+        if current is None:
+            read_back = "forgotten"
+        elif has_ended and current.is_live:
+            read_back = (
+                f"the job is {current.phase} again, on {', '.join(current.gpus) or 'no GPU'}"
+            )
+        else:
+            read_back = f"the job is {current.phase}"
         await self._executor.done(
             ticket,
-            ActionResult.DONE if is_gone else ActionResult.UNKNOWN,
-            read_back="forgotten" if now is None else f"the job is {now.phase}{where}",
-            effect=f"{', '.join(job.gpus)} released" if is_gone else "the job has not stopped yet",
-            has_effect=is_gone,
+            ActionResult.DONE if has_ended else ActionResult.UNKNOWN,
+            read_back=read_back,
+            effect=f"{', '.join(job.gpus)} released"
+            if has_ended
+            else "the job has not stopped yet",
+            has_effect=has_ended,
         )
 
-    def _has_gone(self, before: Job) -> bool:
+    def _has_attempt_ended(self, before: Job) -> bool:
         """Whether this attempt has ended, even if a later attempt is running."""
-        now = self._work.job_table.get(before.id)
-        return now is None or not now.is_live or now.attempt != before.attempt
+        current = self._workloads.job_table.get(before.id)
+        return current is None or not current.is_live or current.attempt != before.attempt
 
     async def _persist(self, *, is_urgent: bool = False) -> bool:
-        """Persist the thermal state if needed; return False on failure."""
+        """Persist the thermal state if needed; return False on failure.
+
+        A changed level, limit or flap count is written at once. The timers change in every cycle,
+        so they alone cause a write only every `PERSIST_SECONDS`. `is_urgent` writes an unchanged
+        state too.
+        """
         if self._is_file_newer:
             return False
         gpu_states = self._monitor.keep()
         original_watts = self.limits.original_watts
         gpu_states = self.limits.with_applied_limits(gpu_states)
-        summary = [
+        levels = [
             (state.gpu, state.level, state.ceiling_watts, state.flap_count) for state in gpu_states
         ]
-        fact = (summary, dict(original_watts))
+        summary = (levels, dict(original_watts))
         now = self._executor.now
         is_due = bool(gpu_states) and now - self._persisted_at >= PERSIST_SECONDS
-        if fact == self._persisted and not is_due and not is_urgent:
+        if summary == self._persisted_summary and not is_due and not is_urgent:
             return True
-        if self._persisted is None and not gpu_states:
-            return True
+        if self._persisted_summary is None and not gpu_states:
+            return True  # a node whose GPUs have never been hot needs no file
         try:
             await trio.to_thread.run_sync(
                 save_thermal_state,
@@ -442,19 +542,19 @@ class CoolingController:
             self.error = str(error)
             return False
         self.error = ""
-        self._persisted = fact
+        self._persisted_summary = summary
         self._persisted_at = now
         return True
 
-    def _warn(self, line: str) -> None:
-        log.warning("heat", detail=line)
-        self._notify(line)
+    def _warn(self, message: str) -> None:
+        log.warning("heat", detail=message)
+        self._notify(message)
 
-    def _warn_once(self, episode: _Episode, line: str) -> None:
-        if line not in episode.logged:
-            episode.logged[line] = None
-            self._warn(line)
+    def _warn_once(self, episode: _Episode, message: str) -> None:
+        if message not in episode.warnings:
+            episode.warnings.add(message)
+            self._warn(message)
 
-    def _nursery_of(self) -> trio.Nursery:
+    def _running_nursery(self) -> trio.Nursery:
         assert self._nursery is not None
         return self._nursery

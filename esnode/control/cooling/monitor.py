@@ -22,7 +22,11 @@ log = structlog.get_logger("esnode.heat")
 
 
 class ThermalMonitor:
-    """Tracks the thermal state of this node's GPUs."""
+    """Tracks the thermal state of this node's GPUs.
+
+    `tick` turns each snapshot into `decisions`, which the cooling controller carries out and the
+    migration policy reads. The scheduler asks this class which GPUs get no new jobs.
+    """
 
     def __init__(
         self,
@@ -32,14 +36,16 @@ class ThermalMonitor:
     ) -> None:
         """`rules_line` returns why a controller cannot act; `tell` receives state changes."""
         self._policy = ThermalPolicy(settings)
-        self._rules_line = rules_line
+        self._why_cannot_act = rules_line
         self._notify = tell
-        self._words: dict[str, str] = {}
+        self._reported_states: dict[str, str] = {}
+        """The last reported state of each GPU, such as ``hot``."""
         self.decisions: tuple[ThermalDecision, ...] = ()
         """One per GPU seen or restored from disk."""
         self.now: float | None = None
-        """When `cares` was computed; None before the first tick."""
+        """When `decisions` was computed; None before the first tick."""
         self._saved_states: tuple[SavedGpuThermalState, ...] = ()
+        """Restored state that the first tick passes to the policy."""
         self._evacuated: set[str] = set()
         """GPUs that became hot enough to evacuate and have not recovered since."""
 
@@ -58,32 +64,33 @@ class ThermalMonitor:
             self._policy.begin(self._saved_states, now)
             self._saved_states = ()
         inlet = inlet_celsius(snapshot.ipmi)
-        looks = [
+        samples = [
             thermal_sample(
                 gpu.reading, at_seconds=now - (gpu.age_seconds or 0.0), inlet_celsius=inlet
             )
             for gpu in snapshot.gpus
             if gpu.is_up and gpu.reading is not None
         ]
-        self.decisions = self._policy.take(looks, now)
+        self.decisions = self._policy.take(samples, now)
         self._evacuated = {
             decision.gpu
             for decision in self.decisions
             if decision.must_drain
             or (decision.gpu in self._evacuated and not decision.is_taking_work)
         }
-        reason = self._rules_line("thermal")
+        reason = self._why_cannot_act("thermal")
         for decision in self.decisions:
-            before = self._words.get(decision.gpu, "ok")
-            self._words[decision.gpu] = decision.word
+            before = self._reported_states.get(decision.gpu, "ok")
+            self._reported_states[decision.gpu] = decision.word
+            # A healthy GPU that loses or regains its reading is no thermal event.
             if decision.word != before and {decision.word, before} != {"ok", "unknown"}:
-                end = f" (no action taken: {reason})" if reason else ""
-                lines = "; ".join(decision.lines)
+                suffix = f" (no action taken: {reason})" if reason else ""
+                details = "; ".join(decision.lines)
                 log.warning(
-                    "gpu_heat", gpu=decision.gpu, word=decision.word, before=before, detail=lines
+                    "gpu_heat", gpu=decision.gpu, word=decision.word, before=before, detail=details
                 )
                 state = "cooling down" if decision.is_cooling else decision.word
-                text = f"GPU {decision.gpu} is {state}, was {before}: {lines}{end}"
+                text = f"GPU {decision.gpu} is {state}, was {before}: {details}{suffix}"
                 is_ok = decision.word == "ok"
                 code = EventCode.THERMAL_RECOVERED if is_ok else EventCode.THERMAL_CHANGED
                 self._notify(EventMessage(text, code))
@@ -94,11 +101,9 @@ class ThermalMonitor:
 
     def keep(self) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to persist."""
-        return (
-            self._saved_states
-            if self._saved_states or self.now is None
-            else self._policy.keep(self.now)
-        )
+        if self._saved_states or self.now is None:
+            return self._saved_states  # the policy has not received them yet
+        return self._policy.keep(self.now)
 
     def exclude(self, gpus: Iterable[str]) -> None:
         """A job is migrating off these GPUs: keep new jobs off the overheated ones for a while."""
@@ -114,13 +119,12 @@ class ThermalMonitor:
         reasons = {
             state.gpu: f"heat level was {state.level} before the restart"
             for state in self._saved_states
-        } | {
-            decision.gpu: decision.away_line
-            for decision in self.decisions
-            if not decision.is_taking_work
         }
-        if not self._rules_line("thermal"):
+        for decision in self.decisions:
+            if not decision.is_taking_work:
+                reasons[decision.gpu] = decision.away_line
+        if not self._why_cannot_act("thermal"):
             return reasons
-        if not self._rules_line("migration"):
+        if not self._why_cannot_act("migration"):
             return {gpu: reason for gpu, reason in reasons.items() if gpu in self._evacuated}
         return {}

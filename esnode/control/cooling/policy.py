@@ -104,32 +104,43 @@ class SavedGpuThermalState:
 @dataclass(slots=True, eq=False)
 class _GpuState:
     level: ThermalLevel = ThermalLevel.OK
+    """The confirmed level, which rises and falls with a delay."""
     newest: ThermalLevel = ThermalLevel.OK
     """Level of the latest sample alone."""
     sample: ThermalSample | None = None
     core_at_seconds: float = NEVER
+    """Time of the latest sample with a core temperature."""
     levels: deque[tuple[float, ThermalLevel]] = field(default_factory=deque)
+    """The time and level of the latest samples."""
     draws: deque[float] = field(default_factory=deque)
     above_since: dict[ThermalLevel, float] = field(default_factory=dict)
+    """Since when every sample has reached each level."""
     clear_since: dict[ThermalLevel, float] = field(default_factory=dict)
+    """Since when every sensor has been well below each level."""
     ceiling_watts: int | None = None
     lowered_at_seconds: float = NEVER
     cut_at_seconds: float = NEVER
+    """Time of the last large reduction."""
     raised_at_seconds: float = NEVER
     flap_count: int = 0
     left_at_seconds: float = NEVER
+    """When the GPU last left the level OK."""
     penalty_until_seconds: float = NEVER
     is_degraded: bool = False
     severe_since: float | None = None
 
 
 class ThermalPolicy:
-    """Thermal state machine for all GPUs of a node."""
+    """Thermal state machine for all GPUs of a node.
+
+    Each round has three stages: `_record_sample` moves a GPU's level, `_adjust_ceiling` moves its
+    power limit, and `_describe` turns its state into a `ThermalDecision`.
+    """
 
     def __init__(self, settings: ThermalSettings | None = None) -> None:
         self._settings = settings or ThermalSettings()
         self._gpus: dict[str, _GpuState] = {}
-        self._is_distrusting = False
+        self._was_state_lost = False
 
     def take(self, looks: Iterable[ThermalSample], now: float) -> tuple[ThermalDecision, ...]:
         """Process samples, ignoring repeats, and return a decision per GPU."""
@@ -138,7 +149,7 @@ class ThermalPolicy:
             if gpu.sample is None or sample.at_seconds > gpu.sample.at_seconds:
                 self._record_sample(gpu, sample)
         for gpu in self._gpus.values():
-            self._act(gpu, now)
+            self._adjust_ceiling(gpu, now)
         return tuple(self._describe(uuid, gpu, now) for uuid, gpu in self._gpus.items())
 
     def keep(self, now: float) -> tuple[SavedGpuThermalState, ...]:
@@ -169,7 +180,7 @@ class ThermalPolicy:
 
     def distrust(self) -> None:
         """After state loss, exclude each GPU until it reports a temperature."""
-        self._is_distrusting = True
+        self._was_state_lost = True
 
     def exclude(self, gpu: str, now: float) -> None:
         """Keep new jobs off an evacuated GPU, even if it cools down."""
@@ -185,71 +196,75 @@ class ThermalPolicy:
 
     def _record_sample(self, gpu: _GpuState, sample: ThermalSample) -> None:
         gpu.sample = sample
-        at = sample.at_seconds
+        at_seconds = sample.at_seconds
         if sample.draw_watts is not None:
             gpu.draws.append(sample.draw_watts)
             if len(gpu.draws) > self._settings.look_count:
                 gpu.draws.popleft()
         if not sample.has_core:
+            # Without a temperature, only a slowdown changes the level, and nothing counts towards
+            # recovery.
             if sample.is_slowed_by_heat:
                 gpu.newest = max(gpu.newest, ThermalLevel.SEVERE)
-                self._rise(gpu, ThermalLevel.SEVERE, at)
+                self._raise_level(gpu, ThermalLevel.SEVERE, at_seconds)
             gpu.clear_since.clear()
             return
-        if at - gpu.core_at_seconds > self._settings.stale_seconds:
+        if at_seconds - gpu.core_at_seconds > self._settings.stale_seconds:
             # A gap in the samples restarts the debounce and recovery timers.
             gpu.levels.clear()
             gpu.above_since.clear()
             gpu.clear_since.clear()
-        gpu.core_at_seconds = at
+        gpu.core_at_seconds = at_seconds
         worst = worst_of(sample.warmths)
         gpu.newest = ThermalLevel.OK if worst is None else worst.level
-        self._remember(gpu, at)
+        self._record_level(gpu, at_seconds)
         if sample.is_slowed_by_heat:
             gpu.newest = max(gpu.newest, ThermalLevel.SEVERE)
             gpu.clear_since.clear()
-            self._rise(gpu, ThermalLevel.SEVERE, at)
-        self._rise(gpu, self._confirmed(gpu, at), at)
-        self._fall(gpu, sample, at)
+            self._raise_level(gpu, ThermalLevel.SEVERE, at_seconds)
+        self._raise_level(gpu, self._confirmed_level(gpu, at_seconds), at_seconds)
+        self._lower_level(gpu, sample, at_seconds)
 
-    def _remember(self, gpu: _GpuState, at: float) -> None:
-        gpu.levels.append((at, gpu.newest))
+    def _record_level(self, gpu: _GpuState, at_seconds: float) -> None:
+        gpu.levels.append((at_seconds, gpu.newest))
         if len(gpu.levels) > self._settings.look_count:
             gpu.levels.popleft()
         for level in RISING:
             if gpu.newest < level:
                 gpu.above_since.pop(level, None)
             else:
-                gpu.above_since.setdefault(level, at)
+                gpu.above_since.setdefault(level, at_seconds)
 
-    def _confirmed(self, gpu: _GpuState, at: float) -> ThermalLevel:
+    def _confirmed_level(self, gpu: _GpuState, at_seconds: float) -> ThermalLevel:
         """Return the highest level that recent samples confirm."""
         for level in reversed(RISING):
             agreeing = sum(seen >= level for _, seen in gpu.levels)
-            since = gpu.above_since.get(level, at)
+            since = gpu.above_since.get(level, at_seconds)
             if agreeing >= self._settings.agreeing_count:
                 return level
-            if at - since >= self._settings.insistence_seconds:
+            if at_seconds - since >= self._settings.insistence_seconds:
                 return level
         return ThermalLevel.OK
 
-    def _rise(self, gpu: _GpuState, level: ThermalLevel, at: float) -> None:
+    def _raise_level(self, gpu: _GpuState, level: ThermalLevel, at_seconds: float) -> None:
+        """Move up to this level, if it is higher. Leaving OK counts as a flap."""
         if level <= gpu.level:
             return
         if gpu.level is ThermalLevel.OK:
-            if at - gpu.left_at_seconds > self._settings.flaps_forgotten_seconds:
+            if at_seconds - gpu.left_at_seconds > self._settings.flaps_forgotten_seconds:
                 gpu.flap_count = 0
             gpu.flap_count += 1
-            gpu.left_at_seconds = at
+            gpu.left_at_seconds = at_seconds
         gpu.level = level
         gpu.clear_since.clear()
         if level >= ThermalLevel.SEVERE and gpu.severe_since is None:
-            gpu.severe_since = at
+            gpu.severe_since = at_seconds
 
-    def _fall(self, gpu: _GpuState, sample: ThermalSample, at: float) -> None:
+    def _lower_level(self, gpu: _GpuState, sample: ThermalSample, at_seconds: float) -> None:
+        """Move down to the highest level that has not been clear for `reset_seconds`."""
         if sample.is_slowed_by_heat or gpu.level is ThermalLevel.OK:
             return
-        lowest = ThermalLevel.OK
+        new_level = ThermalLevel.OK
         for level in RISING:
             is_clear = all(
                 warmth.is_clear_of(level, reset_celsius=self._settings.reset_celsius)
@@ -257,64 +272,74 @@ class ThermalPolicy:
             )
             if not is_clear:
                 gpu.clear_since.pop(level, None)
-            elif at - gpu.clear_since.setdefault(level, at) >= self._settings.reset_seconds:
-                continue
-            lowest = level
-        if lowest >= gpu.level:
+                new_level = level
+            elif (
+                at_seconds - gpu.clear_since.setdefault(level, at_seconds)
+                < self._settings.reset_seconds
+            ):
+                new_level = level
+        if new_level >= gpu.level:
             return
-        gpu.level = lowest
-        if lowest < ThermalLevel.SEVERE:
+        gpu.level = new_level
+        if new_level < ThermalLevel.SEVERE:
             gpu.severe_since = None
-        if lowest is ThermalLevel.OK:
+        if new_level is ThermalLevel.OK:
             gpu.is_degraded = False
-            until = at + self._penalty_seconds(gpu.flap_count)
+            until = at_seconds + self._penalty_seconds(gpu.flap_count)
             gpu.penalty_until_seconds = max(gpu.penalty_until_seconds, until)
 
     def _penalty_seconds(self, flap_count: int) -> float:
-        doublings = min(max(0, flap_count - 1), 16)
+        doublings = min(max(0, flap_count - 1), 16)  # bounded, so that the power cannot overflow
         seconds = self._settings.penalty_min_seconds * 2.0**doublings
         return min(seconds, self._settings.penalty_max_seconds)
 
-    def _act(self, gpu: _GpuState, now: float) -> None:
+    def _adjust_ceiling(self, gpu: _GpuState, now: float) -> None:
+        """Lower or raise the target limit, if a step is due. A stale sample changes nothing."""
         sample = gpu.sample
         if sample is None or now - sample.at_seconds > self._settings.stale_seconds:
             return
         settings = self._settings
         if sample.is_slowed_by_heat:
             gpu.is_degraded = True
-        is_blind = not sample.has_core
-        if is_blind and not sample.is_slowed_by_heat:
+        has_no_temperature = not sample.has_core
+        if has_no_temperature and not sample.is_slowed_by_heat:
             return
+        # The confirmed level outlasts the heat, so a reduction needs the latest sample to agree.
         level = min(gpu.level, gpu.newest)
         if level >= ThermalLevel.SEVERE and now - gpu.cut_at_seconds >= settings.cut_seconds:
             gpu.cut_at_seconds = now
-            self._lower(gpu, sample, settings.cut_ratio, now)
+            self._lower_ceiling(gpu, sample, settings.cut_ratio, now)
         elif level >= ThermalLevel.HOT and now - gpu.lowered_at_seconds >= settings.lower_seconds:
-            self._lower(gpu, sample, settings.lower_ratio, now)
+            self._lower_ceiling(gpu, sample, settings.lower_ratio, now)
         elif (
-            not is_blind
+            not has_no_temperature
             and gpu.level is ThermalLevel.OK
             and now >= gpu.penalty_until_seconds
             and now - gpu.raised_at_seconds >= settings.raise_seconds
         ):
-            self._raise(gpu, sample, now)
+            self._raise_ceiling(gpu, sample, now)
 
-    def _lower(self, gpu: _GpuState, sample: ThermalSample, ratio: float, now: float) -> None:
+    def _lower_ceiling(
+        self, gpu: _GpuState, sample: ThermalSample, ratio: float, now: float
+    ) -> None:
+        """Lower the target by this part of the maximum limit, but not below the minimum."""
         gpu.lowered_at_seconds = now
-        most = sample.maximum_watts
-        least = sample.minimum_watts
-        if most is None or least is None:
+        maximum = sample.maximum_watts
+        minimum = sample.minimum_watts
+        if maximum is None or minimum is None:
             return
-        present = most if gpu.ceiling_watts is None else gpu.ceiling_watts
+        start_watts = maximum if gpu.ceiling_watts is None else gpu.ceiling_watts
         draw = round_up(max(gpu.draws, default=None))
-        if draw is not None and draw < least and not sample.is_slowed_by_heat:
+        if draw is not None and draw < minimum and not sample.is_slowed_by_heat:
             return  # draw is below the minimum limit, so no limit would cool the GPU
         if draw is not None:
-            present = min(present, draw)  # a limit above the draw has no effect
-        lower = max(least, present - int(ratio * most))
-        gpu.ceiling_watts = lower if gpu.ceiling_watts is None else min(gpu.ceiling_watts, lower)
+            start_watts = min(start_watts, draw)  # a limit above the draw has no effect
+        lower_watts = max(minimum, start_watts - int(ratio * maximum))
+        gpu.ceiling_watts = (
+            lower_watts if gpu.ceiling_watts is None else min(gpu.ceiling_watts, lower_watts)
+        )
 
-    def _raise(self, gpu: _GpuState, sample: ThermalSample, now: float) -> None:
+    def _raise_ceiling(self, gpu: _GpuState, sample: ThermalSample, now: float) -> None:
         if gpu.ceiling_watts is None or sample.maximum_watts is None:
             return
         gpu.raised_at_seconds = now
@@ -325,10 +350,11 @@ class ThermalPolicy:
     def _describe(self, uuid: str, gpu: _GpuState, now: float) -> ThermalDecision:
         was_ever_known = gpu.core_at_seconds > NEVER or gpu.flap_count > 0
         is_known = now - gpu.core_at_seconds <= self._settings.stale_seconds
-        is_punished = now < gpu.penalty_until_seconds
-        is_well = gpu.level is ThermalLevel.OK and not is_punished
+        has_penalty = now < gpu.penalty_until_seconds
+        is_recovered = gpu.level is ThermalLevel.OK and not has_penalty
         must_stop = is_known and min(gpu.level, gpu.newest) is ThermalLevel.CRITICAL
-        is_taking_work = is_well and (is_known or not (was_ever_known or self._is_distrusting))
+        # A GPU that has never had a sensor gets jobs, unless lost state may have listed it as hot.
+        is_taking_work = is_recovered and (is_known or not (was_ever_known or self._was_state_lost))
         return ThermalDecision(
             gpu=uuid,
             word=gpu.level.word if is_known else "unknown",
@@ -337,29 +363,29 @@ class ThermalPolicy:
             ceiling_watts=gpu.ceiling_watts,
             must_drain=gpu.level >= ThermalLevel.SEVERE,
             must_stop=must_stop,
-            must_leave=must_stop or self._is_beyond_help(gpu, now),
+            must_leave=must_stop or self._is_limiting_exhausted(gpu, now),
             is_degraded=gpu.is_degraded,
             level=gpu.level,
             look=gpu.sample,
             is_cooling=is_known and gpu.newest < gpu.level,
-            lines=tuple(self._lines(gpu, now, is_known=is_known)),
+            lines=tuple(self._detail_lines(gpu, now, is_known=is_known)),
         )
 
-    def _is_beyond_help(self, gpu: _GpuState, now: float) -> bool:
+    def _is_limiting_exhausted(self, gpu: _GpuState, now: float) -> bool:
         """Whether the GPU has long been severe, is still hot, and its limit can go no lower."""
         since = gpu.severe_since
         sample = gpu.sample
         if since is None or sample is None or gpu.newest < ThermalLevel.HOT:
             return False
         is_fresh = now - sample.at_seconds <= self._settings.stale_seconds
-        least = sample.minimum_watts
+        minimum = sample.minimum_watts
         ceiling = gpu.ceiling_watts
-        is_at_least = ceiling is None or least is None or ceiling <= least
-        if least is not None and gpu.draws and max(gpu.draws) < least:
-            is_at_least = True  # draw is already below the minimum limit
-        return is_fresh and is_at_least and now - since >= self._settings.leave_seconds
+        is_at_minimum = ceiling is None or minimum is None or ceiling <= minimum
+        if minimum is not None and gpu.draws and max(gpu.draws) < minimum:
+            is_at_minimum = True  # draw is already below the minimum limit
+        return is_fresh and is_at_minimum and now - since >= self._settings.leave_seconds
 
-    def _lines(self, gpu: _GpuState, now: float, *, is_known: bool) -> list[str]:
+    def _detail_lines(self, gpu: _GpuState, now: float, *, is_known: bool) -> list[str]:
         sample = gpu.sample
         lines: list[str] = []
         if sample is not None and is_known:
@@ -379,9 +405,11 @@ class ThermalPolicy:
             lines.append("power limits are not supported")
         if gpu.newest < gpu.level:
             lines.append("cooling down")
-        left = gpu.penalty_until_seconds - now
-        if left > 0:
-            lines.append(f"overheated {_times(gpu.flap_count)}: on probation for {left:.0f} s")
+        remaining_seconds = gpu.penalty_until_seconds - now
+        if remaining_seconds > 0:
+            lines.append(
+                f"overheated {_times(gpu.flap_count)}: on probation for {remaining_seconds:.0f} s"
+            )
         return lines
 
 

@@ -103,12 +103,12 @@ def lower_power_limit(
 
 def drain(care: ThermalDecision, facts: tuple[Evidence, ...], jobs: tuple[HotJob, ...]) -> Proposal:
     """Propose checkpointing the GPU's jobs. A job may exit after saving, and is then requeued."""
-    who = ", ".join(job.shown for job in jobs)
+    labels = ", ".join(job.shown for job in jobs)
     return Proposal(
         feature=THERMAL.name,
         rule=DRAIN,
         target=f"gpu {care.gpu}",
-        action=f"checkpoint {who} and start no new jobs on the GPU",
+        action=f"checkpoint {labels} and start no new jobs on the GPU",
         evidence=facts,
         expects="little progress is lost if the jobs must stop",
         about=(care.gpu, *_names(jobs)),
@@ -117,7 +117,7 @@ def drain(care: ThermalDecision, facts: tuple[Evidence, ...], jobs: tuple[HotJob
 
 def stop(care: ThermalDecision, facts: tuple[Evidence, ...], job: HotJob) -> Proposal:
     """Propose stopping and requeueing a job, with a checkpoint if supported."""
-    how = (
+    action = (
         "L4: checkpoint and stop the job"
         if job.can_save
         else "L6: stop the job without a checkpoint"
@@ -126,7 +126,7 @@ def stop(care: ThermalDecision, facts: tuple[Evidence, ...], job: HotJob) -> Pro
         feature=THERMAL.name,
         rule=STOP,
         target=f"job {job.id}",
-        action=f"{how}, then requeue it",
+        action=f"{action}, then requeue it",
         evidence=facts,
         expects=(
             f"GPU {care.gpu} cools; the job restarts elsewhere "
@@ -158,11 +158,15 @@ def limit_evidence(
 
 def effect_line(before: ThermalDecision, after: ThermalDecision | None) -> str:
     """Format draw and temperatures before and after, with a dash for unknown values."""
-    then = _figures(before.sample)
-    now = _figures(None if after is None else after.sample)
-    named = zip(("draw", "core", "margin"), then, now, ("W", "C", "C"), strict=True)
+    rows = zip(
+        ("draw", "core", "margin"),
+        _figures(before.sample),
+        _figures(None if after is None else after.sample),
+        ("W", "C", "C"),
+        strict=True,
+    )
     return ", ".join(
-        f"{what} {_whole(was)} -> {_whole(is_now)} {unit}" for what, was, is_now, unit in named
+        f"{name} {_format(old)} -> {_format(new)} {unit}" for name, old, new, unit in rows
     )
 
 
@@ -172,5 +176,5 @@ def _figures(sample: ThermalSample | None) -> tuple[float | None, float | None, 
     return sample.draw_watts, sample.core_celsius, sample.margin_celsius
 
 
-def _whole(value: float | None) -> str:
+def _format(value: float | None) -> str:
     return "-" if value is None else f"{value:.0f}"

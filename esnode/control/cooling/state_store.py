@@ -29,7 +29,7 @@ class InvalidThermalState(ValueError):
 
 
 class _NewerThermalState(InvalidThermalState, NewerStateFile):
-    pass
+    """The thermal state file was written by a newer esnode."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

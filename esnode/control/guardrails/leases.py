@@ -53,10 +53,10 @@ class Leases:
 
     def take(self, lease: Lease) -> None:
         """Add a lease, replacing any on the same target but keeping its original value."""
-        for one in self._leases.values():
-            if (one.kind, one.target) == (lease.kind, lease.target):
-                lease = replace(lease, original=one.original)
-                del self._leases[one.id]
+        for existing in self._leases.values():
+            if (existing.kind, existing.target) == (lease.kind, lease.target):
+                lease = replace(lease, original=existing.original)
+                del self._leases[existing.id]
                 break
         self._leases[lease.id] = lease
 

@@ -42,18 +42,25 @@ from esnode.control.guardrails.types import (
 
 SETTLING_SECONDS = 60.0
 INTERVALS_MAX = 3
+"""Evidence that is older than this many polling intervals is stale."""
 HOUR_SECONDS = 3600.0
 OWNER_SECONDS = 600.0
+"""After one user has lost a GPU, other users are protected for this long."""
 INEFFECTIVE_MAX = 3
 GAP_SECONDS = 30.0
 """A longer gap between proposals restarts the dwell timer."""
 VERDICT_TTL_SECONDS = 60.0
 """How long a verdict is reported as current."""
 REMEMBERED_MAX = 1000
+"""The most rule states, and the most verdicts, that are remembered. The oldest are dropped."""
 
 EVERYTHING = ""
 """Pause key that applies to all controllers."""
 _STOPPED_BY_FREEZE = (MIGRATION.name, POLICY.name)
+
+
+_RuleKey = tuple[str, str, str]
+"""The controller, the rule and the target."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,7 +101,9 @@ class RuleState:
     """State of one rule on one target."""
 
     since_seconds: float
+    """Since when the action has been proposed without a gap."""
     seen_at_seconds: float
+    """When it was last proposed."""
     acted_at_seconds: float | None = None
     ineffective_count: int = 0
     """Consecutive actions without effect."""
@@ -113,12 +122,20 @@ class GuardrailState:
     """Action times within the last hour, by controller."""
     conditions: dict[tuple[str, str, str], RuleState] = field(default_factory=dict)
     owner: str = ""
+    """The user who last lost a GPU."""
     owner_at_seconds: float | None = None
     last_number: int = 0
+    """The number of the last ticket."""
 
 
 class Guardrails:
-    """Decides whether proposed actions may run."""
+    """Decides whether proposed actions may run. No I/O.
+
+    `evaluate` gives each proposal a verdict. `Execute` carries a ticket, which blocks the same
+    action on the same target until its result is recorded or it is cancelled. The executor persists
+    the pauses, rate limits and cooldowns; the counters and recent verdicts serve only metrics and
+    status.
+    """
 
     def __init__(
         self,
@@ -139,16 +156,16 @@ class Guardrails:
         """Keyed by (feature, mode, result), since agent start."""
         self.skipped: Counter[tuple[str, str]] = Counter()
         """(feature, reason)."""
-        self._standing: dict[tuple[str, str, str], RecentVerdict] = {}
+        self._recent_verdicts: dict[_RuleKey, RecentVerdict] = {}
         self._tickets: dict[str, Ticket] = {}
         self._settling_seconds = settling_seconds
-        self._quiet_until = now + settling_seconds
+        self._settling_until = now + settling_seconds
         self.interrupted: tuple[tuple[str, str], ...] = ()
         """(ticket, target) of actions interrupted by a restart; their results are unknown."""
-        for (_, _, target), condition in self.memory.conditions.items():
-            if condition.ticket:
-                self.interrupted += ((condition.ticket, target),)
-                condition.ticket = ""
+        for (_, _, target), state in self.memory.conditions.items():
+            if state.ticket:
+                self.interrupted += ((state.ticket, target),)
+                state.ticket = ""
 
     def configured_mode(self, feature: str) -> Mode:
         """Return the controller's configured mode."""
@@ -157,8 +174,8 @@ class Guardrails:
     def mode(self, feature: str) -> Mode:
         """Return the effective mode, which is observe if the rate limit tripped."""
         mode = self.configured_mode(feature)
-        is_fallen = mode is Mode.ENFORCE and feature in self.memory.tripped
-        return Mode.OBSERVE if is_fallen else mode
+        is_rate_limited = mode is Mode.ENFORCE and feature in self.memory.tripped
+        return Mode.OBSERVE if is_rate_limited else mode
 
     def pause_of(self, feature: str) -> Pause | None:
         """Return the pause or freeze that applies to the controller, if any."""
@@ -181,17 +198,17 @@ class Guardrails:
         for name in list(self.features):
             if feature in (EVERYTHING, name):
                 self.memory.tripped.pop(name, None)
-        for (name, _, _), condition in self.memory.conditions.items():
+        for (name, _, _), state in self.memory.conditions.items():
             if feature in (EVERYTHING, name):
-                condition.ineffective_count = 0
+                state.ineffective_count = 0
 
     def unsettle(self, now: float) -> None:
         """Restart the settling period after a clock step or suspend."""
-        self._quiet_until = max(self._quiet_until, now + self._settling_seconds)
+        self._settling_until = max(self._settling_until, now + self._settling_seconds)
 
     def is_settling(self, now: float) -> bool:
         """Whether actions are blocked after a recent start, suspend or clock step."""
-        return now < self._quiet_until
+        return now < self._settling_until
 
     def evaluate(self, proposal: Proposal, now: float) -> Verdict:
         """Decide whether the proposal may run now.
@@ -201,91 +218,104 @@ class Guardrails:
         """
         feature = self.features[proposal.feature]
         key = (proposal.feature, proposal.rule, proposal.target)
-        condition = self._touch(key, now)
-        verdict = self._evaluate(feature, proposal, condition, now)
+        state = self._record_proposal(key, now)
+        verdict = self._evaluate(feature, proposal, state, now)
         if isinstance(verdict, Skip):
             self.skipped[proposal.feature, verdict.reason] += 1
         elif isinstance(verdict, DryRun):
-            condition.acted_at_seconds = now
+            state.acted_at_seconds = now
             self.actions[proposal.feature, "observe", "would"] += 1
-        shown = self._shown(key, proposal, verdict)
-        self._stand(key, RecentVerdict(proposal=proposal, verdict=shown, at_seconds=now))
+        shown = self._displayed_verdict(key, proposal, verdict)
+        self._remember_verdict(key, RecentVerdict(proposal=proposal, verdict=shown, at_seconds=now))
         return verdict
 
-    def _shown(self, key: tuple[str, str, str], proposal: Proposal, verdict: Verdict) -> Verdict:
+    def _displayed_verdict(self, key: _RuleKey, proposal: Proposal, verdict: Verdict) -> Verdict:
         """Return the verdict to display. A dry run stays visible during its cooldown."""
-        before = self._standing.get(key)
-        is_between = isinstance(verdict, Skip) and verdict.reason == "cooldown"
-        if is_between and before is not None and isinstance(before.verdict, DryRun):
+        before = self._recent_verdicts.get(key)
+        is_in_cooldown = isinstance(verdict, Skip) and verdict.reason == "cooldown"
+        if is_in_cooldown and before is not None and isinstance(before.verdict, DryRun):
             return _dry_run(proposal)  # use the current proposal
         return verdict
 
     def _evaluate(
-        self, feature: Feature, proposal: Proposal, condition: RuleState, now: float
+        self, feature: Feature, proposal: Proposal, state: RuleState, now: float
     ) -> Verdict:
         mode = self.mode(feature.name)
         if mode is Mode.OFF:
             return Skip(reason="off", line=f"{feature.name} is off")
-        refused = self._too_early(now) or _check_evidence(proposal.evidence)
-        refused = refused or self._too_soon(feature, condition, now)
-        if refused is not None:
-            return refused
+        skip = (
+            self._check_settling(now)
+            or _check_evidence(proposal.evidence)
+            or self._check_rule_state(feature, state, now)
+        )
+        if skip is not None:
+            return skip
         if mode is Mode.OBSERVE:
             return _dry_run(proposal)
-        refused = self._stopped(feature) or self._owner_limit(proposal, now)
-        refused = refused or self._over_budget(feature, now)
-        return refused or self._give_ticket(proposal, condition, now)
+        skip = (
+            self._check_pause(feature)
+            or self._check_owners(proposal, now)
+            or self._check_hourly_limit(feature, now)
+        )
+        return skip or self._issue_ticket(proposal, state, now)
 
-    def _too_early(self, now: float) -> Skip | None:
-        left = self._quiet_until - now
-        if left <= 0:
+    def _check_settling(self, now: float) -> Skip | None:
+        remaining_seconds = self._settling_until - now
+        if remaining_seconds <= 0:
             return None
-        line = f"waiting another {left:.0f} s after an agent start, system resume or clock step"
+        line = (
+            f"waiting another {remaining_seconds:.0f} s after an agent start, system resume or "
+            "clock step"
+        )
         return Skip(reason="settling", line=line)
 
-    def _too_soon(self, feature: Feature, condition: RuleState, now: float) -> Skip | None:
-        if condition.ticket:
-            return Skip(reason="in-progress", line=f"already in progress ({condition.ticket})")
-        lasted = now - condition.since_seconds
+    def _check_rule_state(self, feature: Feature, state: RuleState, now: float) -> Skip | None:
+        if state.ticket:
+            return Skip(reason="in-progress", line=f"already in progress ({state.ticket})")
+        lasted = now - state.since_seconds
         if lasted < feature.dwell_seconds:
             line = (
                 f"condition has lasted {lasted:.0f} s of the required {feature.dwell_seconds:.0f} s"
             )
             return Skip(reason="dwell", line=line)
-        acted = condition.acted_at_seconds
+        acted = state.acted_at_seconds
         if acted is not None and now - acted < feature.cooldown_seconds:
-            left = feature.cooldown_seconds - (now - acted)
-            return Skip(reason="cooldown", line=f"in cooldown for another {left:.0f} s")
-        if condition.ineffective_count >= INEFFECTIVE_MAX:
-            line = (
-                f"disabled for this target after {condition.ineffective_count} ineffective attempts"
+            remaining_seconds = feature.cooldown_seconds - (now - acted)
+            return Skip(
+                reason="cooldown", line=f"in cooldown for another {remaining_seconds:.0f} s"
             )
+        if state.ineffective_count >= INEFFECTIVE_MAX:
+            line = f"disabled for this target after {state.ineffective_count} ineffective attempts"
             return Skip(reason="no-effect", line=line)
         return None
 
-    def _stopped(self, feature: Feature) -> Skip | None:
+    def _check_pause(self, feature: Feature) -> Skip | None:
         pause = self.pause_of(feature.name)
         if pause is None:
             return None
         return Skip(reason="paused", line=f"paused by {pause.by}: {pause.reason or 'no reason'}")
 
-    def _owner_limit(self, proposal: Proposal, now: float) -> Skip | None:
+    def _check_owners(self, proposal: Proposal, now: float) -> Skip | None:
+        """Let only one user lose GPUs at a time, so that a faulty rule cannot hit them all."""
         owner = self.memory.owner
         since = self.memory.owner_at_seconds
         if len(proposal.gpu_owners) > 1:
             line = f"would take GPUs from {' and '.join(proposal.gpu_owners)} at once"
             return Skip(reason="owner", line=line)
-        if since is None or proposal.gpu_owners in ((), (owner,)):
+        affects_other_user = proposal.gpu_owners not in ((), (owner,))
+        if since is None or not affects_other_user:
             return None
-        left = OWNER_SECONDS - (now - since)
-        if left <= 0:
+        remaining_seconds = OWNER_SECONDS - (now - since)
+        if remaining_seconds <= 0:
             return None
         line = (
-            f"{owner} recently lost a GPU on this node; other users are protected for {left:.0f} s"
+            f"{owner} recently lost a GPU on this node; other users are protected for "
+            f"{remaining_seconds:.0f} s"
         )
         return Skip(reason="owner", line=line)
 
-    def _over_budget(self, feature: Feature, now: float) -> Skip | None:
+    def _check_hourly_limit(self, feature: Feature, now: float) -> Skip | None:
+        """Switch the controller to observe mode if it has used up its hourly actions."""
         if self.remaining_count(feature.name, now) > 0:
             return None
         alarm = (
@@ -296,11 +326,11 @@ class Guardrails:
         self.memory.tripped[feature.name] = alarm
         return Skip(reason="budget", line="hourly action limit reached", alarm=alarm)
 
-    def _give_ticket(self, proposal: Proposal, condition: RuleState, now: float) -> Execute:
+    def _issue_ticket(self, proposal: Proposal, state: RuleState, now: float) -> Execute:
         self.memory.last_number += 1
         ticket = Ticket(id=f"act-{self.memory.last_number}", proposal=proposal, at_seconds=now)
-        condition.ticket = ticket.id
-        condition.acted_at_seconds = now
+        state.ticket = ticket.id
+        state.acted_at_seconds = now
         self.memory.spent.setdefault(proposal.feature, []).append(now)
         for owner in proposal.gpu_owners:
             self.memory.owner = owner
@@ -312,17 +342,17 @@ class Guardrails:
         self, ticket: Ticket, result: ActionResult, *, has_effect: bool | None, now: float
     ) -> str:
         """Record a result and return an alarm or "". `has_effect` is None if unknown."""
-        condition = self._release(ticket)
-        self._settle_standing(ticket, result, now)
+        state = self._release(ticket)
+        self._remember_result(ticket, result, now)
         self.actions[ticket.proposal.feature, "enforce", result.value] += 1
-        if condition is None:
+        if state is None:
             return ""
-        condition.seen_at_seconds = max(condition.seen_at_seconds, now)
+        state.seen_at_seconds = max(state.seen_at_seconds, now)
         if has_effect is True:
-            condition.ineffective_count = 0
+            state.ineffective_count = 0
         elif has_effect is False or result is ActionResult.FAILED:
-            condition.ineffective_count += 1
-            if condition.ineffective_count == INEFFECTIVE_MAX:
+            state.ineffective_count += 1
+            if state.ineffective_count == INEFFECTIVE_MAX:
                 proposal = ticket.proposal
                 return (
                     f"{proposal.feature}: `{proposal.action}` had no effect {INEFFECTIVE_MAX} "
@@ -341,12 +371,13 @@ class Guardrails:
         self.skipped[feature, "no-audit"] += 1
 
     def _release(self, ticket: Ticket) -> RuleState | None:
+        """End a ticket, and return the state of its rule if that is still remembered."""
         self._tickets.pop(ticket.id, None)
         proposal = ticket.proposal
-        condition = self.memory.conditions.get((proposal.feature, proposal.rule, proposal.target))
-        if condition is not None and condition.ticket == ticket.id:
-            condition.ticket = ""
-        return condition
+        state = self.memory.conditions.get((proposal.feature, proposal.rule, proposal.target))
+        if state is not None and state.ticket == ticket.id:
+            state.ticket = ""
+        return state
 
     def remaining_count(self, feature: str, now: float) -> int:
         """Return the number of actions left in the hourly budget."""
@@ -360,36 +391,37 @@ class Guardrails:
         """Return the latest verdict on each recent proposal, oldest first."""
         return [
             verdict
-            for verdict in self._standing.values()
+            for verdict in self._recent_verdicts.values()
             if now - verdict.at_seconds <= age_seconds
         ]
 
-    def _settle_standing(self, ticket: Ticket, result: ActionResult, now: float) -> None:
+    def _remember_result(self, ticket: Ticket, result: ActionResult, now: float) -> None:
         proposal = ticket.proposal
         key = (proposal.feature, proposal.rule, proposal.target)
-        verdict = self._standing.get(key)
+        verdict = self._recent_verdicts.get(key)
         if verdict is not None and verdict.verdict == Execute(ticket=ticket):
-            self._stand(key, replace(verdict, result=result, at_seconds=now))
+            self._remember_verdict(key, replace(verdict, result=result, at_seconds=now))
 
-    def _touch(self, key: tuple[str, str, str], now: float) -> RuleState:
+    def _record_proposal(self, key: _RuleKey, now: float) -> RuleState:
+        """Return a rule's state, after recording that its action is proposed now."""
         conditions = self.memory.conditions
-        condition = conditions.pop(key, None)
-        if condition is None:
-            condition = RuleState(since_seconds=now, seen_at_seconds=now)
-        elif now - condition.seen_at_seconds > GAP_SECONDS:
-            condition.since_seconds = now
-        condition.seen_at_seconds = now
-        conditions[key] = condition  # reinsert last for LRU order
+        state = conditions.pop(key, None)
+        if state is None:
+            state = RuleState(since_seconds=now, seen_at_seconds=now)
+        elif now - state.seen_at_seconds > GAP_SECONDS:
+            state.since_seconds = now
+        state.seen_at_seconds = now
+        conditions[key] = state  # reinsert last for LRU order
         if len(conditions) > REMEMBERED_MAX:
             forgotten = next(iter(conditions))
             del conditions[forgotten]
-        return condition
+        return state
 
-    def _stand(self, key: tuple[str, str, str], verdict: RecentVerdict) -> None:
-        self._standing.pop(key, None)
-        self._standing[key] = verdict
-        if len(self._standing) > REMEMBERED_MAX:
-            del self._standing[next(iter(self._standing))]
+    def _remember_verdict(self, key: _RuleKey, verdict: RecentVerdict) -> None:
+        self._recent_verdicts.pop(key, None)
+        self._recent_verdicts[key] = verdict
+        if len(self._recent_verdicts) > REMEMBERED_MAX:
+            del self._recent_verdicts[next(iter(self._recent_verdicts))]
 
 
 def _dry_run(proposal: Proposal) -> DryRun:
@@ -400,11 +432,11 @@ def _check_evidence(evidence: tuple[Evidence, ...]) -> Skip | None:
     """Return a `Skip` if the evidence is insufficient."""
     if not evidence:
         return Skip(reason="no-evidence", line="the proposal has no evidence")
-    for one in evidence:
-        if one.is_source_failed:
-            return Skip(reason="failed-source", line=f"{one.source} is failing")
-        if one.value is None:
-            return Skip(reason="no-evidence", line=f"{one.what} is unknown")
-        if one.age_seconds > INTERVALS_MAX * one.interval_seconds:
-            return Skip(reason="stale", line=f"{one.what} is {one.age_seconds:.0f} s old")
+    for item in evidence:
+        if item.is_source_failed:
+            return Skip(reason="failed-source", line=f"{item.source} is failing")
+        if item.value is None:
+            return Skip(reason="no-evidence", line=f"{item.what} is unknown")
+        if item.age_seconds > INTERVALS_MAX * item.interval_seconds:
+            return Skip(reason="stale", line=f"{item.what} is {item.age_seconds:.0f} s old")
     return None

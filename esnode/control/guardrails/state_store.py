@@ -80,29 +80,33 @@ def decode_guardrail_state(
     if not isinstance(document, Mapping) or document.get("schema") != SCHEMA:
         raise InvalidGuardrailState(f"schema: expected {SCHEMA}")
     stored = convert(document, _StoredState, InvalidGuardrailState)
-    then = now - max(0.0, elapsed_seconds)
+    saved_seconds = now - max(0.0, elapsed_seconds)
     memory = GuardrailState(
         last_number=stored.last_number, tripped=stored.tripped, owner=stored.owner
     )
     for name, pause in stored.pauses.items():
         memory.pauses[name] = Pause(**msgspec.structs.asdict(pause))
     for name, ages in stored.spent_ages_seconds.items():
-        memory.spent[name] = [then - age for age in ages if now - (then - age) < HOUR_SECONDS]
+        memory.spent[name] = [
+            saved_seconds - age for age in ages if now - (saved_seconds - age) < HOUR_SECONDS
+        ]
     if stored.owner_age_seconds is not None:
-        at = then - stored.owner_age_seconds
-        memory.owner_at_seconds = at if now - at < OWNER_SECONDS else None
+        owner_seconds = saved_seconds - stored.owner_age_seconds
+        memory.owner_at_seconds = owner_seconds if now - owner_seconds < OWNER_SECONDS else None
     for condition in stored.conditions:
         memory.conditions[condition.feature, condition.rule, condition.target] = RuleState(
             since_seconds=now,
             seen_at_seconds=now,
-            acted_at_seconds=then - condition.acted_age_seconds,
+            acted_at_seconds=saved_seconds - condition.acted_age_seconds,
             ineffective_count=condition.ineffective_count,
             ticket=condition.ticket,
         )
-    return memory, tuple(
-        Lease(until_seconds=then + fields.pop("left_seconds"), **fields)
-        for fields in map(msgspec.structs.asdict, stored.leases)
-    )
+    leases = []
+    for lease in stored.leases:
+        fields = msgspec.structs.asdict(lease)
+        until_seconds = saved_seconds + fields.pop("left_seconds")
+        leases.append(Lease(until_seconds=until_seconds, **fields))
+    return memory, tuple(leases)
 
 
 class _StoredPause(msgspec.Struct):
