@@ -53,7 +53,7 @@ class UsageSources:
 
     def boot_id(self) -> str:
         """Return the ID of the current boot."""
-        return self._power.deps.read_boot_id()
+        return self._power.read_boot_id()
 
     def rates(self) -> Rates:
         """Return the rates in force."""
@@ -70,7 +70,7 @@ class UsageSources:
 
     def context(self, *, is_busy: bool) -> MeterContext:
         """Return the meter's other inputs."""
-        now = self._power.deps.clock()
+        now = self._power.now()
         if is_busy and now - self._static[0] >= _STATIC_REFRESH_SECONDS:
             self._static = now, self._static_position()
         return MeterContext(
@@ -90,11 +90,11 @@ class UsageSources:
         power = self._power
         if power.governor is None or power.governor.actuator.is_refusing:
             return False
-        return power.deps.gate.is_open and not power.unset_reason
+        return power.gate.is_open and not power.unset_reason
 
     def _static_position(self) -> float | None:
         """Locate the node's lowest static equal cap, of any domain, in its range of caps."""
-        hardware, rack = self._power.hardware, self._power.deps.rack_state
+        hardware, rack = self._power.hardware, self._power.rack_state
         if isinstance(hardware, NoPowerHardware) or hardware.devices.cap_watts is None:
             return None
         caps = [

@@ -59,7 +59,7 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
         if not views and not is_job_id(job.lower()):  # load balancers probe every node
             raise JobRefused(f"no job {job[:40]!r} on this node", is_unknown=True)
         views = views or [workloads.view(id_of(job))]
-        whys = [await workloads.deps.health.why_not_ready(job) for job in views]
+        whys = [await workloads.why_not_ready(job) for job in views]
         is_ready = "" in whys
         word = "ready" if is_ready else "draining" if any(v.stage for v in views) else "not ready"
         document: dict[str, object] = {
@@ -86,7 +86,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         elif key is not None:
             job_id = job_id_of_key(f"key {request_caller(request).uid} {key}")
         job = await workloads.submit(spec, await owner_of(request_caller(request)), job_id)
-        await workloads.deps.wait_for_backup(job)
+        await workloads.wait_for_backup(job)
         return json_response(describe_job(workloads.view(job.id)))
 
     @app.get("/v1/jobs/{job}")
@@ -153,42 +153,31 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
 
     @app.get("/v1/jobs/{job}/explain")
     async def explain(request: Request) -> Response:
-        job: str = request.path_params["job"]
-        deps, candidate_lines = workloads.deps, workloads.find(id_of(job))
-        if not candidate_lines.is_held:
-            raise JobRefused(
-                f"job {candidate_lines.id} is {candidate_lines.phase} "
-                "and no longer scheduled on this node"
-            )
-        now = deps.unix_clock()
-        document = deps.scheduler.explain(
-            candidate_lines, workloads.job_table, workloads.snapshot, now
-        )
-        return json_response(
-            document | {"power_cap": describe_power_cap(workloads, candidate_lines)}
-        )
+        job = workloads.find(id_of(request.path_params["job"]))
+        if not job.is_held:
+            raise JobRefused(f"job {job.id} is {job.phase} and no longer scheduled on this node")
+        document = workloads.explain(job)
+        return json_response(document | {"power_cap": describe_power_cap(workloads, job)})
 
 
 def describe_power_cap(workloads: WorkloadManager, job: Job) -> dict[str, int | str] | None:
     """Describe the node's power shortfall, if it slows this job."""
-    uses_gpus = job.is_live and job.spec is not None and job.spec.gpu_count
-    shortfall = workloads.deps.power_shortfall() if uses_gpus else None
-    if shortfall is None or (job.gpus and all(map(workloads.deps.is_own_limit_binding, job.gpus))):
+    shortfall = workloads.power_shortfall_of(job)
+    if shortfall is None:
         return None
-    demand, cap = shortfall
     document: dict[str, int | str] = {
-        "demand_watts": demand,
-        "cap_watts": cap,
-        "missing_watts": demand - cap,
+        "demand_watts": shortfall.demand_watts,
+        "cap_watts": shortfall.cap_watts,
+        "missing_watts": shortfall.demand_watts - shortfall.cap_watts,
     }
-    if domain := workloads.deps.binding_domain():
-        document["domain"] = domain
-    if workloads.deps.is_peak_binding():
+    if shortfall.binding_domain:
+        document["domain"] = shortfall.binding_domain
+    if shortfall.is_peak_binding:
         document["is_peak_binding"] = True
-    if limit := workloads.deps.temporary_limit():
-        document["limit"] = limit
-    if throttle := workloads.deps.throttle_watts():
-        document["throttle_watts"] = throttle
+    if shortfall.temporary_limit:
+        document["limit"] = shortfall.temporary_limit
+    if shortfall.throttle_watts:
+        document["throttle_watts"] = shortfall.throttle_watts
     return document
 
 

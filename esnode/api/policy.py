@@ -4,7 +4,6 @@ from esnode.api.jobs import privileged_uid
 from esnode.api.request_body import BadRequest, json_body, required_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
-from esnode.federation.cluster_peers import ClusterPeers
 from esnode.inputs.errors import BadDocument
 from esnode.policy.dependencies import PolicyRefused
 from esnode.policy.service import PolicyService
@@ -61,7 +60,7 @@ def add_policy_controls(app: App, policies: PolicyService) -> None:
         source = Source.CLUSTER if body.get("cluster") else Source.LOCAL
         plan = plan_document(engine, profile, source)
         if source is Source.CLUSTER:
-            peers = ClusterPeers(engine.deps.cluster, engine.deps.state_folder)
+            peers = engine.cluster_peers()
             plan |= await node_plans(peers, required_string(body, "text"), plan)
         return json_response(plan)
 

@@ -61,7 +61,7 @@ class CollectionLoop:
         """Poll faster while the node has a power budget or jobs, and scrape the jobs' metrics."""
         components = self._components
         now = components.clock()
-        is_capping = components.power.deps.gate.is_governed or components.calibrator.is_active
+        is_capping = components.power.gate.is_governed or components.calibrator.is_active
         if is_capping or components.work.is_any_held:
             self._quick_until = now + QUICK_SECONDS
         needs = _Needs(

@@ -114,7 +114,7 @@ class Node:
         self._publisher = make_publisher(components, self._controllers)
         self._supervisor = components.supervisor
         self._counters = components.counters
-        self._meters = components.power.deps.meters
+        self._meters = components.power.meters
 
         self.power = components.power
         self.work = components.work
@@ -223,7 +223,7 @@ class Node:
             nursery.start_soon(self._wait_for_state, nursery, ready)
         if system.IS_LINUX:
             state_folder = self._components.state_folder
-            nursery.start_soon(serve_gate_reason, state_folder, lambda: self.power.deps.gate.reason)
+            nursery.start_soon(serve_gate_reason, state_folder, lambda: self.power.gate.reason)
         ready.set()
 
     async def _start_controllers(self, nursery: trio.Nursery) -> None:

@@ -47,7 +47,7 @@ class GateReporter:
     async def run(self) -> None:
         """Report periodically while a budget may apply and gossip is down, until cancelled."""
         power, rack = self._power, None
-        gate, folder = power.deps.gate, power.deps.ledger_store.state_folder
+        gate, folder = power.gate, power.state_folder
         while True:
             await sleep_aligned(_INTERVAL_SECONDS)
             if power.host or not (gate.is_governed and (power.host_error or power.hold_reason)):
@@ -68,7 +68,7 @@ class GateReporter:
         host = self._cluster.host
         if host is not None and caller.rack == host.keys.identity.rack:
             reason = printable(body[:_REASON_BYTES_MAX].decode(errors="replace"))
-            self._power.deps.rack_state.record_gate(caller.node_id, caller.name, reason)
+            self._power.rack_state.record_gate(caller.node_id, caller.name, reason)
         return ()
 
 

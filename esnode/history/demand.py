@@ -42,14 +42,15 @@ class DemandRecorder(Recorder):
         )
         super().__init__(state_folder / FOLDER, limits, lambda: self._exposition(*latest()))
         self._verdict = verdict
-        self._deps, self._is_observing = power.deps, config.power_control == "observe"
+        self._power = power
+        self._is_observing = config.power_control == "observe"
 
     def observe(self, snapshot: Snapshot) -> None:
         """Wake the writer if a sample is due. In shadow mode, a failed write is an alarm."""
-        if self._is_observing or self._deps.rack_state.rack_config is not None:
+        if self._is_observing or self._power.rack_state.rack_config is not None:
             super().observe(snapshot)
         if self._is_observing and (error := self.stats().error):
-            self._deps.alarm(f"demand is not being recorded: {error}", is_standing=True)
+            self._power.raise_ongoing_alarm(f"demand is not being recorded: {error}")
 
     def _exposition(self, unix_seconds: float, snapshot: Snapshot) -> tuple[float, bytes]:
         samples = (*self._rack_samples(unix_seconds), *_node_samples(snapshot))
@@ -59,8 +60,8 @@ class DemandRecorder(Recorder):
 
     def _rack_samples(self, now: float) -> Iterator[tuple[str, float | None]]:
         yield record.OBSERVING, self._is_observing
-        if (config := self._deps.rack_state.rack_config) is not None:
-            limits = levels(self._deps.rack_state.limits, config.budget_watts, now, now)
+        if (config := self._power.rack_state.rack_config) is not None:
+            limits = levels(self._power.rack_state.limits, config.budget_watts, now, now)
             yield record.BUDGET, min([config.budget_watts, *limits.values()])
         if verdict := self._verdict():
             yield record._RACK_DRAW, verdict["draw_watts"] if verdict["is_draw_complete"] else None

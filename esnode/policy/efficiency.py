@@ -86,7 +86,7 @@ class EfficiencyReport:
         if (job := workload.job) is None:
             metered = self._external.get(workload.key, UsageAccumulator())
             return JobUsage(energy_joules=metered.joules, tokens=metered.tokens)
-        attempt = self._jobs.deps.meter.use_of(job) if job.is_live else JobUsage()
+        attempt = self._jobs.meter.use_of(job) if job.is_live else JobUsage()
         return JobUsage(
             energy_joules=_add(job.energy_joules, attempt.energy_joules),
             tokens=_add(job.tokens, attempt.tokens),

@@ -10,6 +10,7 @@ from cluster.base.files import CredentialsError, node_folder
 from cluster.identity.operator_records import SignedRecord
 from cluster.node.lifecycle import has_left, is_node
 from esnode.control.guardrails.types import POLICY, Mode
+from esnode.federation.cluster_peers import ClusterPeers
 from esnode.policy.authorizer import PolicyAuthorizer, wait_for
 from esnode.policy.dependencies import PolicyDependencies
 from esnode.policy.efficiency import EfficiencyReport
@@ -51,6 +52,10 @@ class PolicyEngine:
         self._evaluate_at = 0.0
         self._wake = trio.Event()
         self._evaluated = trio.Event()
+
+    def cluster_peers(self) -> ClusterPeers:
+        """Return a client for requests to the other members."""
+        return ClusterPeers(self.deps.cluster, self.deps.state_folder)
 
     @property
     def mode(self) -> Mode:

@@ -126,7 +126,7 @@ class JobLimits:
         scheduled = [workload for workload in workloads if workload.tracked]
         if scheduler and scheduler.error and any(map(_asks, scheduled)):
             if trio.current_time() >= self._local_jobs[0] + _LOCAL_JOBS_SECONDS:
-                self._local_jobs = trio.current_time(), await scheduler.deps.backend.local_jobs()
+                self._local_jobs = trio.current_time(), await scheduler.backend.local_jobs()
             workloads = [
                 workload
                 for workload in workloads
@@ -181,7 +181,7 @@ class JobLimits:
                 printable(f"{job}: {line}"), target=job, own_limit_watts=watts
             )
             if self._scheduler and request.workload.tracked and self._problems(request):
-                backend = self._scheduler.deps.backend
+                backend = self._scheduler.backend
                 with suppress(SchedulerError):
                     await backend.warn(request.workload.tracked.job, "PowerLimitNotApplied", line)
 

@@ -114,7 +114,7 @@ class ServingReserves:
                     line = printable(f"serving reserve left at its default: {error}")
                     await self._executor.note(f"job {job.id}: {line}", target=f"job {job.id}")
                     with suppress(SchedulerError):
-                        await scheduler.deps.backend.warn(job, "PowerReserveInvalid", line)
+                        await scheduler.backend.warn(job, "PowerReserveInvalid", line)
             reported = set(errors)
             await trio.sleep(_CHECK_SECONDS)
         await trio.sleep_forever()

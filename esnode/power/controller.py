@@ -9,6 +9,7 @@ a budget is removed, its ledger stays on disk and the original limits are restor
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import trio
 
@@ -26,7 +27,13 @@ from esnode.power._gossip_state import gossiped_power
 from esnode.power._mode import OFFLINE, Budget, governed_fault
 from esnode.power._unmet.node import Finding, NodeEvidence, check_node, first_fault
 from esnode.power.capacity.uncapped_draw import UncappedDraws
-from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies, log
+from esnode.power.dependencies import (
+    MachineHardware,
+    NodePowerSettings,
+    NoPowerHardware,
+    PowerDependencies,
+    log,
+)
 from esnode.power.enforce._budget_marker import MarkedBudget
 from esnode.power.enforce.boot_records import (
     _record_current_reserves,
@@ -36,6 +43,7 @@ from esnode.power.enforce.boot_records import (
 )
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.original_store import OriginalStore
+from esnode.power.gate import PowerGate
 from esnode.power.governor import POWER_CHANNELS, PowerGovernor
 from esnode.power.lifecycle._discovery import DeviceDiscovery
 from esnode.power.lifecycle._ledger_loader import LedgerLoader
@@ -43,9 +51,11 @@ from esnode.power.lifecycle.no_budget import NoBudgetHold, hold_lowest
 from esnode.power.limit_manager import LimitManager
 from esnode.power.measure.snapshot_loads import gpus_without_persistence
 from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.power.rack.ledger_store import LedgerUnusable
+from esnode.power.rack.meter_service import MeterService
 from esnode.power.rack.offline import OfflineHost, OfflinePeer, open_offline_host
-from esnode.power.rack.rack_state import floor_of
+from esnode.power.rack.rack_state import RackStateCache, floor_of
 from esnode.power.rack.reset import ResetTokens
 from esnode.power.report.audit import sync_gate_file
 from esnode.readings.snapshot import Snapshot
@@ -117,6 +127,56 @@ class PowerController:
         self._ledgers = LedgerLoader(means, self.reset_tokens)
         self._is_folder_intact = False
         means.record(is_observing=means.settings.is_observing, static_reason=self.static_reason)
+
+    @property
+    def gate(self) -> PowerGate:
+        """Whether the node's power state allows work to start."""
+        return self.deps.gate
+
+    @property
+    def settings(self) -> NodePowerSettings:
+        """The node's power settings."""
+        return self.deps.settings
+
+    @property
+    def rack_state(self) -> RackStateCache:
+        """The budgets that apply to this node, and its peers' latest reports."""
+        return self.deps.rack_state
+
+    @property
+    def meters(self) -> MeterService:
+        """The external meters that this node reads, and the rack's metered draw."""
+        return self.deps.meters
+
+    @property
+    def demand_estimator(self) -> NodeDemandEstimator:
+        """The node's draw, and the power that its work would use."""
+        return self.deps.demand_estimator
+
+    @property
+    def state_folder(self) -> Path:
+        """The agent's state directory."""
+        return self.deps.ledger_store.state_folder
+
+    def now(self) -> float:
+        """Return the time in seconds on the clock that the governor and `rack_state` use."""
+        return self.deps.clock()
+
+    def read_boot_id(self) -> str:
+        """Return the boot ID of the real or simulated machine."""
+        return self.deps.read_boot_id()
+
+    def are_gpus_released(self) -> bool:
+        """Whether an operator has released the GPUs."""
+        return self.deps.is_released()
+
+    def raise_ongoing_alarm(self, message: str) -> None:
+        """Show an alarm in the power status. It expires within seconds unless raised again."""
+        self.deps.alarm(message, is_standing=True)
+
+    def observe_work(self, snapshot: Snapshot, *, is_drained: bool, has_work: bool) -> None:
+        """Track whether the node is idle, which decides whether a stop returns its shares."""
+        self.deps.departure.observe(snapshot, is_drained=is_drained, has_work=has_work)
 
     @property
     def error(self) -> str:

@@ -84,11 +84,11 @@ class NodeHealth:
         power = self._deps.monitor.power
         if power.host is None:
             return None
-        rack, rack_state = rack_domain(power.host), power.deps.rack_state
+        rack, rack_state = rack_domain(power.host), power.rack_state
         if (config := rack_state.domain_configs.get(rack)) is None:
             return None
         spare: Counter[PowerDomainId] = Counter()
-        for (domain, _), report in rack_state.rows(power.deps.clock()).items():
+        for (domain, _), report in rack_state.rows(power.now()).items():
             if domain in rack_state.domain_configs and report.age_seconds <= REPORT_AGE_SECONDS_MAX:
                 held = watts_of(report.row.shares, rack_state.domain_configs[domain].version.watts)
                 spare[domain] += held - report.row.demand.demand_watts

@@ -22,7 +22,13 @@ from esnode.schedulers.evacuation import Evacuator
 from esnode.schedulers.health import NodeHealth
 from esnode.schedulers.jobs import JobTable, gpus_by_job
 from esnode.schedulers.migrator import Migrator
-from esnode.schedulers.model import Headroom, SchedulerError, SchedulerJob, SchedulerTimeout
+from esnode.schedulers.model import (
+    Backend,
+    Headroom,
+    SchedulerError,
+    SchedulerJob,
+    SchedulerTimeout,
+)
 from esnode.schedulers.node_state import NodeStatePublisher
 from esnode.schedulers.rack import NodeReport, RackCoordinator
 
@@ -61,6 +67,16 @@ class SchedulerService:
         self._priorities = {name: int(number) for name, number in deps.config.scheduler_priorities}
         self._snapshot = Snapshot(taken_at_seconds=0.0, sequence=0)
         self._is_off = deps.config.control_scheduler == Mode.OFF
+
+    @property
+    def kind(self) -> str:
+        """The `scheduler` setting: `slurm` or `kubernetes`."""
+        return self.deps.config.scheduler
+
+    @property
+    def backend(self) -> Backend:
+        """The client of Slurm or Kubernetes."""
+        return self.deps.backend
 
     def observe(self, snapshot: Snapshot) -> None:
         """Update the conditions and the jobs' usage."""

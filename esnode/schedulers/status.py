@@ -60,7 +60,7 @@ def describe_migration(migration: Migration) -> Document:
 
 async def plan_drain(service: SchedulerService) -> tuple[list[DrainStep], set[str]]:
     """Return what `cluster drain` would do with the scheduler's jobs, and the jobs' GPUs."""
-    name, entries = service.deps.config.scheduler.title(), list(service.jobs.running.values())
+    name, entries = service.kind.title(), list(service.jobs.running.values())
     steps = [DrainStep(name=name, detail=service.error)] if service.error else []
     for entry in entries:
         try:
@@ -75,7 +75,7 @@ async def plan_drain(service: SchedulerService) -> tuple[list[DrainStep], set[st
 
 def scheduled_workloads(snapshot: Snapshot, scheduler: SchedulerService) -> list[Workload]:
     """Return the scheduler's GPU jobs, for the node's list of workloads."""
-    kind = scheduler.deps.config.scheduler
+    kind = scheduler.kind
     polled_at = scheduler.polled_unix_seconds
     # Whole minutes, because every change rebuilds the list.
     age = None if polled_at is None else (unix_seconds() - polled_at) // 60 * 60
@@ -122,7 +122,7 @@ def _listed(service: SchedulerService, entry: TrackedJob) -> ListedJob:
         started_unix_seconds=_rounded(job.started_unix_seconds),
         ended_unix_seconds=_rounded(entry.ended_unix_seconds),
         why=printable(reason[:500]),
-        scheduler=service.deps.config.scheduler,
+        scheduler=service.kind,
         energy_joules=_rounded(entry.energy_joules),
         capped_seconds=_rounded(entry.capped_seconds),
         gpu_uuids=() if phase == "ended" else tuple(entry.gpus),

@@ -9,32 +9,33 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import structlog
 import trio
 
 from cluster.base.durable import StorageError
-from esnode.power.gate import PowerGate
+from esnode.power.gate import PowerGate, WorkloadGate
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.timer import next_aligned_time
 from esnode.workloads._inventory.current import Inventory
 from esnode.workloads._inventory.external import ExternalWorkloads
 from esnode.workloads._inventory.lost_gpus import lost_gpus
+from esnode.workloads._inventory.metering import JobMeter
 from esnode.workloads._inventory.stray_processes import stray_process
 from esnode.workloads._inventory.usage_store import load_usage, persist_usage
 from esnode.workloads._inventory.workloads import OWN
 from esnode.workloads._model.ids import JobId, make_job_id
 from esnode.workloads._model.job import HELD, InvalidJobTransition, Job, Owner, Phase
-from esnode.workloads._model.journal import JournalUnusable
+from esnode.workloads._model.journal import JobJournal, JournalUnusable
 from esnode.workloads._model.records import Starting, StopPurpose, Submitted
 from esnode.workloads._model.retention import run_retention
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._model.state import JobTable, encode_stored_spec
 from esnode.workloads._model.time_limits import time_limit_reason
 from esnode.workloads._placement.decisions import PreemptionRequest, ScheduledStart
-from esnode.workloads._process.adapters import JobAllocation
+from esnode.workloads._process.adapters import Adapter, JobAllocation
 from esnode.workloads._process.runner import JobRunner, RunnerDependencies
 from esnode.workloads.dependencies import JobRefused, WorkloadDependencies
 from esnode.workloads.document import JobView
@@ -57,8 +58,24 @@ _SHUTDOWN_POLL_SECONDS = 0.1
 T = TypeVar("T")
 
 
+class _PowerShortfall(NamedTuple):
+    """The node's demand exceeds its cap. The other fields are empty unless they are a cause."""
+
+    demand_watts: int
+    cap_watts: int
+    binding_domain: str
+    is_peak_binding: bool
+    temporary_limit: str
+    throttle_watts: int
+
+
 class WorkloadManager:
-    """The workload manager of one node."""
+    """Owns this node's jobs: accepts them, decides when they start, and follows them to their end.
+
+    The journal is the only record of a job. `run` asks the scheduler which queued jobs start, and
+    gives each live job a `JobRunner`, which starts, watches and stops its processes. The API and
+    migration change jobs through this class and its `journal`.
+    """
 
     def __init__(self, means: WorkloadDependencies) -> None:
         self.deps = means
@@ -93,6 +110,77 @@ class WorkloadManager:
     def is_any_held(self) -> bool:
         """Whether this node has any queued or running job."""
         return bool(self.job_table.held(*HELD))
+
+    @property
+    def journal(self) -> JobJournal:
+        """Persists every change to `job_table`."""
+        return self.deps.journal
+
+    @property
+    def gate(self) -> WorkloadGate:
+        """Whether jobs may start. `stop_starting` replaces it, so do not keep a reference."""
+        return self.deps.gate
+
+    @property
+    def adapter(self) -> Adapter:
+        """Starts, finds and ends the jobs' processes."""
+        return self.deps.adapter
+
+    @property
+    def meter(self) -> JobMeter:
+        """The energy and tokens of the running jobs."""
+        return self.deps.meter
+
+    def unix_now(self) -> float:
+        """Return the Unix time on the clock that dates job records."""
+        return self.deps.unix_clock()
+
+    def new_id(self, now_unix_seconds: float) -> JobId:
+        """Return a new ID for a job or a migration decision."""
+        return make_job_id(now_unix_seconds, self.deps.rng)
+
+    def read_boot_id(self) -> str:
+        """Return the boot ID of the real or simulated machine."""
+        return self.deps.read_boot_id()
+
+    def is_capped_by_own_limits(self, job: Job) -> bool:
+        """Whether the limit in force on each of the job's GPUs is one that the job asked for."""
+        return bool(job.gpus) and all(map(self.deps.is_own_limit_binding, job.gpus))
+
+    def power_shortfall_of(self, job: Job) -> _PowerShortfall | None:
+        """Return the node's power shortfall, if it slows this job."""
+        uses_gpus = job.is_live and job.spec is not None and job.spec.gpu_count
+        if not uses_gpus:
+            return None
+        shortfall = self.deps.power_shortfall()
+        if shortfall is None or self.is_capped_by_own_limits(job):
+            return None
+        demand_watts, cap_watts = shortfall
+        return _PowerShortfall(
+            demand_watts=demand_watts,
+            cap_watts=cap_watts,
+            binding_domain=self.deps.binding_domain(),
+            is_peak_binding=self.deps.is_peak_binding(),
+            temporary_limit=self.deps.temporary_limit(),
+            throttle_watts=self.deps.throttle_watts(),
+        )
+
+    def explain(self, job: Job) -> dict[str, Any]:
+        """Return a document that explains the job's placement, or why it is pending."""
+        now = self.deps.unix_clock()
+        return self.deps.scheduler.explain(job, self.job_table, self.snapshot, now)
+
+    async def why_not_ready(self, view: JobView) -> str:
+        """Return why a job is not ready; empty if it is. Only a server must do more than run."""
+        return await self.deps.health.why_not_ready(view)
+
+    async def drain(self, job: Job) -> None:
+        """Wait until an inference server is idle. The caller must apply a timeout."""
+        await self.deps.drain(job)
+
+    async def wait_for_backup(self, job: Job) -> None:
+        """Wait until a peer holds the job's spec, or the first attempt to find one has failed."""
+        await self.deps.wait_for_backup(job)
 
     async def run(self) -> None:
         """Manage jobs until cancelled; running jobs outlive the call."""

@@ -87,7 +87,7 @@ class Components:
             environment=self.environment,
         )
         self.freeze_monitor = FreezeMonitor(self.power)
-        self.power.deps.meters.configure(config.drivers)
+        self.power.meters.configure(config.drivers)
         self.hardware_events = make_events(
             config, self.hardware, self.state_folder, self.power, self.emitter("gpu")
         )
@@ -97,7 +97,7 @@ class Components:
             agent_version=__version__,
             power=self.power,
         )
-        self.power.deps.rack_state.release_of = self.cluster.release_of
+        self.power.rack_state.release_of = self.cluster.release_of
         self.gate_reporter = GateReporter(self.cluster, self.power, config.cluster_bind.host)
         self.limit_recorder = LimitRecorder(self.power, self.emitter("power"))
         self.fallback_recorder = FallbackRecorder(self.power, self.emitter("power"))

@@ -39,7 +39,7 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
         releasing=GpuReleaseManager(
             components.hardware.access,
             components.state_folder,
-            components.power.deps.read_boot_id,
+            components.power.read_boot_id,
             components.emitter("gpu"),
         ),
     )
@@ -73,6 +73,6 @@ def make_publisher(
         count_events=components.hardware_events.stats,
         count_aiops=components.insights.aiops_stats,
         count_history=components.insights.history_stats,
-        count_meters=components.power.deps.meters.stats,
+        count_meters=components.power.meters.stats,
         more_status=components.insights.status,
     )

@@ -38,7 +38,7 @@ def make_events(
             kernel_log_path=log_path,
             driver=hardware.driver if config.enable_gpu_events and config.enable_gpu else None,
             read_host_boot_id=read_host_boot_id,
-            read_boot_id=power.deps.read_boot_id,
+            read_boot_id=power.read_boot_id,
             clocks=LogClocks(unix_seconds=unix_seconds, monotonic_seconds=monotonic_seconds),
             tell=tell,
         )

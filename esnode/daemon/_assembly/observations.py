@@ -67,7 +67,7 @@ def observe_power(components: Components, snapshot: Snapshot) -> None:
     scheduler = components.scheduler
     has_jobs = components.work.is_any_held or bool(scheduler and scheduler.jobs.running)
     conditions = components.condition_monitor.conditions
-    components.power.deps.departure.observe(
+    components.power.observe_work(
         snapshot,
         is_drained=any(condition.kind in _DRAINS for condition in conditions),
         has_work=has_jobs or components.calibrator.is_active,

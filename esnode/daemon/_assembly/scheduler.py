@@ -75,7 +75,7 @@ def make_scheduler(
         describe_own_limit=describe_own_limit,
         is_own_limit_binding=is_own_limit_binding,
     )
-    power.deps.demand_estimator.attach_scheduler(service)
+    power.demand_estimator.attach_scheduler(service)
     inventory = migration.outbound.work.inventory
     inventory.scheduled = partial(status.scheduled_workloads, scheduler=service)
     migration.listing.attach_scheduler(

@@ -63,10 +63,10 @@ def make_workloads(
     local_scheduler = LocalScheduler(
         saved_at=lambda job: workloads.saved_at(job),
         workloads=lambda snapshot: workloads.inventory.workloads(snapshot),
-        curves=LearnedCurves(power.uncapped_draws, power.deps.settings.speed_curve),
+        curves=LearnedCurves(power.uncapped_draws, power.settings.speed_curve),
         node=partial(_node_name, power),
         power=partial(_power_headroom, power),
-        boot_id=power.deps.read_boot_id,
+        boot_id=power.read_boot_id,
         why_no_preemption=partial(acting.rules_line, "preemption"),
         is_preemption_off=config.control_preemption == "off",
         refusals=heat.refusals,
@@ -79,7 +79,7 @@ def make_workloads(
         journal=journal,
         adapter=_adapter(hardware, local),
         placer=local_scheduler,
-        gate=power.deps.gate,
+        gate=power.gate,
         room_rules=PreemptionAuthorizer(
             acting, interval_seconds=config.scrape_interval, unix_clock=unix_seconds
         ),
@@ -87,7 +87,7 @@ def make_workloads(
         drain=drain,
         unix_clock=unix_seconds,
         rng=random.Random(secrets.randbits(128)),
-        read_boot_id=power.deps.read_boot_id,
+        read_boot_id=power.read_boot_id,
         why_left_on_gpus=contexts.why_left,
         other_work_on_gpus=contexts.other_work,
         why_no_memory_limit=lambda: local.groups.why_no_memory_limit,
@@ -100,9 +100,7 @@ def make_workloads(
         is_own_limit_binding=is_own_limit_binding,
     )
     workloads = WorkloadManager(deps)
-    power.deps.demand_estimator.attach_jobs(
-        lambda: extra_watts(workloads.job_table, workloads.snapshot)
-    )
+    power.demand_estimator.attach_jobs(lambda: extra_watts(workloads.job_table, workloads.snapshot))
     return workloads
 
 
@@ -126,7 +124,7 @@ def make_local_controllers(
         unix_clock=unix_seconds,
         tell=tell,
     )
-    adapter = work.deps.adapter
+    adapter = work.adapter
     prober = CapabilityProber(
         (
             ("set-power-limits", (THERMAL.name,), limits.node_error),

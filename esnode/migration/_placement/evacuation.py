@@ -263,7 +263,7 @@ class Evacuator:
             reasons = "; ".join(f"{option.name}: {option.reason}" for option in options[:3])
             raise EvictionRefused(f"no other node can run the job{reasons and ': '}{reasons}")
         if cause is Cause.SHORTAGE:
-            if job.gpus and all(map(self.work.deps.is_own_limit_binding, job.gpus)):
+            if self.work.is_capped_by_own_limits(job):
                 raise EvictionRefused("the job runs at its own power limit, so no node is faster")
             since = self.condition().short_since_seconds
             if reason := why_not_worth(

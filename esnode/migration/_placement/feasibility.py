@@ -180,9 +180,7 @@ class FeasibilityChecker:
         work = self._admission.work
         if (snapshot := work.snapshot) is None:
             return _Verdict("the node has no telemetry yet", is_certain=False)
-        machine = self._admission.scheduler.machine(
-            work.job_table, snapshot, work.deps.unix_clock()
-        )
+        machine = self._admission.scheduler.machine(work.job_table, snapshot, work.unix_now())
         if reason := missing_hardware(spec, machine):
             inventory = snapshot.gpu_inventory
             is_unread = bool(inventory and inventory.lost) or any(

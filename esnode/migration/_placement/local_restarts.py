@@ -62,9 +62,9 @@ class LocalRestarts:
         workloads = self._workloads
         if workloads.snapshot is None:
             raise EvictionRefused("this node has no telemetry yet")
-        if not workloads.deps.gate.is_open:
-            raise EvictionRefused(f"job starts are blocked here: {workloads.deps.gate.reason}")
-        now = workloads.deps.unix_clock()
+        if not workloads.gate.is_open:
+            raise EvictionRefused(f"job starts are blocked here: {workloads.gate.reason}")
+        now = workloads.unix_now()
         machine = self._scheduler.machine(workloads.job_table, workloads.snapshot, now)
         machine = release(machine, [job.id])
         gpus = tuple(
@@ -79,7 +79,7 @@ class LocalRestarts:
 
     def reserve(self, job: Job, gpus: Collection[GpuCapacity]) -> None:
         """Keep other jobs off the GPUs until `restart` ends, and count the restart."""
-        now = self._workloads.deps.unix_clock()
+        now = self._workloads.unix_now()
         self._history = [entry for entry in self._history if now - entry[1] < DAY_SECONDS]
         self._history.append((job.id, now))
         self._scheduler.kept[job.id] = replace(job, gpus=tuple(gpu.uuid for gpu in gpus))

@@ -37,13 +37,13 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
     plan = departure.plan
     checkpoint = departure.checkpoint
     outcome = departure.outcome
-    runner = None if outcome else migration.deps.work.runners.get(migration.job)
+    runner = None if outcome else migration.local_runner
     return {
         "job": plan.job,
         "name": name,
         "epoch": plan.epoch,
         "to_node": plan.to.hex(),
-        "to_name": migration.deps.peers.name_of(plan.to),
+        "to_name": migration.destination_name,
         "decision": plan.decision,
         "cause": migration.cause,
         "reason": plan.reason,

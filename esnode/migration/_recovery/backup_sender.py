@@ -146,7 +146,7 @@ class BackupSender:
 
     def _remember_earlier_jobs(self) -> None:
         """Prepare to close the backups from before a restart, whose holders are not known."""
-        since = self.work.deps.unix_clock() - _RECENT_SECONDS
+        since = self.work.unix_now() - _RECENT_SECONDS
         for job in self.work.job_table.held(*HELD, Phase.ENDED) if self.peers.has_others() else ():
             if job.is_held or (job.ended_unix_seconds or 0.0) > since:
                 record = JobBackup(
@@ -339,13 +339,13 @@ class BackupSender:
             paths = await trio.to_thread.run_sync(named_paths, job.spec, abandon_on_cancel=True)
         if paths is None:
             return b"", "checking the paths in the job's command timed out"
-        usage = self.work.deps.meter.use_of(job)
+        usage = self.work.meter.use_of(job)
         if job.is_live and usage.energy_joules is not None:
             job = replace(job, energy_joules=(job.energy_joules or 0.0) + usage.energy_joules)
         if job.is_live and usage.tokens is not None:
             job = replace(job, tokens=(job.tokens or 0.0) + usage.tokens)
         try:
-            return encode_job(job, self.work.deps.unix_clock(), paths), ""
+            return encode_job(job, self.work.unix_now(), paths), ""
         except JobTooLarge as error:
             return b"", str(error)
 

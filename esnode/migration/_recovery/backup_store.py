@@ -138,7 +138,7 @@ class BackupStore:
 
     @property
     def _folder(self) -> Path:
-        return self.ownership.work.deps.journal.folder / _FOLDER
+        return self.ownership.work.journal.folder / _FOLDER
 
     def _path(self, backup: JobBackup) -> Path:
         return self._folder / f"{backup.job}.{backup.node}"

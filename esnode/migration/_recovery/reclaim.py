@@ -238,8 +238,8 @@ class OwnershipMonitor:
 
     async def _is_clear(self) -> bool:
         """Return whether the ownership recorded in the journal can be trusted."""
-        boot_id = self.work.deps.read_boot_id()
-        path = self.work.deps.journal.folder / BOOT
+        boot_id = self.work.read_boot_id()
+        path = self.work.journal.folder / BOOT
         jobs = [
             job
             for job in self.work.job_table
@@ -391,13 +391,13 @@ class OwnershipMonitor:
             reason=f"an operator {action} while its node was off",
         )
         if await self._persist(record):
-            await trio.to_thread.run_sync(self.work.deps.adapter.kill, job, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(self.work.adapter.kill, job, abandon_on_cancel=True)
             self.tell("overtaken", job.id, record.reason)
             self.work.wake()
 
     async def _persist(self, *records: AnyRecord) -> bool:
         try:
-            await self.work.deps.journal.add(*records)
+            await self.work.journal.add(*records)
         except StorageError as failed:
             log.warning("reclaim_not_kept", job=records[0].job, detail=str(failed))
             return False

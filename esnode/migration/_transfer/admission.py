@@ -119,8 +119,8 @@ class JobAdmission:
         """Reserve capacity for a job; return the reason on failure, else an empty string."""
         if refusal := self._why_refused(giver, work):
             return refusal
-        if not self.work.deps.gate.is_open:
-            return f"job starts are blocked on the node: {self.work.deps.gate.reason}"
+        if not self.work.gate.is_open:
+            return f"job starts are blocked on the node: {self.work.gate.reason}"
         decoded = decode_job(work)
         stored_job = Job(
             id=JobId(job),

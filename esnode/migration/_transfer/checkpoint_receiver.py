@@ -151,7 +151,7 @@ class CheckpointReceiver:
     peers = FieldAlias[MigrationPeers]("neighbours")
 
     def __post_init__(self) -> None:
-        self._verified = VerifiedCheckpoints(self.work.deps.journal.folder, self.threads)
+        self._verified = VerifiedCheckpoints(self.work.journal.folder, self.threads)
 
     async def run(self) -> None:
         """Run transfers and garbage collection until cancelled."""
@@ -305,7 +305,7 @@ class CheckpointReceiver:
             for job in self.work.job_table
             if _has_copied_checkpoint(job)
         }
-        folder = self.work.deps.journal.folder
+        folder = self.work.journal.folder
         try:
             advance = partial(self._advance_expiry, folder, self.clock(), self.unix_clock())
             expiry = await self.threads.run(folder, advance)

@@ -103,7 +103,7 @@ class InboundMigrations:
         snapshot = self.work.snapshot
         if snapshot is None or self.work.error:
             raise PeerFault(self.work.error or "the node has no telemetry yet")
-        gate = self.work.deps.gate
+        gate = self.work.gate
         owner = decode_owner(body)
         await self.admission.resolve_user(owner.uid)
         refusal = self.admission.why_not_as(owner)
@@ -118,7 +118,7 @@ class InboundMigrations:
         job = JobId(record.job)
         try:
             journal_record = record_of(record, now_unix_seconds=self.unix_clock())
-            await self.work.deps.journal.add(journal_record)
+            await self.work.journal.add(journal_record)
         except StorageError as failed:
             log.warning("job_not_taken", job=job, detail=str(failed))
             raise PeerFault(f"journal write failed on the destination: {failed}") from None

@@ -45,6 +45,7 @@ from esnode.migration._transfer.step_names import step_text
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
 from esnode.workloads._model.records import StopPurpose
+from esnode.workloads._process.runner import JobRunner
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager
 
@@ -145,6 +146,16 @@ class OutboundMigration:
     def job(self) -> JobId:
         """The id of the migrating job."""
         return JobId(self.departure.plan.job)
+
+    @property
+    def destination_name(self) -> str:
+        """The name of the node to which the job migrates."""
+        return self.deps.peers.name_of(self.departure.plan.to)
+
+    @property
+    def local_runner(self) -> JobRunner | None:
+        """The job's runner on this node, while the job is live here."""
+        return self.deps.work.runners.get(self.job)
 
     @property
     def is_unanswered(self) -> bool:
@@ -338,7 +349,7 @@ class OutboundMigration:
             return
         try:
             signed = deps.peers.sign(ownership_token_for(plan, local_node.node_id, data_digest))
-            await deps.work.deps.journal.add(
+            await deps.work.journal.add(
                 handed_record(
                     plan,
                     signed,
@@ -357,7 +368,7 @@ class OutboundMigration:
             what, self.job, plan.epoch, reason, now_unix_seconds=self.deps.unix_clock()
         )
         try:
-            await self.deps.work.deps.journal.add(record)
+            await self.deps.work.journal.add(record)
         except StorageError as failed:
             self.last_error = str(failed)
             self._come(PersistFailed(reason=str(failed)))

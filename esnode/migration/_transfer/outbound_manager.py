@@ -28,7 +28,7 @@ from esnode.migration._transfer.outbound import (
 )
 from esnode.migration._transfer.ownership import departure_of
 from esnode.migration._transfer.replicas import ReplacementJobs, may_overlap
-from esnode.workloads._model.ids import JobId, make_job_id
+from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._process.runnable import named_paths
 from esnode.workloads.dependencies import JobRefused
@@ -204,7 +204,7 @@ class OutboundManager:
             job=job.id,
             epoch=job.epoch,
             to=to,
-            decision=make_job_id(self.unix_clock(), self.work.deps.rng),
+            decision=self.work.new_id(self.unix_clock()),
             reason=reason,
             work=work,
             stop_seconds=spec.stop_grace_seconds

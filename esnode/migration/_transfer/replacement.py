@@ -156,7 +156,7 @@ class Replacer:
             return encode_document((_FORMAT, "", "", b""))
         reason = job.reason
         if job.phase is Phase.RUNNING:
-            reason = await self.work.deps.health.why_not_ready(self.work.view(job.id))
+            reason = await self.work.why_not_ready(self.work.view(job.id))
         heir = replacement_of(job, self.work.job_table)
         to_node = bytes.fromhex(job.to_node if heir is None else heir.to_node)
         line = printable(reason[:LINE_CHARACTERS_MAX])
@@ -281,7 +281,7 @@ class Replacer:
 
             nursery.start_soon(watch)
             with trio.move_on_after(original.spec.drain_timeout_seconds):
-                await self.work.deps.drain(original)
+                await self.work.drain(original)
             is_drained = not nursery.cancel_scope.cancel_called
             nursery.cancel_scope.cancel()
         return is_drained

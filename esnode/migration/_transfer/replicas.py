@@ -12,7 +12,7 @@ import trio
 from cluster.base.durable import StorageError
 from cluster.base.structs import dataclass
 from esnode.migration._transfer.backoff import backoff_remaining_seconds
-from esnode.workloads._model.ids import JobId, make_job_id
+from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._model.records import Result, Submitted
 from esnode.workloads._model.spec import JobSpec
@@ -128,7 +128,7 @@ class ReplacementJobs:
     async def _submit(self, original: Job, spec: JobSpec) -> Job:
         now = self.unix_clock()
         owner = original.owner
-        copy = JobId(make_job_id(now, self.work.deps.rng))
+        copy = self.work.new_id(now)
         record = Submitted(
             job=copy,
             epoch=1,
@@ -143,7 +143,7 @@ class ReplacementJobs:
             replaces=original.id,
         )
         try:
-            await self.work.deps.journal.add(record)
+            await self.work.journal.add(record)
         except StorageError as failed:
             raise JobRefused(f"job {original.id} cannot migrate: {failed}") from None
         return self.work.find(copy)

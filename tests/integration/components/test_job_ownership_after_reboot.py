@@ -69,9 +69,8 @@ def begun(folder: Path, jobs: Sequence[JobId], member: Member) -> OwnershipMonit
         started=event,
         job_table=JobTable(map(submitted, jobs)),
         wake=lambda: None,
-        deps=SimpleNamespace(
-            read_boot_id=lambda: "this boot", journal=SimpleNamespace(folder=folder)
-        ),
+        read_boot_id=lambda: "this boot",
+        journal=SimpleNamespace(folder=folder),
     )
     neighbours: Any = member
     return OwnershipMonitor(

@@ -22,7 +22,8 @@ def test_gain_counts_only_while_the_cap_is_in_force(
 ):
     monkeypatch.setattr(UsageSources, "_static_position", lambda self: 0.4)
     power = SimpleNamespace(
-        deps=SimpleNamespace(clock=lambda: 0.0, gate=SimpleNamespace(is_open=is_open)),
+        now=lambda: 0.0,
+        gate=SimpleNamespace(is_open=is_open),
         governor=SimpleNamespace(actuator=SimpleNamespace(is_refusing=is_refusing)),
         unset_reason=unset_reason,
     )

@@ -28,11 +28,11 @@ class Node:
             rack_config=budget_watts and SimpleNamespace(budget_watts=budget_watts), limits=()
         )
         self.alarms, self.latest = [], None
-        deps = SimpleNamespace(rack_state=rack, alarm=lambda line, **_: self.alarms.append(line))
+        power = SimpleNamespace(rack_state=rack, raise_ongoing_alarm=self.alarms.append)
         self.recorder = DemandRecorder(
             folder,
             Config(**{"power_control": "observe", **keys}),
-            SimpleNamespace(deps=deps),
+            power,
             lambda: self.latest,
         )
 

@@ -23,6 +23,7 @@ from esnode.workloads._inventory.workloads import Workload, list_workloads
 from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._model.spec_parser import SpecRefused, read_spec
 from esnode.workloads._model.state import decode_stored_spec, encode_stored_spec
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.scheduler.curves import default_curve
 from tests.support.builders.job_records import JOB, NOW
 from tests.support.harness.usage import GPU, UsageNode, pod, slurm
@@ -192,7 +193,7 @@ def test_rack_shortage_is_not_blamed_for_the_jobs_own_limit(is_own):
         is_peak_binding=bool,
         temporary_limit=str,
     )
-    assert (describe_power_cap(SimpleNamespace(deps=deps), OWN_JOB) is None) is is_own
+    assert (describe_power_cap(WorkloadManager(deps), OWN_JOB) is None) is is_own
 
 
 def test_power_cap_names_the_throttle_and_omits_queued_jobs():
@@ -204,6 +205,6 @@ def test_power_cap_names_the_throttle_and_omits_queued_jobs():
         is_peak_binding=bool,
         temporary_limit=str,
     )
-    manager, queued = SimpleNamespace(deps=deps), replace(OWN_JOB, phase=Phase.QUEUED, gpus=())
+    manager, queued = WorkloadManager(deps), replace(OWN_JOB, phase=Phase.QUEUED, gpus=())
     assert describe_power_cap(manager, OWN_JOB)["throttle_watts"] == 90
     assert describe_power_cap(manager, queued) is None

@@ -227,7 +227,7 @@ async def test_invalid_request_is_reported_once(autojump_clock):
 
     scheduler = SimpleNamespace(
         jobs=SimpleNamespace(running={"7": TrackedJob(job=job)}),
-        deps=SimpleNamespace(backend=SimpleNamespace(warn=record)),
+        backend=SimpleNamespace(warn=record),
     )
     executor = SimpleNamespace(note=record)
     reserves = ServingReserves(str, power=None, jobs=None, scheduler=scheduler, executor=executor)

@@ -45,17 +45,18 @@ class Node:
         self.folder = folder / name
         self.folder.mkdir(exist_ok=True)
         unmetered = SimpleNamespace(energy_joules=None, tokens=None)
-        deps = SimpleNamespace(
+        self.work = SimpleNamespace(
             journal=SimpleNamespace(folder=self.folder),
             meter=SimpleNamespace(use_of=lambda job: unmetered),
-            unix_clock=lambda: 0.0,
-        )
-        self.work = SimpleNamespace(
-            job_table=JobTable(), deps=deps, started=trio.Event(), wake=lambda: None, runners={}
+            unix_now=lambda: 0.0,
+            job_table=JobTable(),
+            started=trio.Event(),
+            wake=lambda: None,
+            runners={},
         )
         self.work.started.set()
         self.ownership = OwnershipMonitor(
-            work=self.work, neighbours=self, unix_clock=deps.unix_clock, tell=print
+            work=self.work, neighbours=self, unix_clock=self.work.unix_now, tell=print
         )
         self.store = BackupStore(ownership=self.ownership, admission=self, roster=self.others)
         self.sender = BackupSender(work=self.work, peers=self)
