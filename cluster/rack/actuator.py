@@ -1,12 +1,25 @@
 """Tracks a node's power cap from request to enforcement. Watts are above the slot's floor.
 
-A lower cap counts only after the write succeeded, the read-back confirmed it, the settle time
-passed, and a poll started after that confirmed it again. Until then the higher cap bounds the draw.
-Polls expire, so a paused process or hung poll makes the bound unknown. A measured draw above the
-cap raises the bound. Only `bound_watts` decides whether the ledger may transfer power.
+Terms:
+
+- The *target* is the cap that the node should have.
+- The cap *in force* is the one that the hardware last reported, in a *poll* or in the *read-back*
+  after a write.
+- Hardware needs the *settle time* to bring its draw under a lower cap. Until then, the earlier cap
+  is *unsettled*.
+- The *bound* is the most that the node may be drawing: the highest of the cap in force, the
+  unsettled caps, a cap that is being written, and a measured draw above the cap.
+- The *gate* says whether jobs may start.
+
+Invariant: the bound is either unknown, or at least as high as every cap that may still affect the
+draw. Only the bound decides whether the ledger may give power away.
+
+A lower cap therefore counts only after the write succeeded, the read-back confirmed it, the settle
+time passed, and a poll started after that confirmed it again. Polls expire, so a paused process or
+a hung poll makes the bound unknown.
 """
 
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from cluster.base.structs import dataclass
 
@@ -28,7 +41,7 @@ RAISE_WATTS_MIN = 5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteCap:
-    """Set the cap in watts above the floor, then call `written`."""
+    """Set the cap in watts above the floor, then report the read-back to the actuator."""
 
     watts: int
 
@@ -68,8 +81,23 @@ class ActuatorView:
     is_settled: bool
 
 
+class _UnsettledCap(NamedTuple):
+    """An earlier, higher cap. Only a poll that starts after the deadline clears it."""
+
+    deadline: float
+    watts: int
+
+
 class Actuator:
-    """Drives the cap to its target and tracks an upper bound on the draw."""
+    """Drives the cap to its target and tracks an upper bound on the draw.
+
+    The caller sets the target, performs each `WriteCap` and reports its read-back, and reports
+    every poll. Each of these inputs ends in `advance`, which starts the next write if one is due,
+    checks the measured draw, and opens or closes the gate. At most one write is under way.
+
+    After `TRIES_MAX` failed reductions, or a lasting draw above the cap, the node is *refusing*:
+    it cannot be relied on to lower its draw.
+    """
 
     def __init__(
         self,
@@ -88,17 +116,16 @@ class Actuator:
         self._target_watts: int | None = None
         self._in_force_watts: int | None = None
         self._writing_watts: int | None = None
-        self._past: list[tuple[float, int]] = [(now + settle_seconds, maximum_watts)]
-        """(settle deadline, watts) of earlier caps. Only a poll after the deadline clears one."""
+        self._unsettled = [_UnsettledCap(now + settle_seconds, maximum_watts)]
         self._polled_seconds = now - POLL_AGE_SECONDS_MAX
         """Start time of the last successful poll."""
         self._confirmed_watts: int | None = None
         """The last requested cap whose read-back did not exceed it."""
         self._advanced_seconds = now
-        self._failures_count = 0
+        self._failure_count = 0
         self._retry_seconds = RETRY_SECONDS
-        self._due_seconds: float | None = None
-        self._takes_no_cap = False
+        self._next_write_seconds: float | None = None
+        self._rejects_lower_cap = False
         self._drawn_watts: int | None = None
         """A draw above the cap, measured after the cap was set."""
         self._drawn_since_seconds: float | None = None
@@ -111,7 +138,7 @@ class Actuator:
     @property
     def is_refusing(self) -> bool:
         """Whether a lower cap cannot be set, or the hardware keeps drawing more."""
-        return self._takes_no_cap or self._is_cap_ignored
+        return self._rejects_lower_cap or self._is_cap_ignored
 
     @property
     def needs_probe(self) -> bool:
@@ -119,12 +146,12 @@ class Actuator:
         in_force = self._in_force_watts
         target = self._target_watts
         is_met = in_force is not None and target is not None and in_force <= target
-        return self._takes_no_cap and is_met
+        return self._rejects_lower_cap and is_met
 
     def probe_succeeded(self) -> None:
         """Record that the hardware accepts reductions again."""
-        self._failures_count = 0
-        self._takes_no_cap = False
+        self._failure_count = 0
+        self._rejects_lower_cap = False
         self._retry_seconds = RETRY_SECONDS
 
     def expect_poll_delay(self, seconds: float, *, is_slow: bool = False) -> None:
@@ -139,16 +166,16 @@ class Actuator:
     def set_driver_busy(self, *, is_busy: bool) -> None:
         """Record whether all driver calls time out. The hardware keeps its limits meanwhile."""
         if self._is_driver_busy and not is_busy:
-            self._due_seconds = None
+            self._next_write_seconds = None
             self._retry_seconds = RETRY_SECONDS
-            self._failures_count = 0
+            self._failure_count = 0
         self._is_driver_busy = is_busy
 
     def want(self, watts: int, now: float) -> list[Effect]:
         """Set the target cap, clamped to the hardware maximum."""
         watts = min(watts, self._maximum_watts)
         if self._target_watts is not None and watts < self._target_watts:
-            self._due_seconds = None  # a decrease bypasses the backoff
+            self._next_write_seconds = None  # a decrease bypasses the backoff
         self._target_watts = watts
         return self.advance(now)
 
@@ -169,41 +196,64 @@ class Actuator:
             and in_force_watts <= requested_watts
         ):
             self._confirmed_watts = requested_watts
-        is_in_time = taken_seconds is not None and now - taken_seconds <= self.settle_seconds
-        since = taken_seconds if taken_seconds is not None and is_in_time else now
-        self._note(in_force_watts, requested_watts, begun=now, now=now, since=since)
+        settling_since = now
+        if taken_seconds is not None and now - taken_seconds <= self.settle_seconds:
+            settling_since = taken_seconds
+        self._record_cap(
+            in_force_watts, requested_watts, polled_at=now, now=now, settling_since=settling_since
+        )
+        self._plan_next_write(requested_watts, before_watts, in_force_watts, now)
+
+        effects: list[Effect] = []
+        if self._failure_count == TRIES_MAX and self._target_watts is not None:
+            self._rejects_lower_cap = True
+            self._is_timed_out = self._is_driver_busy
+            if not self._is_timed_out:
+                effects.append(
+                    HardwareRefused(wanted_watts=self._target_watts, in_force_watts=in_force_watts)
+                )
+        return effects + self.advance(now)
+
+    def _plan_next_write(
+        self,
+        requested_watts: int | None,
+        before_watts: int | None,
+        in_force_watts: int | None,
+        now: float,
+    ) -> None:
+        """Count a finished write as a success or a failure, and schedule the next one."""
         target_watts = self._target_watts
         if (
             in_force_watts is not None
             and target_watts is not None
             and in_force_watts <= target_watts
         ):
-            self._failures_count = 0
-            is_short_of_asked = (
+            # The cap is safe. If it is lower than requested, the raise is retried with backoff.
+            self._failure_count = 0
+            is_below_request = (
                 requested_watts is not None and requested_watts - in_force_watts >= RAISE_WATTS_MIN
             )
-            if not is_short_of_asked or in_force_watts != before_watts:
-                self._takes_no_cap = False  # an ignored increase proves no recovery
-            self._wait(now, is_failed=is_short_of_asked)
+            if not is_below_request or in_force_watts != before_watts:
+                self._rejects_lower_cap = False  # an ignored increase proves no recovery
+            self._schedule_write(now, is_failed=is_below_request)
         elif requested_watts is not None and self.is_lower_wanted(requested_watts):
-            self._wait(now, is_failed=False)  # superseded before it could take effect
+            self._schedule_write(now, is_failed=False)  # superseded before it could take effect
         elif self._is_driver_busy and not self.is_lower_wanted(self._last_bound_watts()):
-            self._wait(now, is_failed=True)  # nothing had to be lowered
+            self._schedule_write(
+                now, is_failed=True
+            )  # nothing had to be lowered, so this is no refusal
         elif target_watts is not None:
-            self._failures_count += 1
-            self._wait(now, is_failed=self._failures_count >= TRIES_MAX)
-        effects: list[Effect] = []
-        if self._failures_count == TRIES_MAX and target_watts is not None:
-            self._takes_no_cap, self._is_timed_out = True, self._is_driver_busy
-            if not self._is_timed_out:
-                effects.append(
-                    HardwareRefused(wanted_watts=target_watts, in_force_watts=in_force_watts)
-                )
-        return effects + self.advance(now)
+            self._failure_count += 1
+            self._schedule_write(now, is_failed=self._failure_count >= TRIES_MAX)
 
     def _last_bound_watts(self) -> int:
+        """Return the bound according to the last poll, even if that has expired."""
         known = self._maximum_watts if self._in_force_watts is None else self._in_force_watts
-        return max([known, *(watts for _, watts in self._past)])
+        return max([known, *(cap.watts for cap in self._unsettled)])
+
+    def _unsettled_watts(self) -> list[int]:
+        """Return the earlier caps that no poll has cleared yet."""
+        return [cap.watts for cap in self._unsettled if cap.deadline > self._polled_seconds]
 
     def observed(
         self,
@@ -219,73 +269,72 @@ class Actuator:
         measured draw if that exceeds the cap.
         """
         self._drawn_watts = drawn_watts
-        if self._writing_watts is not None:
-            self._extend_bound(in_force_watts, self._writing_watts, now if begun is None else begun)
-            return self.advance(now)
-        self._note(in_force_watts, None, begun=now if begun is None else begun, now=now)
+        polled_at = now if begun is None else begun
+        if self._writing_watts is None:
+            self._record_cap(in_force_watts, None, polled_at=polled_at, now=now)
+        else:
+            self._extend_bound(in_force_watts, self._writing_watts, polled_at)
         return self.advance(now)
 
     def advance(self, now: float) -> list[Effect]:
         """Issue any due write and update the job start gate."""
         self._advanced_seconds = now
-        self._past = [entry for entry in self._past if entry[0] > self._polled_seconds]
+        self._unsettled = [cap for cap in self._unsettled if cap.deadline > self._polled_seconds]
         effects: list[Effect] = []
         if self._should_write(now):
             assert self._target_watts is not None
             self._writing_watts = self._target_watts
-            self._due_seconds = None
+            self._next_write_seconds = None
             effects.append(WriteCap(watts=self._target_watts))
         return effects + self._watch_draw(now) + self._update_gate(now)
 
     def deadline(self) -> float | None:
         """Return when `advance` or a poll is next due."""
-        times = [until for until, _ in self._past]
+        times = [cap.deadline for cap in self._unsettled]
         if self._in_force_watts is not None:
             times.append(self._polled_seconds + self._poll_age_seconds_max)
-        times = [at for at in times if at > self._advanced_seconds]
-        if self._due_seconds is not None and self._writing_watts is None:
-            times.append(self._due_seconds)  # a retry
+        times = [time for time in times if time > self._advanced_seconds]
+        if self._next_write_seconds is not None and self._writing_watts is None:
+            times.append(self._next_write_seconds)  # a retry
         return min(times, default=None)
 
     def view(self, now: float) -> ActuatorView:
         """Return a snapshot of the actuator."""
         return ActuatorView(
             wanted_watts=self._target_watts,
-            in_force_watts=self._in_force_watts if self._is_seen(now) else None,
+            in_force_watts=self._in_force_watts if self._is_poll_valid(now) else None,
             bound_watts=self.bound_watts(now),
             is_gate_open=self._is_gate_open,
-            is_refusing=self._is_cap_ignored or (self._takes_no_cap and not self._is_timed_out),
-            is_settled=all(until <= self._polled_seconds for until, _ in self._past),
+            is_refusing=self._is_cap_ignored
+            or (self._rejects_lower_cap and not self._is_timed_out),
+            is_settled=not self._unsettled_watts(),
         )
 
     def bound_watts(self, now: float) -> int | None:
         """Return the highest cap that may still affect the draw, or None if unknown."""
-        if self._in_force_watts is None or not self._is_seen(now):
+        if self._in_force_watts is None or not self._is_poll_valid(now):
             return None
-        showing = [watts for until, watts in self._past if until > self._polled_seconds]
-        other_bounds = [self._writing_watts, self._drawn_watts]
-        return max(
-            [
-                self._in_force_watts,
-                *showing,
-                *(value for value in other_bounds if value is not None),
-            ]
-        )
+        bounds = [self._in_force_watts, *self._unsettled_watts()]
+        if self._writing_watts is not None:
+            bounds.append(self._writing_watts)
+        if self._drawn_watts is not None:
+            bounds.append(self._drawn_watts)
+        return max(bounds)
 
     def is_lower_wanted(self, watts: int) -> bool:
         """Whether the target has dropped below `watts`."""
         return self._target_watts is not None and self._target_watts < watts
 
-    def _wait(self, now: float, *, is_failed: bool) -> None:
+    def _schedule_write(self, now: float, *, is_failed: bool) -> None:
         """Schedule the next write, with exponential backoff after failures."""
         if not is_failed:
-            self._due_seconds = now
+            self._next_write_seconds = now
             self._retry_seconds = RETRY_SECONDS
             return
-        self._due_seconds = now + self._retry_seconds
+        self._next_write_seconds = now + self._retry_seconds
         self._retry_seconds = min(RETRY_SECONDS_MAX, 2 * self._retry_seconds)
 
-    def _is_seen(self, now: float) -> bool:
+    def _is_poll_valid(self, now: float) -> bool:
         """Whether the last poll is still valid."""
         return now - self._polled_seconds <= self._poll_age_seconds_max
 
@@ -295,55 +344,54 @@ class Actuator:
         Only polls within the existing bound count. The write's read-back sets the enforced cap.
         """
         known = self._in_force_watts
-        if seen_watts is None or known is None or not self._is_seen(started_at):
+        if seen_watts is None or known is None or not self._is_poll_valid(started_at):
             return
         if seen_watts <= max(known, writing_watts):
             self._polled_seconds = max(self._polled_seconds, started_at)
 
-    def _note(
+    def _record_cap(
         self,
         in_force_watts: int | None,
         requested_watts: int | None,
         *,
-        begun: float,
+        polled_at: float,
         now: float,
-        since: float | None = None,
+        settling_since: float | None = None,
     ) -> None:
         """Record the enforced cap, and the higher caps that have yet to settle.
 
         These are the previous cap and the requested one, since an increase can apply after its
-        read-back. After a gap in polling, assume that the maximum applied until now.
+        read-back.
         """
-        until = now + self.settle_seconds
-        before = self._in_force_watts
+        deadline = now + self.settle_seconds
         if in_force_watts is None:
-            if requested_watts is not None:
-                self._past.append((until, requested_watts))
+            if requested_watts is not None:  # the write may have worked, although the read failed
+                self._unsettled.append(_UnsettledCap(deadline, requested_watts))
             return
-        if before is None or not self._is_seen(begun):
-            before = self._maximum_watts
-        elif since is not None:
-            until = since + self.settle_seconds
-        self._past += [
-            (until, watts)
-            for watts in (before, requested_watts)
-            if watts is not None and watts > in_force_watts
-        ]
+        previous_watts = self._in_force_watts
+        if previous_watts is None or not self._is_poll_valid(polled_at):
+            # During a gap in polling, the cap may have been reset to the maximum.
+            previous_watts = self._maximum_watts
+        elif settling_since is not None:
+            deadline = settling_since + self.settle_seconds
+        for watts in (previous_watts, requested_watts):
+            if watts is not None and watts > in_force_watts:
+                self._unsettled.append(_UnsettledCap(deadline, watts))
         self._in_force_watts = in_force_watts
-        self._polled_seconds = max(self._polled_seconds, begun)
+        self._polled_seconds = max(self._polled_seconds, polled_at)
 
     def _should_write(self, now: float) -> bool:
         target_watts = self._target_watts
-        in_force = self._in_force_watts if self._is_seen(now) else None
+        in_force = self._in_force_watts if self._is_poll_valid(now) else None
         if target_watts is None or self._writing_watts is not None:
             return False
-        if self._due_seconds is not None and now < self._due_seconds:
+        if self._next_write_seconds is not None and now < self._next_write_seconds:
             return False
         if in_force is None or in_force > target_watts:
             return True
         if target_watts - in_force >= self.raise_watts_min:
             return True
-        self._due_seconds = None
+        self._next_write_seconds = None
         return False
 
     def _watch_draw(self, now: float) -> list[Effect]:
@@ -362,32 +410,36 @@ class Actuator:
         return [HardwareRefused(wanted_watts=target_watts, in_force_watts=drawn)]
 
     def _update_gate(self, now: float) -> list[Effect]:
-        bound = self.bound_watts(now)
-        target_watts = self._target_watts
-        if target_watts is None:
+        """Open the gate once the bound is within the target, and close it only on a fault.
+
+        A reduction that is merely still settling leaves an open gate open.
+        """
+        if self._target_watts is None:
             return []
-        is_low = bound is not None and bound <= target_watts
-        if not self._is_gate_open and is_low:
+        bound = self.bound_watts(now)
+        if bound is not None and bound <= self._target_watts:
+            if self._is_gate_open:
+                return []
             self._is_gate_open = True
             return [GateOpened()]
         reason = self._gate_closed_reason(bound)
-        if is_low or not self._is_gate_open or not reason:
-            return []
-        self._is_gate_open = False
-        return [GateClosed(reason=reason)]
+        if self._is_gate_open and reason:
+            self._is_gate_open = False
+            return [GateClosed(reason=reason)]
+        return []
 
     def _gate_closed_reason(self, bound: int | None) -> str:
         """Return the reason to block job starts while the bound exceeds the target, if any."""
         if bound is None:
             return "the enforced power cap cannot be read"
-        if self._takes_no_cap:
+        if self._rejects_lower_cap:
             return "the hardware rejects a lower power cap"
         if self._is_cap_ignored:
             return "the hardware draws more than the power cap it reports"
-        in_force = self._in_force_watts
-        confirmed = self._confirmed_watts
-        late = [watts for until, watts in self._past if until > self._polled_seconds]
-        known = None if confirmed is None else max([confirmed, *late])  # own increases may lag
-        if in_force is not None and known is not None and in_force > known:
+        if self._in_force_watts is None or self._confirmed_watts is None:
+            return ""
+        # This node's own increases can apply late. Anything higher was set by another program.
+        explained_watts = max([self._confirmed_watts, *self._unsettled_watts()])
+        if self._in_force_watts > explained_watts:
             return "the power cap that was set is no longer in effect"
         return ""

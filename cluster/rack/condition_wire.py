@@ -17,6 +17,7 @@ _NAME_CHARACTERS_MAX = 48
 _MESSAGE_CHARACTERS_MAX = 160
 _SINCE_MAX = 2**33
 _FOLDER = re.compile(r"(?<!\S)/\S{20,}/")
+"""The folder of a long absolute path."""
 
 
 def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room: int) -> Value:

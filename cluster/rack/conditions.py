@@ -84,6 +84,7 @@ class KindTraits(NamedTuple):
     is_cluster_warning: bool = False
     """Whether `esnode cluster status` lists it among the warnings."""
     has_flag: bool = True
+    """Whether it is also gossiped in its short form, `Condition.flag`."""
     excludes_gpus: bool = False
     """Whether the affected GPUs get no new esnode job, in any control mode."""
     drain_cause: Cause | None = None
@@ -95,12 +96,14 @@ class KindTraits(NamedTuple):
 
 
 _K = ConditionKind
-(_CRITICAL, _WARNING, _INFO) = Severity
+_CRITICAL = Severity.CRITICAL
+_WARNING = Severity.WARNING
+_INFO = Severity.INFO
 KIND_TRAITS: dict[str, KindTraits] = {
     _K.GPU_FAULT: KindTraits(
         _CRITICAL,
         "A GPU needs a reset, reboot or repair",
-        True,
+        is_cluster_warning=True,
         excludes_gpus=True,
         drain_cause=Cause.FAULT,
         migration_cause=Cause.FAULT,
@@ -109,7 +112,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.DRIVER_MISMATCH: KindTraits(
         _CRITICAL,
         "New processes cannot use the GPU driver",
-        True,
+        is_cluster_warning=True,
         excludes_gpus=True,
         drain_cause=Cause.DRIVER,
         event_kind="gpu",
@@ -117,57 +120,94 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.FABRIC_NOT_READY: KindTraits(
         _CRITICAL,
         "The NVLink fabric is not ready; check Fabric Manager",
-        True,
+        is_cluster_warning=True,
         excludes_gpus=True,
         drain_cause=Cause.FABRIC,
         event_kind="gpu",
     ),
-    _K.POWER_CAP_IGNORED: KindTraits(_CRITICAL, "Ignores its cap in an overloaded rack", True),
+    _K.POWER_CAP_IGNORED: KindTraits(
+        _CRITICAL, "Ignores its cap in an overloaded rack", is_cluster_warning=True
+    ),
     _K.RACK_OVER_BUDGET: KindTraits(_CRITICAL, "The rack is over its budget", has_flag=False),
-    _K.CLUSTER_FAULT: KindTraits(_CRITICAL, "The node's cluster membership is impaired", True),
-    _K.POWER_BUDGET_EXCEEDED: KindTraits(_CRITICAL, "The node exceeds its continuous budget", True),
+    _K.CLUSTER_FAULT: KindTraits(
+        _CRITICAL, "The node's cluster membership is impaired", is_cluster_warning=True
+    ),
+    _K.POWER_BUDGET_EXCEEDED: KindTraits(
+        _CRITICAL, "The node exceeds its continuous budget", is_cluster_warning=True
+    ),
     _K.POWER_LIMIT_UNMET: KindTraits(
-        _CRITICAL, "The rack does not meet a temporary limit or its fallback", True
+        _CRITICAL,
+        "The rack does not meet a temporary limit or its fallback",
+        is_cluster_warning=True,
     ),
-    _K.POWER_QUARANTINED: KindTraits(_CRITICAL, "The node's power ledger is quarantined", True),
-    _K.POWER_FALLBACK: KindTraits(_WARNING, "A feed is not known to work: fallback in force", True),
-    _K.OVERHEATING: KindTraits(_WARNING, "A GPU is overheating", True),
-    _K.THERMAL_SLOWDOWN: KindTraits(_WARNING, "A GPU is in thermal slowdown", True),
+    _K.POWER_QUARANTINED: KindTraits(
+        _CRITICAL, "The node's power ledger is quarantined", is_cluster_warning=True
+    ),
+    _K.POWER_FALLBACK: KindTraits(
+        _WARNING, "A feed is not known to work: fallback in force", is_cluster_warning=True
+    ),
+    _K.OVERHEATING: KindTraits(_WARNING, "A GPU is overheating", is_cluster_warning=True),
+    _K.THERMAL_SLOWDOWN: KindTraits(
+        _WARNING, "A GPU is in thermal slowdown", is_cluster_warning=True
+    ),
     _K.POWER_GATE_CLOSED: KindTraits(
-        _WARNING, "The node's power cap is not in force", True, drain_cause=Cause.GATE
+        _WARNING,
+        "The node's power cap is not in force",
+        is_cluster_warning=True,
+        drain_cause=Cause.GATE,
     ),
-    _K.CONTROLLER_FAILING: KindTraits(_WARNING, "A controller is failing", True),
-    _K.SCHEDULER_UNAVAILABLE: KindTraits(_WARNING, "Slurm or Kubernetes is unavailable", True),
+    _K.CONTROLLER_FAILING: KindTraits(_WARNING, "A controller is failing", is_cluster_warning=True),
+    _K.SCHEDULER_UNAVAILABLE: KindTraits(
+        _WARNING, "Slurm or Kubernetes is unavailable", is_cluster_warning=True
+    ),
     _K.POWER_BRAKE: KindTraits(
         _WARNING,
         "The power brake slows a GPU",
-        True,
+        is_cluster_warning=True,
         excludes_gpus=True,
         drain_cause=Cause.BRAKE,
         event_kind="power",
     ),
     _K.SUPPLY_FAULT: KindTraits(
-        _WARNING, "A power supply has failed or is missing", True, event_kind="power"
+        _WARNING,
+        "A power supply has failed or is missing",
+        is_cluster_warning=True,
+        event_kind="power",
     ),
     _K.HARDWARE_FAULT: KindTraits(
-        _WARNING, "A drive, RAID array or DIMM is failing", True, event_kind="alarm"
+        _WARNING,
+        "A drive, RAID array or DIMM is failing",
+        is_cluster_warning=True,
+        event_kind="alarm",
     ),
-    _K.INVITE_EXPIRING: KindTraits(_WARNING, "An invite for new nodes expires soon", True),
+    _K.INVITE_EXPIRING: KindTraits(
+        _WARNING, "An invite for new nodes expires soon", is_cluster_warning=True
+    ),
     _K.POLICY_FIRING: KindTraits(_INFO, "A policy is firing"),
     _K.GPU_THROTTLE: KindTraits(_WARNING, "A GPU has reduced its clocks"),
-    _K.GPU_ECC: KindTraits(_WARNING, "A GPU has memory errors", True),
+    _K.GPU_ECC: KindTraits(_WARNING, "A GPU has memory errors", is_cluster_warning=True),
     _K.DISK_BUSY: KindTraits(_WARNING, "A disk is saturated"),
     _K.DISK_LATENCY: KindTraits(_WARNING, "A disk is slow"),
     _K.NETWORK_DROPS: KindTraits(_WARNING, "A network interface drops packets"),
     _K.TCP_RETRANSMISSIONS: KindTraits(_WARNING, "TCP retransmits many segments"),
     _K.SWAP: KindTraits(_WARNING, "The node is swapping"),
-    _K.FAILED_SOURCE: KindTraits(_WARNING, "A collector is failing", True),
-    _K.STALLED_SOURCE: KindTraits(_WARNING, "A collector is not responding", True),
-    _K.GPU_EXCLUDED: KindTraits(_INFO, "A hot or failing GPU gets no new jobs", True),
+    _K.FAILED_SOURCE: KindTraits(_WARNING, "A collector is failing", is_cluster_warning=True),
+    _K.STALLED_SOURCE: KindTraits(
+        _WARNING, "A collector is not responding", is_cluster_warning=True
+    ),
+    _K.GPU_EXCLUDED: KindTraits(
+        _INFO, "A hot or failing GPU gets no new jobs", is_cluster_warning=True
+    ),
     _K.HARDWARE_WEAR: KindTraits(_INFO, "A drive or GPU shows wear, but works", has_flag=False),
-    _K.POWER_METER_UNUSABLE: KindTraits(_INFO, "A meter is unusable under a peak", True),
-    _K.OBSERVE: KindTraits(_INFO, "A controller would act, but is in observe mode", True),
-    _K.RATE_LIMITED: KindTraits(_INFO, "A controller exceeded its hourly limit", True),
+    _K.POWER_METER_UNUSABLE: KindTraits(
+        _INFO, "A meter is unusable under a peak", is_cluster_warning=True
+    ),
+    _K.OBSERVE: KindTraits(
+        _INFO, "A controller would act, but is in observe mode", is_cluster_warning=True
+    ),
+    _K.RATE_LIMITED: KindTraits(
+        _INFO, "A controller exceeded its hourly limit", is_cluster_warning=True
+    ),
     _K.GPU_TOO_HOT: KindTraits(
         _INFO,
         "A GPU is hot enough to evacuate",
@@ -187,8 +227,10 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.POWER_SHORTAGE: KindTraits(
         _INFO, "Power demand exceeds the node's cap", has_flag=False, migration_cause=Cause.SHORTAGE
     ),
-    _K.CONTROL_PAUSED: KindTraits(_INFO, "Automatic actions are paused", True),
-    _K.SITE_LIMITED: KindTraits(_INFO, "Only GPU limits set outside esnode slow the work", True),
+    _K.CONTROL_PAUSED: KindTraits(_INFO, "Automatic actions are paused", is_cluster_warning=True),
+    _K.SITE_LIMITED: KindTraits(
+        _INFO, "Only GPU limits set outside esnode slow the work", is_cluster_warning=True
+    ),
     _K.OVER_ENVELOPE: KindTraits(_INFO, "The node draws more than its power envelope"),
     _K.AGENT_STOPPED: KindTraits(_INFO, "The agent was stopped cleanly"),
     _K.DRAINING: KindTraits(_INFO, "The node is being drained"),
@@ -230,8 +272,13 @@ class Condition:
     @classmethod
     def of(cls, kind: str, message: str = "", subject: str = "") -> "Condition":
         """Build a condition of a known kind, with that kind's severity."""
-        severity, summary, *_ = KIND_TRAITS[kind]
-        return cls(kind=str(kind), severity=severity, subject=subject, message=message or summary)
+        traits = KIND_TRAITS[kind]
+        return cls(
+            kind=str(kind),
+            severity=traits.severity,
+            subject=subject,
+            message=message or traits.summary,
+        )
 
     @property
     def flag(self) -> str:
@@ -242,7 +289,9 @@ class Condition:
     def text(self) -> str:
         """The message, or else a description of the kind."""
         traits = KIND_TRAITS.get(self.kind)
-        return self.message or (self.kind if traits is None else traits.summary)
+        if self.message:
+            return self.message
+        return self.kind if traits is None else traits.summary
 
     @property
     def rank(self) -> int:

@@ -37,19 +37,14 @@ class ConservationMonitor:
     def record_report(self, row: AccountReport, now: float) -> None:
         """Record a member's newest report, including the local node's."""
         balances = self._balances.setdefault(row.node_id, [])
-        if balances and _is_alike(balances[-1].row, row):
+        if balances and _has_same_balance(balances[-1].row, row):
             balances[-1].last_seconds = now
             return
         balances.append(_Balance(row=row, last_seconds=now))
-        first = next(
-            (
-                index
-                for index, balance in enumerate(balances)
-                if balance.last_seconds >= now - WINDOW_SECONDS
-            ),
-            len(balances) - 1,
-        )
-        del balances[: max(0, first - 1)]  # keep the balance at the window's start
+        # Drop old balances, but keep the one that was current when the window began.
+        window_start = now - WINDOW_SECONDS
+        while balances[0].last_seconds < window_start and balances[1].last_seconds < window_start:
+            del balances[0]
 
     def excess_shares(self, members: Sequence[NodeId], epoch: Epoch, now: float) -> int:
         """Return the sustained excess over `SHARES_TOTAL`, or 0."""
@@ -59,14 +54,12 @@ class ConservationMonitor:
             if (balances := self._balances.get(member))
             and now - balances[-1].last_seconds <= ROW_ALIVE_SECONDS
         }
-        newest = (balances[-1].row for balances in fresh.values())
-        if sum(
-            row.shares + sum(transfer.shares for transfer in row.promises) for row in newest
-        ) <= (SHARES_TOTAL):
+        newest_rows = (balances[-1].row for balances in fresh.values())
+        if sum(map(_with_all_transfers, newest_rows)) <= SHARES_TOTAL:
             self._over_since_seconds = None
-            return 0  # the minima cannot sum to more
+            return 0  # a shortcut: the minima cannot sum to more
         total = sum(
-            min(_held(balance.row, fresh) for balance in balances)
+            min(_with_stranded_transfers(balance.row, fresh) for balance in balances)
             for balances in fresh.values()
             if all(balance.row.epoch == epoch for balance in balances)
         )
@@ -79,16 +72,21 @@ class ConservationMonitor:
         return total - SHARES_TOTAL if is_sure else 0
 
 
-def _held(row: AccountReport, fresh: dict[NodeId, list[_Balance]]) -> int:
+def _with_all_transfers(row: AccountReport) -> int:
+    """Return a balance plus all of its pending transfers."""
+    return row.shares + sum(transfer.shares for transfer in row.promises)
+
+
+def _with_stranded_transfers(row: AccountReport, fresh: dict[NodeId, list[_Balance]]) -> int:
     """Return a balance plus its pending transfers to unreachable members."""
     return row.shares + sum(
         transfer.shares for transfer in row.promises if transfer.to not in fresh
     )
 
 
-def _is_alike(report: AccountReport, other: AccountReport) -> bool:
-    return (report.shares, report.promises, report.epoch) == (
-        other.shares,
-        other.promises,
-        other.epoch,
+def _has_same_balance(report: AccountReport, other: AccountReport) -> bool:
+    return (
+        report.shares == other.shares
+        and report.promises == other.promises
+        and report.epoch == other.epoch
     )

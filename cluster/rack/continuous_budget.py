@@ -1,5 +1,8 @@
 """Divides a continuous budget in proportion to the caps that the ledger allows under a peak.
 
+With a *peak*, the caps may total the peak, and the *continuous budget* bounds the mean draw. A node
+*regulates* if feedback holds its mean draw within its *allowance*, its part of that budget.
+
 A node's allowance is its highest cap times one ratio. Shares are conserved, so the allowances never
 total more than the budget, and no message is needed. A node that cannot be relied on to regulate
 counts at its highest cap, as do static loads and empty slots; that lowers the ratio for the others.
@@ -8,6 +11,7 @@ counts at its highest cap, as do static loads and empty slots; that lowers the r
 from collections import deque
 from collections.abc import Mapping
 from math import ceil
+from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
@@ -19,8 +23,9 @@ from cluster.rack.units import EMERGENCY_RATIO, SHARES_TOTAL, watts_of
 _RATIO_MIN = 0.05
 _MARGIN_PPM_MIN = 30_000
 _MEAN_SECONDS = 40.0
-"""Long enough that tolerated debt does not trigger the backstop."""
+"""The window of the mean: long enough that tolerated debt does not trigger emergency throttling."""
 _MEAN_SECONDS_MIN = 30.0
+"""Until the readings cover this long, only the peak is checked."""
 
 
 def allowance_ratio(
@@ -36,6 +41,7 @@ def allowance_ratio(
     is_complete = all(node_id in regulating for node_id in config.holders)
     shares = SHARES_TOTAL if is_complete else min(SHARES_TOTAL, sum(regulating.values()))
     caps_watts = floors + watts_of(shares, config.version.watts)
+    # The regulating nodes' caps must absorb all that the peak allows beyond the mean.
     excess_watts = config.version.watts - layout.spare_watts(mean_watts)
     return max(_RATIO_MIN, 1.0 - excess_watts / max(1, caps_watts))
 
@@ -60,11 +66,16 @@ def scaled_demand(
     )
 
 
+class _Reading(NamedTuple):
+    time: float
+    watts: float
+
+
 class OverloadWindow:
     """Decides which limit a rack's reading is compared with, for emergency throttling."""
 
     def __init__(self) -> None:
-        self._readings: deque[tuple[float, float]] = deque()
+        self._readings: deque[_Reading] = deque()
         self._version = 0
 
     def compare(self, config: DomainConfig, watts: float, now: float) -> tuple[float, int]:
@@ -75,10 +86,12 @@ class OverloadWindow:
         if config.version.sequence != self._version:
             self._version = config.version.sequence
             readings.clear()
-        readings.append((now, watts))
-        while now - readings[0][0] > _MEAN_SECONDS:
+        readings.append(_Reading(now, watts))
+        while now - readings[0].time > _MEAN_SECONDS:
             readings.popleft()
-        if watts > EMERGENCY_RATIO * config.peak_watts or now - readings[0][0] < _MEAN_SECONDS_MIN:
+        is_above_peak = watts > EMERGENCY_RATIO * config.peak_watts
+        if is_above_peak or now - readings[0].time < _MEAN_SECONDS_MIN:
             return watts, config.peak_watts
-        mean = sum(value for _, value in readings) / len(readings)
+        mean = sum(reading.watts for reading in readings) / len(readings)
+        # A draw that has already fallen needs no cut, even if the mean is still high.
         return min(watts, mean), config.budget_watts

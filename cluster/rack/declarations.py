@@ -46,32 +46,39 @@ class Declaration:
 
 def encode_declaration(declaration: Declaration) -> OpaqueCommand:
     """Return the statement that an operator signs."""
-    one = declaration
-    fields = (one.domain_id, one.budget_watts, one.peak_watts, one.parts)
-    later: tuple[Value, ...] = () if one.meters is None else (one.meters,)
-    if one.ends_cut:
-        later = (one.meters, True)
-    return OpaqueCommand(kind=DECLARATION_KIND, body=encode_document((*fields, *later)))
+    fields: tuple[Value, ...] = (
+        declaration.domain_id,
+        declaration.budget_watts,
+        declaration.peak_watts,
+        declaration.parts,
+    )
+    # The last two fields are optional, and are sent only if needed.
+    if declaration.ends_cut:
+        fields += (declaration.meters, True)
+    elif declaration.meters is not None:
+        fields += (declaration.meters,)
+    return OpaqueCommand(kind=DECLARATION_KIND, body=encode_document(fields))
 
 
 def decode_declaration(body: bytes) -> Declaration:
     """Decode the body of a record, or raise `Malformed`. Extra fields are ignored."""
     match decode_document(body):
-        case (name, watts, peak, parts, *later):
-            ids = (
-                PowerDomainId(read_printable(one, _ID_CHARACTERS_MAX))
-                for one in (name, *read_array(parts, PARTS_MAX))
-            )
+        case (name, watts, peak, parts, *optional_fields):
+            part_names = read_array(parts, PARTS_MAX)
             return Declaration(
-                domain_id=next(ids),
+                domain_id=_read_domain_id(name),
                 budget_watts=read_number(watts, WATTS_MAX),
                 peak_watts=None if peak is None else read_number(peak, WATTS_MAX),
-                parts=tuple(ids),
-                meters=_read_meters(later[0]) if later else None,
-                ends_cut=later[1:2] == [True],
+                parts=tuple(map(_read_domain_id, part_names)),
+                meters=_read_meters(optional_fields[0]) if optional_fields else None,
+                ends_cut=optional_fields[1:2] == [True],
             )
         case _:
             raise Malformed("invalid declaration record")
+
+
+def _read_domain_id(value: Value) -> PowerDomainId:
+    return PowerDomainId(read_printable(value, _ID_CHARACTERS_MAX))
 
 
 def _read_meters(value: Value) -> tuple[str, ...] | None:
@@ -94,14 +101,21 @@ def declaration_of(signed: SignedRecord) -> Declaration | None:
 
 def divided_domains(records: Iterable[SignedRecord]) -> dict[PowerDomainId, Declaration]:
     """Return the divided domains, given valid records in log order."""
-    latest = {one.domain_id: one for one in map(declaration_of, records) if one is not None}
-    return {domain_id: one for domain_id, one in latest.items() if one.parts}
+    declarations = filter(None, map(declaration_of, records))
+    latest = {declaration.domain_id: declaration for declaration in declarations}
+    return {
+        domain_id: declaration for domain_id, declaration in latest.items() if declaration.parts
+    }
 
 
 def declared_meters(records: Iterable[SignedRecord]) -> dict[PowerDomainId, tuple[str, ...]]:
     """Return the IDs of each domain's meters, given valid records in log order."""
     declarations = filter(None, map(declaration_of, records))
-    return {one.domain_id: one.meters for one in declarations if one.meters is not None}
+    return {
+        declaration.domain_id: declaration.meters
+        for declaration in declarations
+        if declaration.meters is not None
+    }
 
 
 def leaves_of(
@@ -112,10 +126,10 @@ def leaves_of(
     waiting = [domain_id]
     leaves = []
     while waiting:
-        one = waiting.pop()
-        if one not in divided:
-            leaves.append(one)
+        current = waiting.pop()
+        if current not in divided:
+            leaves.append(current)
             continue
-        waiting += [part for part in divided[one].parts if part not in seen]
-        seen.update(divided[one].parts)
+        waiting += [part for part in divided[current].parts if part not in seen]
+        seen.update(divided[current].parts)
     return sorted(leaves)

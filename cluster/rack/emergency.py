@@ -29,6 +29,7 @@ MILLION = 1_000_000
 MEASURED_RATIO_MAX = EMERGENCY_RATIO
 """Fraction of the budget that triggers throttling."""
 EXCESS_FACTOR = 1.15
+"""A cut removes this multiple of the measured excess."""
 MEASUREMENT_AGE_SECONDS_MAX = 5.0
 """Older readings are ignored."""
 REPEAT_SECONDS = 0.5
@@ -39,9 +40,11 @@ WITNESS_SECONDS = 5.0
 """Reports within this window corroborate each other."""
 HOLD_SECONDS_MIN = 60.0
 HOLD_SECONDS_MAX = 80.0
+"""After each report, the cut is held for a random time between the two limits."""
 RELEASE_SECONDS_MIN = 5.0
 RELEASE_SECONDS_MAX = 10.0
 RELEASE_FACTOR = 0.7
+"""The part of the cut that remains after a release step."""
 CUT_PARTS_MIN = 10_000
 """A smaller cut is released in one step."""
 ALONE_SECONDS_MAX = 240.0
@@ -109,7 +112,13 @@ class _Report:
 
 
 class EmergencyThrottle:
-    """The emergency throttle state of one node."""
+    """The emergency throttle state of one node.
+
+    A cut has three sources: the sum of the nodes' draws, the rack's own meters, and a peer's
+    report. Each becomes an `EmergencyMessage` and passes through `_apply_report`, which deepens the
+    cut as far as the witnesses corroborate each other, and restarts the hold. `advance` releases
+    the cut, and `throttle_watts` gives this node's part of it. Cuts are in parts per million.
+    """
 
     def __init__(
         self, own_id: NodeId, *, first_stamp: int, rng: Random, noun: str = "rack"
@@ -123,11 +132,12 @@ class EmergencyThrottle:
         self._cut_parts = 0
         self._raised_at: float | None = None
         self._release_at: float | None = None
-        self._alone_at: float | None = None
+        self._last_report_at: float | None = None
         """Time of the latest report from any witness."""
-        self._alone_seconds = 0.0
+        self._lone_witness_seconds = 0.0
         """How long the cut has relied on an uncorroborated witness."""
-        self._is_alone_over = False
+        self._is_lone_witness_ignored = False
+        """Set when that time runs out, until it has recovered completely."""
         self._released_at = -inf
         self._metered_until = inf
         """Cap changes before this time show in the rack's meters."""
@@ -153,7 +163,7 @@ class EmergencyThrottle:
         if excess <= 0:
             return []
         if self._raised_at is not None and now - age_seconds < self._raised_at + REPEAT_SECONDS:
-            return []
+            return []  # the reading may not show the last cut yet, which would cut twice
         reason = f"the {self._noun} draws {watts:.0f} W of {budget_total_watts} W"
         cut_parts = self._deeper_cut(excess, budget_watts)
         return self._request(cut_parts, reason, now, is_only_reader=is_only_reader)
@@ -181,23 +191,27 @@ class EmergencyThrottle:
             excess = draw.watts - MEASURED_RATIO_MAX * budget_total_watts
             reason = f"the {self._noun}'s meters show {draw.watts:.0f} W of {budget_total_watts} W"
         cut_parts = self._cut_parts
-        step_watts = (cut_parts - self._released_cut()) / MILLION * budget_watts
+        # If a meter is lost, the draw may be as high as assumed, or unbounded without a basis.
         highest_excess = excess
         if draw.is_lost:
             assumed_watts = inf if draw.assumed_watts is None else draw.assumed_watts
             highest_excess = max(excess, assumed_watts - MEASURED_RATIO_MAX * budget_total_watts)
-        if excess > 0 and (self._raised_at is None or self._raised_at <= self._metered_until):
+        release_step_watts = (cut_parts - self._released_cut()) / MILLION * budget_watts
+
+        shows_last_cut = self._raised_at is None or self._raised_at <= self._metered_until
+        if excess > 0 and shows_last_cut:
             deepest = MILLION if draw.is_corroborated else max(cut_parts, CUT_ALONE_PARTS_MAX)
             cut_parts = min(deepest, self._deeper_cut(excess, budget_watts))
-        elif not cut_parts or highest_excess + step_watts <= 0:
-            return []
+        elif not cut_parts or highest_excess + release_step_watts <= 0:
+            return []  # there is no cut, or there is room for its next release step
+        # Requesting an unchanged cut restarts its hold.
         return self._request(cut_parts, reason, now, is_only_reader=True)
 
     def _deeper_cut(self, excess_watts: float, budget_watts: int) -> int:
         if budget_watts <= 0:
             return MILLION
-        more = ceil(EXCESS_FACTOR * excess_watts / budget_watts * MILLION)
-        return min(MILLION, self._cut_parts + more)
+        added_parts = ceil(EXCESS_FACTOR * excess_watts / budget_watts * MILLION)
+        return min(MILLION, self._cut_parts + added_parts)
 
     def _released_cut(self) -> int:
         """Return the cut after the next release step."""
@@ -210,8 +224,8 @@ class EmergencyThrottle:
         message = EmergencyMessage(
             witness=self._own_id, stamp=self._stamp, cut_parts_per_million=cut_parts
         )
-        followed = self._apply_report(message, reason, now, is_only_reader=is_only_reader)
-        return [BroadcastEmergency(message=message), *followed]
+        effects = self._apply_report(message, reason, now, is_only_reader=is_only_reader)
+        return [BroadcastEmergency(message=message), *effects]
 
     def receive(self, message: EmergencyMessage, now: float) -> list[Effect]:
         """Handle another witness's report, ignoring stale and duplicate messages."""
@@ -268,16 +282,16 @@ class EmergencyThrottle:
         self._reports[message.witness] = _Report(
             stamp=message.stamp, cut_parts=cut_parts, received_at=now
         )
-        is_believed, disputed = self._should_honour(
+        is_honoured, alerts = self._should_honour(
             message.witness, now, is_only_reader=is_only_reader
         )
-        if not is_believed:
-            return disputed
+        if not is_honoured:
+            return alerts
         self._release_at = now + self._uniform(HOLD_SECONDS_MIN, HOLD_SECONDS_MAX)
-        agreed = self._corroborated_cut(now)
-        if agreed <= self._cut_parts:
+        corroborated_parts = self._corroborated_cut(now)
+        if corroborated_parts <= self._cut_parts:
             return []
-        self._cut_parts = agreed
+        self._cut_parts = corroborated_parts
         self._raised_at = now
         return [self._changed(reason, None if message.witness == self._own_id else message.witness)]
 
@@ -288,26 +302,32 @@ class EmergencyThrottle:
 
         The limit does not apply to the only live reader.
         """
-        before = self._alone_at
-        self._alone_at = now
+        previous_report_at = self._last_report_at
+        self._last_report_at = now
         if is_only_reader or len(self._recent(now)) > 1:
-            self._alone_seconds = 0.0
-            self._is_alone_over = False
+            self._lone_witness_seconds = 0.0
+            self._is_lone_witness_ignored = False
             return True, []
-        since = 0.0 if before is None else now - before
-        held = 0.0 if self._is_alone_over else min(since, HOLD_SECONDS_MAX)
-        rested = (since - held) * ALONE_REST_RATIO
-        self._alone_seconds = max(0.0, self._alone_seconds + held - rested)
-        self._is_alone_over = self._is_alone_over and self._alone_seconds > 0
-        if self._is_alone_over:
+        # The witness is charged for the time that its last report held the cut. The rest of the
+        # time since that report pays the charge back.
+        elapsed = 0.0 if previous_report_at is None else now - previous_report_at
+        held_seconds = 0.0 if self._is_lone_witness_ignored else min(elapsed, HOLD_SECONDS_MAX)
+        recovered_seconds = (elapsed - held_seconds) * ALONE_REST_RATIO
+        self._lone_witness_seconds = max(
+            0.0, self._lone_witness_seconds + held_seconds - recovered_seconds
+        )
+        if self._lone_witness_seconds <= 0:
+            self._is_lone_witness_ignored = False
+        if self._is_lone_witness_ignored:
             return False, []
-        if self._alone_seconds <= ALONE_SECONDS_MAX:
+        if self._lone_witness_seconds <= ALONE_SECONDS_MAX:
             return True, []
-        self._is_alone_over = True
-        who = "this node" if witness == self._own_id else witness.short
+        self._is_lone_witness_ignored = True
+        witness_name = "this node" if witness == self._own_id else witness.short
         line = (
-            f"only {who} has reported the {self._noun} over budget for {ALONE_SECONDS_MAX:.0f} s; "
-            f"its unconfirmed reports are temporarily ignored; check the {self._noun}'s actual draw"
+            f"only {witness_name} has reported the {self._noun} over budget for "
+            f"{ALONE_SECONDS_MAX:.0f} s; its unconfirmed reports are temporarily ignored; "
+            f"check the {self._noun}'s actual draw"
         )
         return False, [UnconfirmedOverload(line=line)]
 
@@ -336,20 +356,22 @@ def class_cut_ratio(cut_ratio: float, priority: int, watts_by_class: Sequence[in
 
     Cuts are proportional to `CLASS_FACTORS`. When a class reaches 100%, others absorb the rest.
     """
-    own = min(max(priority, 0), len(CLASS_FACTORS) - 1)
+    own_class = min(max(priority, 0), len(CLASS_FACTORS) - 1)
     if sum(watts_by_class) <= 0 or len(watts_by_class) > len(CLASS_FACTORS):
         return min(1.0, cut_ratio)
     cut_watts = cut_ratio * sum(watts_by_class)
-    common = 1.0
+    # Each class is cut by `base_ratio` times its factor. Cut ever more of the lowest priorities
+    # completely, until no other class would lose more than it has.
+    base_ratio = 1.0
     for first_emptied in range(len(watts_by_class), 0, -1):
-        giving = sum(
+        weighted_watts = sum(
             watts * CLASS_FACTORS[index]
             for index, watts in enumerate(watts_by_class[:first_emptied])
         )
-        emptied = sum(watts_by_class[first_emptied:])
-        if giving <= 0:
+        emptied_watts = sum(watts_by_class[first_emptied:])
+        if weighted_watts <= 0:
             continue
-        common = max(0.0, cut_watts - emptied) / giving
-        if common * CLASS_FACTORS[first_emptied - 1] <= 1.0:
+        base_ratio = max(0.0, cut_watts - emptied_watts) / weighted_watts
+        if base_ratio * CLASS_FACTORS[first_emptied - 1] <= 1.0:
             break
-    return min(1.0, common * CLASS_FACTORS[own])
+    return min(1.0, base_ratio * CLASS_FACTORS[own_class])

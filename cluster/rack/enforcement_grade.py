@@ -89,6 +89,13 @@ def slot_state(fact: SlotObservation) -> SlotState:
     return "enforcing"
 
 
+def _charged_watts(observation: SlotObservation) -> float:
+    """Return what a slot adds to the total of the caps: its reported cap, or else its floor."""
+    if slot_state(observation) == "enforcing" and observation.cap_watts:
+        return observation.cap_watts
+    return observation.floor_watts or 0
+
+
 def grade_enforcement(
     slots: Sequence[SlotObservation],
     newest: BudgetVersion | None,
@@ -104,35 +111,39 @@ def grade_enforcement(
     `limit_watts` is unprotected. Grade A needs a confirmed cap from every enforcing node, and a
     rack meter or each node's measurement.
     """
-    ordered = sorted(slots, key=lambda fact: fact.slot)
-    states = tuple((fact.slot, slot_state(fact)) for fact in ordered)
+    ordered = sorted(slots, key=lambda observation: observation.slot)
+    states = tuple((observation.slot, slot_state(observation)) for observation in ordered)
     missing = tuple(slot for slot, state in states if state == "missing")
-    enforcing = [fact for fact in ordered if slot_state(fact) == "enforcing"]
-    grade: Grade = "B"
+    enforcing = [observation for observation in ordered if slot_state(observation) == "enforcing"]
     silent = tuple(
-        fact.slot
-        for fact in enforcing
-        if fact.is_silent or (fact.row_age_seconds or 0.0) > SILENT_SECONDS
+        observation.slot
+        for observation in enforcing
+        if observation.is_silent or (observation.row_age_seconds or 0.0) > SILENT_SECONDS
     )
-    unread = tuple(fact.slot for fact in enforcing if fact.is_unread)
-    caps_watts = sum(
-        (slot_state(fact) == "enforcing" and fact.cap_watts) or fact.floor_watts or 0
-        for fact in ordered
-    )
+    unread = tuple(observation.slot for observation in enforcing if observation.is_unread)
+    caps_watts = sum(map(_charged_watts, ordered))
     excess_watts = 0 if limit_watts is None else max(0, round(caps_watts) - limit_watts)
+
+    is_metered = is_rack_metered or all(observation.is_metered for observation in enforcing)
+    contains_grade_b = any(observation.rack_grade == "B" for observation in ordered)
+    grade: Grade
     if missing or outside or not states or newest is None or is_below_floors or excess_watts:
         grade = "C"
-    elif not (silent or unread) and (is_rack_metered or all(fact.is_metered for fact in enforcing)):
-        grade = "B" if any(fact.rack_grade == "B" for fact in ordered) else "A"
+    elif silent or unread or not is_metered or contains_grade_b:
+        grade = "B"
+    else:
+        grade = "A"
     return EnforcementStatus(
         grade=grade,
         states=states,
         missing=missing,
         outside=tuple(sorted(outside)),
         late=tuple(
-            fact.slot
-            for fact in enforcing
-            if newest is not None and fact.complied is not None and newest.replaces(fact.complied)
+            observation.slot
+            for observation in enforcing
+            if newest is not None
+            and observation.complied is not None
+            and newest.replaces(observation.complied)
         ),
         silent=silent,
         unread=unread,

@@ -32,20 +32,24 @@ def imbalance(
     """
     equal = equal_shares(config)
     holders = [node for node in config.holders if node in rows]
-    fixed = [node for node in holders if rows[node].demand.is_fixed]
+    frozen = [node for node in holders if rows[node].demand.is_fixed]
 
-    def above(level: int, nodes: list[NodeId]) -> dict[NodeId, int]:
+    def surpluses(nodes: list[NodeId], level: int) -> dict[NodeId, int]:
         return {node: balances[node] - level for node in nodes if balances[node] > level}
 
-    for group in (fixed, holders):
-        level = min(equal, sum(balances[node] for node in group) // max(1, len(group)))
-        if deficits := {node: level - balances[node] for node in fixed if balances[node] < level}:
-            return above(level, group), deficits
+    for group in (frozen, holders):
+        mean_balance = sum(balances[node] for node in group) // max(1, len(group))
+        level = min(equal, mean_balance)
+        deficits = {node: level - balances[node] for node in frozen if balances[node] < level}
+        if deficits:
+            return surpluses(group, level), deficits
+
     needs = {
         node: min(equal, shares_of(rows[node].demand.demand_watts, config.version.watts))
         for node in holders
-        if node not in fixed
+        if node not in frozen
     }
-    return above(equal, fixed), {
-        n: need - balances[n] for n, need in needs.items() if need > balances[n]
+    deficits = {
+        node: need - balances[node] for node, need in needs.items() if need > balances[node]
     }
+    return surpluses(frozen, equal), deficits

@@ -1,6 +1,10 @@
 """Weighted max-min fair allocation targets.
 
-Deterministic, so nodes with the same reports agree. Targets are advisory and cannot affect safety.
+The method is *water-filling*: one level rises for all claims, and each gets its weight times that
+level, within its own bounds, until the total is used up.
+
+It is deterministic, so nodes with the same reports agree. Targets are advisory and cannot affect
+safety.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -61,38 +65,44 @@ def water_fill(total: int, claims: Sequence[ShareClaim]) -> tuple[int, ...]:
     The result sums to `total`, or to all upper bounds if less. If the lower bounds do not fit, they
     are used as upper bounds.
     """
-    lows = sum(claim.low for claim in claims)
-    if lows > total:
+    low_total = sum(claim.low for claim in claims)
+    if low_total > total:
         return water_fill(total, [ShareClaim(claim.weight, 0, claim.low) for claim in claims])
     if sum(claim.high for claim in claims) <= total:
         return tuple(claim.high for claim in claims)
+
+    # At any level, a claim is either fixed at one of its bounds, or rising with the level.
     parts = [claim.low for claim in claims]
-    fixed = lows
-    slope = 0
-    rising = dict[int, None]()
-    for level, weight, index, is_end in _turning_points(claims):
-        if fixed * weight + slope * level >= total * weight:
+    fixed_total = low_total
+    rising: set[int] = set()
+    rising_weight = 0
+    for amount, weight, index, is_upper_bound in _turning_points(claims):
+        # The level is `amount / weight`. Multiplying by the weight keeps the comparison exact.
+        if fixed_total * weight + rising_weight * amount >= total * weight:
             break
         claim = claims[index]
-        if is_end:
+        if is_upper_bound:
             parts[index] = claim.high
-            fixed = fixed + claim.high
-            slope = slope - claim.weight
-            del rising[index]
+            fixed_total += claim.high
+            rising_weight -= claim.weight
+            rising.remove(index)
         else:
-            fixed = fixed - claim.low
-            slope = slope + claim.weight
-            rising[index] = None
-    among = sorted(rising)
-    for index, part in zip(
-        among, split(total - fixed, [claims[i].weight for i in among]), strict=True
-    ):
+            fixed_total -= claim.low
+            rising_weight += claim.weight
+            rising.add(index)
+
+    indexes = sorted(rising)
+    rising_parts = split(total - fixed_total, [claims[index].weight for index in indexes])
+    for index, part in zip(indexes, rising_parts, strict=True):
         parts[index] = part
     return tuple(parts)
 
 
 def _turning_points(claims: Sequence[ShareClaim]) -> list[tuple[int, int, int, bool]]:
-    """Return the levels (`amount / weight`) at which claims start or stop growing, ascending."""
+    """Return where claims start or stop rising, by ascending level (`amount / weight`).
+
+    Each point is (amount, weight, the claim's index, whether the amount is its upper bound).
+    """
     points = []
     for index, (weight, low, high) in enumerate(claims):
         if high > low:
@@ -104,14 +114,16 @@ def _turning_points(claims: Sequence[ShareClaim]) -> list[tuple[int, int, int, b
 
 def split(total: int, weights: Sequence[int]) -> tuple[int, ...]:
     """Split `total` by weight with the largest remainder method; ties go to the first."""
-    whole = sum(weights)
-    if whole <= 0:
+    total_weight = sum(weights)
+    if total_weight <= 0:
         return tuple(0 for _ in weights)
-    parts = [total * weight // whole for weight in weights]
-    left = total - sum(parts)
-    if left:
-        by_fraction = sorted(range(len(weights)), key=lambda i: (-(total * weights[i] % whole), i))
-        for index in by_fraction[:left]:
+    parts = [total * weight // total_weight for weight in weights]
+    remainder = total - sum(parts)
+    if remainder:
+        by_fraction = sorted(
+            range(len(weights)), key=lambda i: (-(total * weights[i] % total_weight), i)
+        )
+        for index in by_fraction[:remainder]:
             parts[index] += 1
     return tuple(parts)
 
@@ -126,14 +138,14 @@ def target(
     gets the same fraction of its range, so that none outruns the slowest.
     """
     claimants = claimants_of(wants, budget_watts)
-    stopped = parked_of(total_shares, claimants)
-    running = [claimant for claimant in claimants if claimant.members[0] not in stopped]
-    owned = dict.fromkeys((node for claimant in claimants for node in claimant.members), 0)
+    parked_nodes = parked_of(total_shares, claimants)
+    running = [claimant for claimant in claimants if claimant.members[0] not in parked_nodes]
+    targets = dict.fromkeys((node for claimant in claimants for node in claimant.members), 0)
     filled = water_fill(total_shares, [claimant.claim(*claimant.bounds()) for claimant in running])
     for claimant, part in zip(running, filled, strict=True):
-        split_among_members(claimant, part, *claimant.bounds(), owned)
-    distribute_surplus(total_shares, running, owned)
-    return owned
+        split_among_members(claimant, part, *claimant.bounds(), targets)
+    distribute_surplus(total_shares, running, targets)
+    return targets
 
 
 def claimants_of(wants: Mapping[NodeId, PowerDemand], budget_watts: int) -> tuple[Claimant, ...]:
@@ -141,16 +153,17 @@ def claimants_of(wants: Mapping[NodeId, PowerDemand], budget_watts: int) -> tupl
     gangs: dict[tuple[str, bytes], list[NodeId]] = {}
     for node_id in sorted(wants):
         gang = wants[node_id].gang
+        # A node without a gang is a group of its own.
         gangs.setdefault((gang, b"" if gang else node_id), []).append(node_id)
     claimants = []
     for members in gangs.values():
-        alone = [_node_claim(wants[node_id], budget_watts) for node_id in members]
+        node_claims = [_node_claim(wants[node_id], budget_watts) for node_id in members]
         claimants.append(
             Claimant(
                 members=tuple(members),
-                rooms=tuple(claimant.room for claimant in alone),
-                weight=sum(claimant.weight for claimant in alone),
-                priority=min(claimant.priority for claimant in alone),
+                rooms=tuple(claimant.room for claimant in node_claims),
+                weight=sum(claimant.weight for claimant in node_claims),
+                priority=min(claimant.priority for claimant in node_claims),
             )
         )
     return tuple(claimants)
@@ -161,8 +174,9 @@ def parked(
 ) -> tuple[NodeId, ...]:
     """Return the nodes that must stop their jobs so that the remaining minima fit.
 
-    SortOrder: lowest priority, then node ID. A gang parks as a whole, by its highest priority and
-    lowest ID. A parked node must keep reporting its minimum, or it would be unparked at once.
+    The lowest priority parks first, then the lowest node ID. A gang parks as a whole, by its
+    highest priority and lowest ID. A parked node must keep reporting its minimum, or it would be
+    unparked at once.
     """
     stopped = parked_of(total_shares, claimants_of(wants, budget_watts))
     return tuple(sorted(stopped))
@@ -170,43 +184,46 @@ def parked(
 
 def parked_of(total_shares: int, claimants: Iterable[Claimant]) -> dict[NodeId, None]:
     """Like `parked`, for grouped claimants."""
-    runs = [claimant for claimant in claimants if any(limits.minimum for limits in claimant.rooms)]
-    needed = sum(limits.minimum for claimant in runs for limits in claimant.rooms)
-    stopped: dict[NodeId, None] = {}
-    for claimant in sorted(runs, key=lambda claimant: (-claimant.priority, claimant.members[0])):
+    with_jobs = [
+        claimant for claimant in claimants if any(limits.minimum for limits in claimant.rooms)
+    ]
+    needed = sum(limits.minimum for claimant in with_jobs for limits in claimant.rooms)
+    parked_nodes: dict[NodeId, None] = {}
+    for claimant in sorted(
+        with_jobs, key=lambda claimant: (-claimant.priority, claimant.members[0])
+    ):
         if needed <= total_shares:
             break
         needed -= sum(limits.minimum for limits in claimant.rooms)
-        stopped.update(dict.fromkeys(claimant.members))
-    return stopped
+        parked_nodes.update(dict.fromkeys(claimant.members))
+    return parked_nodes
 
 
 def distribute_surplus(
     total_shares: int, running: Sequence[Claimant], owned: dict[NodeId, int]
 ) -> None:
     """Distribute surplus shares as burst headroom, then equally."""
-    left = total_shares - sum(owned.values())
-    if left <= 0:
+    surplus = total_shares - sum(owned.values())
+    if surplus <= 0:
         return
-    rooms = [
+    headrooms = [
         [
             limits.maximum - owned[node]
             for node, limits in zip(claimant.members, claimant.rooms, strict=True)
         ]
         for claimant in running
     ]
-    none = [[0] * len(limits) for limits in rooms]
     # Headroom serves load that has not started, so the present gain does not count.
     claims = [
-        ShareClaim(PRIORITY_WEIGHTS[claimant.priority] * len(limits), 0, sum(limits))
-        for claimant, limits in zip(running, rooms, strict=True)
+        ShareClaim(PRIORITY_WEIGHTS[claimant.priority] * len(headroom), 0, sum(headroom))
+        for claimant, headroom in zip(running, headrooms, strict=True)
     ]
-    filled = water_fill(left, claims)
-    for claimant, part, low, high in zip(running, filled, none, rooms, strict=True):
-        split_among_members(claimant, part, low, high, owned)
-    left -= sum(filled)
-    if left > 0:
-        for node, part in zip(owned, split(left, [1] * len(owned)), strict=True):
+    filled = water_fill(surplus, claims)
+    for claimant, part, headroom in zip(running, filled, headrooms, strict=True):
+        split_among_members(claimant, part, [0] * len(headroom), headroom, owned)
+    surplus -= sum(filled)
+    if surplus > 0:
+        for node, part in zip(owned, split(surplus, [1] * len(owned)), strict=True):
             owned[node] += part
 
 
@@ -221,9 +238,10 @@ def split_among_members(
     if len(one.members) == 1:
         owned[one.members[0]] += part
         return
-    ways = [to - since for since, to in zip(low, high, strict=True)]
-    for node, since, more in zip(one.members, low, split(part - sum(low), ways), strict=True):
-        owned[node] += since + more
+    ranges = [upper - lower for lower, upper in zip(low, high, strict=True)]
+    extras = split(part - sum(low), ranges)
+    for node, lower, extra in zip(one.members, low, extras, strict=True):
+        owned[node] += lower + extra
 
 
 class _NodeClaim(NamedTuple):
@@ -235,14 +253,14 @@ class _NodeClaim(NamedTuple):
 
 
 @lru_cache(maxsize=4096)  # demand rarely changes between ticks
-def _node_claim(wants: PowerDemand, budget_watts: int) -> _NodeClaim:
-    maximum = max(0, wants.maximum_watts)
-    minimum = min(max(0, wants.minimum_watts), maximum)
-    demand = min(max(minimum, wants.demand_watts), maximum)
+def _node_claim(demand: PowerDemand, budget_watts: int) -> _NodeClaim:
+    maximum = max(0, demand.maximum_watts)
+    minimum = min(max(0, demand.minimum_watts), maximum)
+    wanted = min(max(minimum, demand.demand_watts), maximum)
     return _NodeClaim(
-        room=ShareRange(*(_shares(watts, budget_watts) for watts in (minimum, demand, maximum))),
-        weight=max(1, round(wants.weight * WEIGHT_SCALE)),
-        priority=min(max(wants.priority, 0), len(PRIORITY_WEIGHTS) - 1),
+        room=ShareRange(*(_shares(watts, budget_watts) for watts in (minimum, wanted, maximum))),
+        weight=max(1, round(demand.weight * WEIGHT_SCALE)),
+        priority=min(max(demand.priority, 0), len(PRIORITY_WEIGHTS) - 1),
     )
 
 

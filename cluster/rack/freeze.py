@@ -62,10 +62,11 @@ class Freeze:
 def encode_freeze_command(command: FreezeCommand | UnfreezeCommand) -> OpaqueCommand:
     """Return the statement that an operator signs."""
     scope = _CLUSTER if command.rack is None else rack_domain_id(command.rack)
-    terms = (
-        (True, command.reason) if isinstance(command, FreezeCommand) else (False, command.lifted)
-    )
-    return OpaqueCommand(kind=FREEZE_KIND, body=encode_document((scope, *terms)))
+    if isinstance(command, FreezeCommand):
+        body = encode_document((scope, True, command.reason))
+    else:
+        body = encode_document((scope, False, command.lifted))
+    return OpaqueCommand(kind=FREEZE_KIND, body=body)
 
 
 def decode_freeze_command(body: bytes) -> FreezeCommand | UnfreezeCommand:
@@ -76,7 +77,7 @@ def decode_freeze_command(body: bytes) -> FreezeCommand | UnfreezeCommand:
                 rack=_read_scope(scope), reason=read_printable(reason, NOTE_CHARACTERS_MAX)
             )
         case (str() as scope, False, tuple() as lifted, *_):
-            hashes = tuple(one for one in lifted if isinstance(one, bytes))
+            hashes = tuple(item for item in lifted if isinstance(item, bytes))
             return UnfreezeCommand(rack=_read_scope(scope), lifted=hashes)
         case _:
             raise Malformed("invalid freeze record")
@@ -99,10 +100,14 @@ def active_freezes(log: OperatorLog) -> tuple[Freeze, ...]:
         if isinstance(statement, OpaqueCommand) and statement.kind == FREEZE_KIND:
             with suppress(Malformed):
                 commands.append((signed, decode_freeze_command(statement.body)))
+
+    # The racks from which each freeze was lifted. None stands for the whole cluster.
     lifted_from: dict[bytes, set[RackId | None]] = defaultdict(set)
     for _, command in commands:
-        for record_hash in command.lifted if isinstance(command, UnfreezeCommand) else ():
-            lifted_from[record_hash].add(command.rack)
+        if isinstance(command, UnfreezeCommand):
+            for record_hash in command.lifted:
+                lifted_from[record_hash].add(command.rack)
+
     freezes = []
     for signed, command in commands:
         lifted = lifted_from[signed.hash]

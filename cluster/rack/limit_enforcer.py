@@ -1,17 +1,30 @@
 """Applies temporary limits to one node's shares, and covers for peers that have not.
 
-A limit lowers the value of every share, as a budget cut does. A node confirms it by reporting the
-current budget version with the lower watts. Watts here are shared watts: above margin and floors.
+Terms:
 
-* Before a start, every node lowers its cap. Those that have not confirmed shortly before the start
-  count at the value of their last budget, and the others lower the value of their own shares.
-* At an end, a node reports the higher value first and raises its cap later. If its clock is ahead,
-  its peers therefore cover for it in time.
-* A limit on the mean leaves the shares alone. It takes the place of a continuous budget.
+- A *level* is what all shares together are worth, in shared watts: above margin and floors. A limit
+  lowers the level, as a budget cut does.
+- A node *confirms* a limit by reporting the current budget version with the lower watts, once its
+  hardware has settled.
+- A node *covers* for peers that have not confirmed by lowering its own level further.
+
+Invariant: while a limit is in force, the shares, each valued at the level that its holder may be
+using, total at most the limit, as far as the covering nodes hold enough shares to make room.
+
+The timeline of a limit:
+
+1. Before the start, every node lowers its level. It allows time to settle and to confirm, and then
+   for its peers to cover and to settle.
+2. Shortly before the start, a node that has not confirmed counts at the level of its last budget,
+   and the others cover for it.
+3. At the end, a node *announces* the higher level first, and *enforces* it later. If its clock is
+   ahead, its peers therefore cover for it in time.
+
+A limit on the mean leaves the shares alone. It takes the place of a continuous budget.
 """
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from statistics import median_high
 from typing import NamedTuple
 
@@ -47,8 +60,20 @@ class LimitCompliance(NamedTuple):
         return self.bound_watts <= shared_watts
 
 
+class _HeldLevel(NamedTuple):
+    """A level that this node has announced, and may not exceed until the given time."""
+
+    until: float
+    watts: int
+
+
 class LimitEnforcer:
-    """Decides the shared watts at which this node values its shares."""
+    """Decides the level at which this node values its shares.
+
+    `update` computes `announced_watts` from the limits and the peers' reports. `enforced_watts` is
+    the lowest level of the last few seconds, so it falls at once and rises late. The caller passes
+    both to the ledger.
+    """
 
     def __init__(self, rebalancer: Rebalancer, settle_seconds: float) -> None:
         self._rebalancer = rebalancer
@@ -56,14 +81,17 @@ class LimitEnforcer:
         self._limits: Sequence[RackLimit] = ()
         self._unix_offset = 0.0
         self._received_seconds = 0.0
+        """When the list of limits last changed."""
         self._required: Mapping[str, int] = {}
+        """The watts of each limit that the whole domain must meet by now, by limit ID."""
         self._required_seconds = 0.0
         """When the limits in force last changed. An earlier confirmation may have run out."""
-        self._recent: deque[tuple[float, int]] = deque()
-        """Until when each recent level holds, ascending in both time and watts."""
+        self._held_levels: deque[_HeldLevel] = deque()
+        """Ascending in both time and watts, so the first is the lowest."""
         self._missing_shares: deque[int] = deque(maxlen=_MISSING_SAMPLES)
         """The shares that recent rounds of reports did not show, since `_reporters` changed."""
         self._reporters: object = None
+        """The circumstances of those rounds, for comparison only."""
         self.announced_watts: int | None = None
         """The level that this node is going to enforce; None if no limit applies."""
         self.mean_watts: int | None = None
@@ -78,12 +106,12 @@ class LimitEnforcer:
     @property
     def enforced_watts(self) -> int | None:
         """The value of all shares on this node; None if only the budget applies."""
-        return self._recent[0][1] if self._recent else None
+        return self._held_levels[0].watts if self._held_levels else None
 
     @property
     def is_idle(self) -> bool:
         """Whether there is nothing to enforce or to lift."""
-        return not self._limits and not self._recent and self.mean_watts is None
+        return not self._limits and not self._held_levels and self.mean_watts is None
 
     def set_limits(self, limits: Sequence[RackLimit], unix_seconds: float, now: float) -> None:
         """Replace the limits and the reading of the wall clock."""
@@ -96,83 +124,134 @@ class LimitEnforcer:
         self, config: DomainConfig, state: LedgerState, own: AccountReport | None, now: float
     ) -> None:
         """Recompute the levels. Without `own`, peers have had no time to report."""
-        time = now + self._unix_offset
-        cover_lead = self._settle_seconds + _EARLY_SECONDS
-        lead = cover_lead + self._settle_seconds + _REPORT_SECONDS
-        coming = levels(self._limits, config.budget_watts, time, time + lead)
-        required = levels(
-            self._limits, config.budget_watts, time + _SKEW_SECONDS, time + cover_lead
-        )
-        self.mean_watts = None
-        if is_held_as_mean(self._limits, config.budget_watts, time, time + lead):
-            self.mean_watts = min(coming.values(), default=None)
-            coming = {}
-            required = {}
-        if coming:
-            self.is_fallback = coming.get(FALLBACK_ID) == min(coming.values())
+        upcoming, required = self._limits_ahead(config, now)
+        if upcoming:
+            self.is_fallback = upcoming.get(FALLBACK_ID) == min(upcoming.values())
         if required != self._required:
             self._required = required
             self._required_seconds = now
+
         self.is_covering = False
-        level = _shared_watts(config, coming)
-        required_watts = _shared_watts(config, required)
-        if level is not None and required_watts is not None and own is not None:
-            level = min(level, self._cover(config, state, own, required_watts, now))
-        self.announced_watts, recent = level, self._recent
-        if level is not None:
-            while recent and recent[-1][1] >= level:
-                recent.pop()
-            recent.append((now + self._settle_seconds + _REPORT_SECONDS + 1, level))
-        while recent and recent[0][0] < now:
-            recent.popleft()
-        if own is None or not recent:
+        level = _shared_watts(config, upcoming)
+        required_level = _shared_watts(config, required)
+        if level is not None and required_level is not None and own is not None:
+            level = min(level, self._cover(config, state, own, required_level, now))
+        self.announced_watts = level
+        self._hold_level(level, now)
+        if own is None or not self._held_levels:
             self.compliance = None
 
+    def _limits_ahead(
+        self, config: DomainConfig, now: float
+    ) -> tuple[dict[str, int], dict[str, int]]:
+        """Return the watts of the upcoming and of the required limits, and set `mean_watts`.
+
+        This node must lower its own level for an *upcoming* limit. A *required* limit is so close
+        that the node must also cover for its peers.
+        """
+        unix_seconds = now + self._unix_offset
+        required_lead_seconds = self._settle_seconds + _EARLY_SECONDS
+        upcoming_lead_seconds = required_lead_seconds + self._settle_seconds + _REPORT_SECONDS
+        limits = self._limits
+        budget_watts = config.budget_watts
+
+        upcoming = levels(limits, budget_watts, unix_seconds, unix_seconds + upcoming_lead_seconds)
+        if is_held_as_mean(
+            limits, budget_watts, unix_seconds, unix_seconds + upcoming_lead_seconds
+        ):
+            self.mean_watts = min(upcoming.values(), default=None)
+            return {}, {}
+        self.mean_watts = None
+        required = levels(
+            limits, budget_watts, unix_seconds + _SKEW_SECONDS, unix_seconds + required_lead_seconds
+        )
+        return upcoming, required
+
+    def _hold_level(self, level: int | None, now: float) -> None:
+        """Keep a level in force until peers have had time to learn of a higher one and to cover."""
+        held = self._held_levels
+        if level is not None:
+            while held and held[-1].watts >= level:
+                held.pop()  # the new level is lower, and lasts longer
+            held.append(_HeldLevel(now + self._settle_seconds + _REPORT_SECONDS + 1, level))
+        while held and held[0].until < now:
+            held.popleft()
+
     def _cover(
-        self, config: DomainConfig, state: LedgerState, own: AccountReport, watts: int, now: float
+        self,
+        config: DomainConfig,
+        state: LedgerState,
+        own: AccountReport,
+        required_level: int,
+        now: float,
     ) -> int:
-        """Update `compliance`, and return the level at which the rack stays within `watts`."""
+        """Update `compliance`, and return the level at which the domain meets `required_level`."""
+        rows, live_levels, worst_level = self._survey_peers(config, state, own, required_level, now)
+        node_levels = {node: live_levels.get(node, required_level) for node in rows}
+        confirmed = {node for node in rows if node_levels[node] <= required_level}
+        shares = holdings(rows, own.node_id, state.last_in)
+        # The holder of shares in transit is unknown, so they count at the highest reported level.
+        highest_node = max(rows, key=node_levels.__getitem__)
+        shares[highest_node] += self._moving_shares(rows, confirmed, shares)
+
+        # A value is shares times a level. Dividing it by `SHARES_TOTAL` gives watts.
+        def value_of(nodes: Iterable[NodeId]) -> int:
+            return sum(shares[node] * node_levels[node] for node in nodes)
+
+        unreported_value = worst_level * max(0, SHARES_TOTAL - sum(shares.values()))
+        self.compliance = LimitCompliance(
+            bound_watts=(unreported_value + value_of(rows)) // SHARES_TOTAL,
+            unconfirmed=frozenset(state.members).difference(confirmed),
+        )
+
+        # During the grace period after a new limit, every live node is expected to do its part.
+        grace_seconds = GRACE_SECONDS + max(0.0, self._settle_seconds - 1)
+        self.is_covering = now - self._received_seconds >= grace_seconds
+        covering = {
+            node
+            for node in live_levels
+            if node in confirmed or node == own.node_id or not self.is_covering
+        }
+        others = rows.keys() - covering
+        covering_shares = sum(shares[node] for node in covering)
+        if not covering_shares or (worst_level == required_level and others <= confirmed):
+            return required_level
+
+        # The covering nodes divide what the others leave of the limit.
+        remaining_value = required_level * SHARES_TOTAL - unreported_value - value_of(others)
+        level = remaining_value // covering_shares
+        step = max(1, required_level // _COVER_STEPS)
+        return max(0, level - level % step)
+
+    def _survey_peers(
+        self,
+        config: DomainConfig,
+        state: LedgerState,
+        own: AccountReport,
+        required_level: int,
+        now: float,
+    ) -> tuple[dict[NodeId, AccountReport], dict[NodeId, int], int]:
+        """Return the usable reports, the live nodes' levels, and the worst level of all others."""
         rows = {own.node_id: own}
-        live = {own.node_id: own.version}
-        worst = watts
+        live_levels = {own.node_id: own.version.watts}
+        worst_level = required_level
         for node_id in state.members:
             if node_id == own.node_id:
                 continue
             row = self._rebalancer.row(node_id)
             age = self._rebalancer.age_seconds(node_id, now)
             if row is None or age is None or row.epoch != own.epoch or not row.version.sequence:
-                worst = max(worst, self._rebalancer.highest_budget_watts(node_id, config.budgets))
+                highest = self._rebalancer.highest_budget_watts(node_id, config.budgets)
+                worst_level = max(worst_level, highest)
             elif age < _REPORT_SECONDS:
                 rows[node_id] = row
-                live[node_id] = row.version
-            elif row.version.watts <= watts and now - age >= self._required_seconds:
+                live_levels[node_id] = row.version.watts
+            elif row.version.watts <= required_level and now - age >= self._required_seconds:
                 rows[node_id] = row  # silent, but it confirmed these limits
             else:
                 highest = self._rebalancer.highest_budget_watts(node_id, config.budgets)
-                worst = max(worst, row.version.watts, highest)
-        shares = holdings(rows, own.node_id, state.last_in)
-        values = {node_id: live[node_id].watts if node_id in live else watts for node_id in rows}
-        confirmed = {node_id for node_id in rows if values[node_id] <= watts}
-        shares[max(rows, key=values.__getitem__)] += self._moving_shares(rows, confirmed, shares)
-        unaccounted = worst * max(0, SHARES_TOTAL - sum(shares.values()))
-        self.compliance = LimitCompliance(
-            (unaccounted + sum(shares[node] * values[node] for node in rows)) // SHARES_TOTAL,
-            frozenset(state.members).difference(confirmed),
-        )
-        grace_seconds = GRACE_SECONDS + max(0.0, self._settle_seconds - 1)
-        self.is_covering = now - self._received_seconds >= grace_seconds
-        covering = {
-            node_id
-            for node_id in live
-            if node_id in confirmed or node_id == own.node_id or not self.is_covering
-        }
-        held = sum(shares[node_id] for node_id in covering)
-        if not held or (worst == watts and confirmed.issuperset(rows.keys() - covering)):
-            return watts
-        fixed = unaccounted + sum(shares[node] * values[node] for node in rows.keys() - covering)
-        level = (watts * SHARES_TOTAL - fixed) // held
-        step = max(1, watts // _COVER_STEPS)
-        return max(0, level - level % step)
+                worst_level = max(worst_level, row.version.watts, highest)
+        return rows, live_levels, worst_level
 
     def _moving_shares(
         self,
@@ -185,14 +264,22 @@ class LimitEnforcer:
         Nodes that have confirmed a limit trade only with each other. While the same nodes report
         and promise no more to the rest, a brief rise in missing shares is such a transfer.
         """
-        promised = [one for row in rows.values() for one in row.promises if one.to not in rows]
-        reporters = confirmed, promised, self._required_seconds
-        if reporters != self._reporters or confirmed != rows.keys():
-            self._reporters = reporters if confirmed == rows.keys() else None
+        outgoing = [
+            transfer
+            for row in rows.values()
+            for transfer in row.promises
+            if transfer.to not in rows
+        ]
+        reporters = (confirmed, outgoing, self._required_seconds)
+        have_all_confirmed = confirmed == rows.keys()
+        if reporters != self._reporters or not have_all_confirmed:
+            self._reporters = reporters if have_all_confirmed else None
             self._missing_shares.clear()
-        self._missing_shares.append(missing := max(0, SHARES_TOTAL - sum(shares.values())))
+        missing = max(0, SHARES_TOTAL - sum(shares.values()))
+        self._missing_shares.append(missing)
         return max(0, missing - median_high(self._missing_shares))
 
 
 def _shared_watts(config: DomainConfig, by_limit: Mapping[str, int]) -> int | None:
+    """Return the level under the lowest of these limits; None if there is none."""
     return config.layout.shared_watts(min(by_limit.values())) if by_limit else None

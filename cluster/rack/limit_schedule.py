@@ -1,4 +1,8 @@
-"""The watts that temporary limits allow a rack at a given time."""
+"""The watts that temporary limits allow a rack at a given time.
+
+A limit applies in full during each of its *windows*. It may have a *ramp*, over which it deepens
+before a window and recovers after it. Times are Unix seconds.
+"""
 
 from collections.abc import Iterable, Iterator
 from math import ceil, inf
@@ -39,8 +43,11 @@ class RackLimit:
         depth = self._depth(since, until)
         if depth <= 0:
             return None
-        steps = min(_STEPS_MAX, max(1, ceil(self.limit.terms.ramp_seconds / _STEP_SECONDS)))
-        return budget_watts - max(0, budget_watts - self.watts) * ceil(depth * steps) // steps
+        ramp_steps = ceil(self.limit.terms.ramp_seconds / _STEP_SECONDS)
+        steps = min(_STEPS_MAX, max(1, ramp_steps))
+        full_reduction = max(0, budget_watts - self.watts)
+        # The depth is rounded up to a whole step, so the level is never above the ramp.
+        return budget_watts - full_reduction * ceil(depth * steps) // steps
 
     def _depth(self, since: float, until: float) -> float:
         """Return the largest fraction of the reduction that applies in a time span."""
@@ -48,13 +55,19 @@ class RackLimit:
         ramp = self.limit.terms.ramp_seconds
         cancelled = inf if limit.cancelled_unix_seconds is None else limit.cancelled_unix_seconds
         if since > cancelled:
-            return self._depth(cancelled, cancelled) - (since - cancelled) / ramp if ramp else 0.0
+            if not ramp:
+                return 0.0
+            # Recover from the depth that the limit had reached when it was cancelled.
+            return self._depth(cancelled, cancelled) - (since - cancelled) / ramp
         depth = 0.0
         for start, end in _windows_near(limit, since):
             if start <= limit.written_unix_seconds:
                 start -= _CLOCK_BEHIND_SECONDS
-            gap = max(start - min(until, cancelled), since - end)
-            depth = max(depth, 1.0 if gap <= 0 else 1 - gap / ramp if ramp else 0.0)
+            gap_seconds = max(start - min(until, cancelled), since - end)
+            if gap_seconds <= 0:  # the time span overlaps the window
+                depth = 1.0
+            elif ramp:
+                depth = max(depth, 1 - gap_seconds / ramp)
         return depth
 
 
@@ -103,7 +116,7 @@ def is_held_as_mean(
     limits: Iterable[RackLimit], budget_watts: int, since: float, until: float
 ) -> bool:
     """Whether no limit on the caps has an effect in a time span. Otherwise all bound the caps."""
-    strict = (one for one in limits if not one.limit.terms.is_mean)
+    strict = (rack_limit for rack_limit in limits if not rack_limit.limit.terms.is_mean)
     return not levels(strict, budget_watts, since, until)
 
 
@@ -111,5 +124,8 @@ def levels(
     limits: Iterable[RackLimit], budget_watts: int, since: float, until: float
 ) -> dict[str, int]:
     """Return the lowest level of each limit that has an effect in a time span, by ID."""
-    found = ((one.limit.id, one.level_watts(budget_watts, since, until)) for one in limits)
+    found = (
+        (rack_limit.limit.id, rack_limit.level_watts(budget_watts, since, until))
+        for rack_limit in limits
+    )
     return {limit_id: watts for limit_id, watts in found if watts is not None}

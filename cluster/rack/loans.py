@@ -24,7 +24,9 @@ _BORROWED_RATIO_MAX = 0.25
 _OWED_SECONDS_MAX = 0.9
 """In seconds of the borrower's allowance: half the default margin of a minute."""
 _EXPECTED_SECONDS = 5.0
+"""The time constant of the moving average of received loans."""
 _REPAY_SECONDS = 12.0
+"""A borrower draws less by what it owes, divided by this time."""
 _STEP_SECONDS_MAX = 5.0
 """A longer time between readings was not observed, and loans from that time are discarded."""
 
@@ -61,21 +63,31 @@ class Loans:
         """
         if (elapsed := now - self._settled_seconds) <= 0:
             return 0
-        received = self._received_joules
+        received_joules = self._received_joules
         self._received_joules = 0.0
         self._settled_seconds = now
         if elapsed > _STEP_SECONDS_MAX:
             self.suspend()
             return 0
+
+        # What the node left of its own allowance; negative if it used borrowed energy.
         own_joules = (unused_watts - self.borrowed_watts) * elapsed
-        spare_joules = min(own_joules, own_joules + received - self._owed_joules)
-        self._owed_joules = max(0.0, self._owed_joules - own_joules - received)
-        rate = received / elapsed
+        # Debts are repaid before anything is lent, and received loans are never passed on.
+        spare_joules = min(own_joules, own_joules + received_joules - self._owed_joules)
+        self._owed_joules = max(0.0, self._owed_joules - own_joules - received_joules)
+
+        received_watts = received_joules / elapsed
         decay = exp(-elapsed / _EXPECTED_SECONDS)
         most_watts = _BORROWED_RATIO_MAX * allowance_watts
-        self._expected_watts = min(most_watts, rate + (self._expected_watts - rate) * decay)
-        trust = max(0.0, 1.0 - self._owed_joules / (_OWED_SECONDS_MAX * allowance_watts))
-        self.borrowed_watts = trust * self._expected_watts - self._owed_joules / _REPAY_SECONDS
+        self._expected_watts = min(
+            most_watts, received_watts + (self._expected_watts - received_watts) * decay
+        )
+        # The more the node owes, the less it draws in advance (rule 3).
+        advance_ratio = max(0.0, 1.0 - self._owed_joules / (_OWED_SECONDS_MAX * allowance_watts))
+        self.borrowed_watts = (
+            advance_ratio * self._expected_watts - self._owed_joules / _REPAY_SECONDS
+        )
+
         if spare_joules < _LOAN_RATIO_MIN * allowance_watts * elapsed:
             return 0
         return int(_LENT_RATIO * spare_joules)

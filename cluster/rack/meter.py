@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import Protocol
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 
 METERED_ACCURACY_RATIO = 0.03
 """Typical of rack PDUs: vendor data sheets give +-3% plus one digit."""
@@ -137,7 +137,7 @@ def sum_of_nodes(draws: Iterable[NodeDraw], static_watts: int) -> MeterReading:
         else:
             known.append(draw)
     total = sum(draw.watts or 0.0 for draw in known)
-    off = sum(
+    error_watts = sum(
         (draw.watts or 0.0)
         * (ESTIMATED_ACCURACY_RATIO if draw.is_estimated else METERED_ACCURACY_RATIO)
         for draw in known
@@ -145,7 +145,7 @@ def sum_of_nodes(draws: Iterable[NodeDraw], static_watts: int) -> MeterReading:
     return MeterReading(
         watts=total + static_watts if known else None,
         age_seconds=max((draw.age_seconds or 0.0 for draw in known), default=0.0),
-        accuracy_ratio=off / total if total > 0 else METERED_ACCURACY_RATIO,
+        accuracy_ratio=error_watts / total if total > 0 else METERED_ACCURACY_RATIO,
         source="sum of nodes",
         missing_count=missing_count,
     )
@@ -167,11 +167,4 @@ def check_plausible(reading: MeterReading, *, most_watts: int) -> MeterReading:
         )
     else:
         return reading
-    return MeterReading(
-        watts=watts,
-        age_seconds=reading.age_seconds,
-        accuracy_ratio=reading.accuracy_ratio,
-        source=reading.source,
-        missing_count=reading.missing_count,
-        note=note,
-    )
+    return replace(reading, note=note)

@@ -1,7 +1,20 @@
 """The I/O-free state machine that combines ledgers, rebalancing, throttling and the actuator.
 
-A node has one ledger per power domain (rack, feed, row); its cap is the lowest that they allow.
-It asks each domain only for what the others let it use, so that no watts are stranded.
+Terms:
+
+- A node has one ledger for each *power domain* that contains it: its rack, a feed or a row.
+- Caps and demands are in watts above the node's *floor*, unless stated otherwise.
+- A domain's *ceiling* is the highest cap that it allows: the value of the node's shares, less any
+  emergency throttle, and less the *coverage* for peers that have not confirmed a budget cut.
+- A domain with a peak or a limit on the mean is *regulated*: feedback also holds the node's mean
+  draw, floor included, within its *allowance*.
+- A node is *parked* at its floor, with its gate closed, while a domain that must contain it does
+  not.
+
+Invariant: the target cap is at most the lowest ceiling, and each ledger learns the actuator's bound
+before it gives any share away.
+
+The node asks each domain only for what the others let it use, so that no watts are stranded.
 """
 
 import random
@@ -53,7 +66,16 @@ _UNCOVERED_SECONDS_MAX = 10.0
 
 
 class RackPower:
-    """Controls one node's share of rack power."""
+    """Controls one node's share of rack power.
+
+    It has one `PowerDomain` for each budget over the node, and one `Actuator` for the node's cap.
+    In a regulated domain, `MeanRegulator` and `Borrowing` decide how far the cap may exceed the
+    allowance.
+
+    Each method that returns effects passes its input to these parts, and ends in `_settle`. That
+    chooses the target cap, passes the resulting bound to the ledgers, and returns all queued
+    effects for the caller to perform in order. `advance` trades shares once a second.
+    """
 
     def __init__(
         self,
@@ -80,7 +102,7 @@ class RackPower:
         """
         self._own = own
         self._rack_domain_id = rack_currency
-        self._may_found = may_found
+        self._may_open = may_found
         self._actuator = actuator
         self._signer = signer
         self._verifier = verifier
@@ -90,30 +112,32 @@ class RackPower:
         self._domains: dict[PowerDomainId, PowerDomain] = {}
         self._demand = NO_DEMAND
         self._constraint: Constraint | None = None
-        self._required: list[PowerDomainId] = []
+        self._required_domains: list[PowerDomainId] = []
         """The domains that apply to every machine in the rack, member or not."""
         self._circuits: Collection[PowerDomainId] = ()
         """The phases and banks that this node is plugged into, member or not."""
         self._retired_from: PowerDomainId | None = None
         self._reason = ""
         self._tick_seconds: float | None = None
-        self._decide_seconds: float | None = None
+        self._trade_due_seconds: float | None = None
         self._is_refused = False
-        self._was_refusing = False
         """Whether the ledgers must be notified of a failure to lower the cap."""
+        self._was_refusing = False
         self._reported_demand_watts: dict[PowerDomainId, int] = {}
         """The demand in each domain's last urgent announcement."""
         self._effects: list[Effect] = []
-        self._decide_delay_seconds = decide_seconds
+        self._trade_delay_seconds = decide_seconds
         self._regulator = MeanRegulator()
         self._draw_bound_watts: float | None = None
         self._loan_seconds = float("-inf")
+        """When loans last changed this node's draw notably."""
         self._borrowing = Borrowing()
         self.may_lend = False
         """Whether to lend unused allowance."""
         self._floor_watts = 0
         self._floor_covered_seconds = inf
-        self._reported: dict[PowerDomainId, PowerDemand] = {}
+        """When the allowance last covered the floor, or did not need to."""
+        self._reported_demands: dict[PowerDomainId, PowerDemand] = {}
         """The demand as peers see it; under a peak it includes the allowance that it needs."""
         self.older_peers: Collection[NodeId] = ()
         """Members whose agents ignore a peak. The driver keeps this current."""
@@ -146,7 +170,7 @@ class RackPower:
         if row is not None and row.node_id == sender and sender != self._own:
             domain.handle_report(row, now)
         if isinstance(message, AccountUpdate) and message.is_urgent:
-            self._decide_soon(now)
+            self._trade_soon(now)
         if isinstance(message, RollbackQuery):
             domain.repeat_metered_cut(now)
         if isinstance(message, OverloadReport):
@@ -156,30 +180,30 @@ class RackPower:
                 self._borrowing.receive(self._regulated_domains, sender, message, now)
             return []  # a loan changes nothing before the next reading, and a row sends many
         elif isinstance(message, RackReport):
-            was_asking = domain.ledger.is_asking
+            was_checking = domain.ledger.is_asking
             domain.handle_rack_report(sender, message, now)
-            if was_asking:
+            if was_checking:
                 domain.enforce_limits(now)
         else:
-            was_asking = domain.ledger.is_asking
+            was_checking = domain.ledger.is_asking
             domain.take(domain.ledger.receive(sender, message, now))
-            if was_asking:  # the cap may rise from now on
+            if was_checking:  # the cap may rise from now on
                 domain.enforce_limits(now)
         return self._settle(now)
 
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
         for domain in self._domains.values():
-            was_asking = domain.ledger.is_asking
+            was_checking = domain.ledger.is_asking
             domain.advance(now)
-            if was_asking:
+            if was_checking:
                 domain.enforce_limits(now)
-        if self._decide_seconds is not None and now >= self._decide_seconds:
-            self._decide_seconds = None
+        if self._trade_due_seconds is not None and now >= self._trade_due_seconds:
+            self._trade_due_seconds = None
             self._trade(now)
         if self._tick_seconds is not None and now >= self._tick_seconds:
             self._tick_seconds = now + TICK_SECONDS
-            if self._decide_seconds is None:  # otherwise rebalancing is already scheduled
+            if self._trade_due_seconds is None:  # otherwise rebalancing is already scheduled
                 self._trade(now)
             for domain in self._domains.values():
                 domain.cover(now, is_nested=self._is_nested)
@@ -192,10 +216,10 @@ class RackPower:
 
     def deadline(self) -> float | None:
         """Return when `advance` is next due."""
-        deadlines = [self._tick_seconds, self._decide_seconds, self._actuator.deadline()]
+        deadlines = [self._tick_seconds, self._trade_due_seconds, self._actuator.deadline()]
         for domain in self._domains.values():
             deadlines += domain.deadlines()
-        return min((at for at in deadlines if at is not None), default=None)
+        return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def view(self, now: float) -> PowerView:
         """Return a snapshot of the node's power state."""
@@ -210,7 +234,7 @@ class RackPower:
                 default=0,
             ),
             is_short=self.is_short,
-            is_parked=self._is_outside,
+            is_parked=self._is_parked,
             budget_control=self.budget_control(now),
             allowance_watts=self._allowance_watts(),
             borrowed_watts=max(0, round(self._borrowing.watts)),
@@ -271,8 +295,8 @@ class RackPower:
         if (domain := self._regulated_domain) is None:
             return BudgetControl.CAP
         control = self._regulator.control(now)
-        is_stuck = now - self._floor_covered_seconds > _UNCOVERED_SECONDS_MAX
-        if not is_stuck and control is not BudgetControl.EXCEEDED:
+        is_floor_uncovered = now - self._floor_covered_seconds > _UNCOVERED_SECONDS_MAX
+        if not is_floor_uncovered and control is not BudgetControl.EXCEEDED:
             return control
         if domain.limits.mean_watts is not None:  # a missed limit is not a missed budget
             is_metered = control is not BudgetControl.CAP
@@ -355,7 +379,9 @@ class RackPower:
     @property
     def outdated(self) -> list[PowerDomainId]:
         """The domains in which a peer has shown this node's ledger to be an old copy."""
-        return [key for key, domain in self._domains.items() if domain.ledger.is_outdated]
+        return [
+            domain_id for domain_id, domain in self._domains.items() if domain.ledger.is_outdated
+        ]
 
     @property
     def quarantined(self) -> list[PowerDomainId]:
@@ -443,16 +469,16 @@ class RackPower:
 
         The node is parked until it is a member of each of its `circuits`, which need not exist yet.
         """
-        was_outside = self._is_outside
+        was_parked = self._is_parked
         self._awaits_configs = False
         self._circuits = circuits
         rack = domain_argument(self._rack_domain_id)
-        self._required = [
+        self._required_domains = [
             domain_id
             for domain_id, config in charters.items()
             if domain_id == self._rack_domain_id or rack in contained_racks(config, self._racks)
         ]
-        self._required += circuits
+        self._required_domains += circuits
         for domain_id, config in charters.items():
             if domain_id not in self._domains:
                 if not _includes_node(config, self._own):
@@ -465,11 +491,14 @@ class RackPower:
         slots = (slot for config in charters.values() for slot in config.slots)
         floors = (slot.floor_watts for slot in slots if slot.node_id == self._own)
         self._floor_watts = min(floors, default=0)
-        is_changed = was_outside != self._is_outside and (
-            was_outside or self._retired_from or self._unlisted_in != self._rack_domain_id
+
+        # Re-evaluate an open gate if the node was admitted, retired, or left out of a domain other
+        # than its rack. For a parked node, `GateOpened` is translated into `GateClosed`.
+        is_changed = was_parked != self._is_parked and (
+            was_parked or self._retired_from or self._unlisted_in != self._rack_domain_id
         )
         if is_changed and self._actuator.view(now).is_gate_open:
-            self._queue_hardware_effects([hardware.GateOpened()])  # closes it for a parked node
+            self._queue_hardware_effects([hardware.GateOpened()])
         return self._settle(now)
 
     def apply_limits(
@@ -520,6 +549,7 @@ class RackPower:
         return self._settle(now)
 
     def _report_demand(self, now: float) -> None:
+        """Give each ledger the demand to report, and announce a significant change at once."""
         for domain_id, domain in self._domains.items():
             reported = self._usable_demand(domain, now)
             if domain.is_regulated:
@@ -536,33 +566,32 @@ class RackPower:
             elif reported.gpu_model:
                 peers = {} if self.older_peers else domain.rebalancer.live_demands(now)
                 reported = balanced_demand(reported, domain.ledger.state.node_id, peers)
-            step = abs(reported.demand_watts - self._reported_demand_watts.get(domain_id, 0))
-            before = self._reported.get(domain_id, NO_DEMAND)
-            self._reported[domain_id] = reported
+            change_watts = abs(
+                reported.demand_watts - self._reported_demand_watts.get(domain_id, 0)
+            )
+            previous = self._reported_demands.get(domain_id, NO_DEMAND)
+            self._reported_demands[domain_id] = reported
             domain.ledger.want(reported)
-            if step > deadband_watts(reported) or reported.weight != before.weight:
+            if change_watts > deadband_watts(reported) or reported.weight != previous.weight:
                 domain.announce(now, is_urgent=True)
                 self._reported_demand_watts[domain_id] = reported.demand_watts
-                self._decide_soon(now)
+                self._trade_soon(now)
 
     def _usable_demand(self, domain: PowerDomain, now: float) -> PowerDemand:
         """Return the demand, less what the node's other domains would not let it use."""
-        wants = self._demand
+        demand = self._demand
         if self._unlisted_in in self._circuits:  # parked, perhaps until an operator acts
-            return _at_most(wants, 0)
-        # Loans from other racks are usable only as far as this domain's own shares cover them.
+            return _at_most(demand, 0)
         borrowed_watts = self._borrowing.watts_in(domain.domain_id)
-        caps = [
-            self._busy_cap_watts(
-                other,
-                watts,
-                now,
-                max(0, round(self._borrowing.watts_in(other.domain_id) - borrowed_watts)),
-            )
-            for other in self._domains.values()
-            if other is not domain and (watts := other.usable_watts(wants)) is not None
-        ]
-        return _at_most(wants, min(caps)) if caps else wants
+        caps = []
+        for other in self._domains.values():
+            usable_watts = None if other is domain else other.usable_watts(demand)
+            if usable_watts is None:
+                continue
+            # Loans from other racks are usable only as far as this domain's own shares cover them.
+            extra_watts = max(0, round(self._borrowing.watts_in(other.domain_id) - borrowed_watts))
+            caps.append(self._busy_cap_watts(other, usable_watts, now, extra_watts))
+        return _at_most(demand, min(caps)) if caps else demand
 
     def _busy_cap_watts(
         self, domain: PowerDomain, share_watts: int, now: float, borrowed_watts: int = 0
@@ -636,29 +665,35 @@ class RackPower:
 
     def _check_floor(self, now: float) -> None:
         """Note whether the allowance covers the floor. That matters only without a meter."""
-        domain = self._regulated_domain
-        if (
-            domain is None
-            or domain.allowance_watts(self._floor_watts, self._demand)
-            + deadband_watts(self._reported.get(domain.domain_id, NO_DEMAND))
-            >= self._floor_watts
-            or self._regulator.control(now) is not BudgetControl.CAP
-        ):
+        if self._is_floor_covered(now):
             self._floor_covered_seconds = now
-        self._floor_covered_seconds = min(now, self._floor_covered_seconds)
+        else:  # the time starts at infinity, so a floor that was never covered counts from now
+            self._floor_covered_seconds = min(now, self._floor_covered_seconds)
+
+    def _is_floor_covered(self, now: float) -> bool:
+        domain = self._regulated_domain
+        if domain is None:
+            return True
+        allowance = domain.allowance_watts(self._floor_watts, self._demand)
+        deadband = deadband_watts(self._reported_demands.get(domain.domain_id, NO_DEMAND))
+        if allowance + deadband >= self._floor_watts:
+            return True
+        return self._regulator.control(now) is not BudgetControl.CAP
 
     @property
     def _regulated_domains(self) -> list[PowerDomain]:
-        """The domains whose mean draw feedback holds."""
+        """The domains in which feedback holds the mean draw."""
         return [domain for domain in self._domains.values() if domain.is_regulated]
 
     @property
     def _regulated_domain(self) -> PowerDomain | None:
-        """Of the domains whose mean draw feedback holds, the one that allows this node least."""
+        """The regulated domain that gives this node the lowest allowance."""
         regulated = self._regulated_domains
         if len(regulated) < 2:
             return regulated[0] if regulated else None
-        return min(regulated, key=lambda one: one.allowance_watts(self._floor_watts, self._demand))
+        return min(
+            regulated, key=lambda domain: domain.allowance_watts(self._floor_watts, self._demand)
+        )
 
     def _permitted_watts(self, domain: PowerDomain) -> float:
         """Return the mean draw that a domain permits this node, including loans."""
@@ -729,6 +764,7 @@ class RackPower:
                 domain.announce_soon(now)
         self._was_refusing = self._actuator.is_refusing
         self._repeat_refusal(now)
+        # A new bound can let a ledger debit or cancel a reservation, which changes the target.
         for _ in range(ROUNDS_MAX):
             target_watts = self._target_watts(now)
             if target_watts is not None:
@@ -736,12 +772,13 @@ class RackPower:
             bound = self._actuator.bound_watts(now)
             is_refused = self._is_refused
             self._is_refused = False
-            is_moved = is_refused
+            has_changed = is_refused
             for domain in self._domains.values():
                 if is_refused:
                     domain.take(domain.ledger.refused(now))
-                is_moved = domain.take(domain.ledger.bounded(bound, now)) or is_moved
-            if not is_moved:
+                if domain.take(domain.ledger.bounded(bound, now)):
+                    has_changed = True
+            if not has_changed:
                 break
         for domain in self._domains.values():
             domain.announce_limit(now)
@@ -753,6 +790,7 @@ class RackPower:
         """Return the target cap, or None if there is none. It never rises in a rollback check."""
         if self._awaits_configs:
             return None
+        # Each claim is an upper bound on the cap, with its reason. The lowest applies.
         claims = [
             (domain.ceiling_watts(self._demand), domain.cap_reason)
             for domain in self._domains.values()
@@ -768,39 +806,41 @@ class RackPower:
             claims.append((max(0, cap - self._floor_watts), reason))
         if self._retired_from:
             claims.append((0, f"retired from {self._retired_from}"))
-        elif self._is_outside:
+        elif self._is_parked:
             claims.append((0, f"it has no slot in {self._unlisted_in}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
         if any(domain.ledger.is_asking for domain in self._domains.values()):
+            # The ledger may be an old copy, so its shares must not raise the cap yet.
             view = self._actuator.view(now)
             if view.in_force_watts is None:
                 return None
-            held = min(
-                value for value in (view.in_force_watts, view.wanted_watts) if value is not None
-            )
-            claims.append((held, "waiting for peers to verify the ledger"))
+            held_watts = view.in_force_watts
+            if view.wanted_watts is not None:
+                held_watts = min(held_watts, view.wanted_watts)
+            claims.append((held_watts, "waiting for peers to verify the ledger"))
         if not claims:
             return None
         watts, self._reason = min(claims)
         return watts
 
     @property
-    def _is_outside(self) -> bool:
+    def _is_parked(self) -> bool:
         """Whether a budget covers the rack but does not include this node, or no longer does."""
         return self._unlisted_in is not None or self._retired_from is not None
 
     @property
     def _unlisted_in(self) -> PowerDomainId | None:
         """A domain that covers the rack and has not admitted this node; the rack's comes first."""
-        unlisted = [one for one in self._required if one not in self._domains]
-        return (
-            self._rack_domain_id
-            if self._rack_domain_id in unlisted
-            else min(unlisted, default=None)
-        )
+        unlisted = [
+            domain_id for domain_id in self._required_domains if domain_id not in self._domains
+        ]
+        if self._rack_domain_id in unlisted:
+            return self._rack_domain_id
+        return min(unlisted, default=None)
 
     def _queue_hardware_effects(self, effects: Iterable[hardware.Effect]) -> None:
+        """Queue the actuator's effects. A parked node's gate closes instead of opening."""
         for effect in effects:
             match effect:
                 case hardware.WriteCap(watts=watts):
@@ -820,20 +860,23 @@ class RackPower:
                         "requires; run `esnode power site apply`"
                     )
                     self._effects.append(hardware.GateClosed(reason=reason))
-                case hardware.GateOpened() if self._is_outside:
-                    reason = f"this node has no slot in {self._unlisted_in}: its draw is not "
-                    reason += "covered by the budget; run `esnode power join`"
+                case hardware.GateOpened() if self._is_parked:
+                    reason = (
+                        f"this node has no slot in {self._unlisted_in}: its draw is not "
+                        "covered by the budget; run `esnode power join`"
+                    )
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case _:
                     self._effects.append(effect)
 
     def _begin(self, domain_id: PowerDomainId, now: float) -> None:
+        """Start a domain from its stored ledger, or from an empty one."""
         state = self._stored_ledgers.get(
             domain_id, LedgerState(node_id=self._own, currency=domain_id)
         )
         ledger = self._open_ledger(state)
         ledger.want(self._demand)
-        self._reported[domain_id] = self._demand
+        self._reported_demands[domain_id] = self._demand
         self._reported_demand_watts[domain_id] = self._demand.demand_watts
         domain = PowerDomain(
             domain_id,
@@ -855,12 +898,12 @@ class RackPower:
             verifier=self._verifier,
             public_key_of=self._public_key_of,
             rng=self._rng,
-            may_found=self._may_found,
+            may_found=self._may_open,
         )
 
-    def _decide_soon(self, now: float) -> None:
-        if self._decide_seconds is None:
-            self._decide_seconds = now + self._decide_delay_seconds
+    def _trade_soon(self, now: float) -> None:
+        if self._trade_due_seconds is None:
+            self._trade_due_seconds = now + self._trade_delay_seconds
 
     def _trade(self, now: float) -> None:
         for domain in self._domains.values():
@@ -871,13 +914,13 @@ class RackPower:
             self._report_demand(now)  # what each domain lets this node use may have changed
 
 
-def _at_most(wants: PowerDemand, watts: int) -> PowerDemand:
+def _at_most(demand: PowerDemand, watts: int) -> PowerDemand:
     """Limit a demand, but not below its minimum."""
-    most = max(wants.minimum_watts, watts)
+    limit_watts = max(demand.minimum_watts, watts)
     return replace(
-        wants,
-        demand_watts=min(wants.demand_watts, most),
-        maximum_watts=min(wants.maximum_watts, most),
+        demand,
+        demand_watts=min(demand.demand_watts, limit_watts),
+        maximum_watts=min(demand.maximum_watts, limit_watts),
     )
 
 

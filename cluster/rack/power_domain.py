@@ -1,9 +1,14 @@
-"""Ledger, rebalancing and emergency throttling for one power domain."""
+"""Ledger, rebalancing and emergency throttling for one power domain.
+
+`cluster.rack.power` defines the terms. Only the ledger can raise a cap; everything else here
+subtracts from what the node's shares are worth, or proposes transfers to the ledger.
+"""
 
 import math
 import random
 from collections import Counter, deque
 from collections.abc import Collection, Container, Iterable, Mapping
+from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
@@ -43,7 +48,7 @@ from cluster.rack.rebalancing import (
     deadband_watts,
     holdings,
 )
-from cluster.rack.rows import PRIORITY_WEIGHTS, AccountReport, PowerDemand
+from cluster.rack.rows import PRIORITY_WEIGHTS, STAMP_BITS, AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId, watts_of
 
 ANNOUNCE_SECONDS = 0.5
@@ -51,6 +56,7 @@ ANNOUNCE_SECONDS = 0.5
 URGENT_COPIES = 2
 EMERGENCY_COPIES = 3
 WITNESSES = 2
+"""How many members may declare an emergency."""
 PROBE_RATIO = 0.05
 """Probability of attempting a transfer although the hardware last refused a lower cap."""
 GROWING_RATIO = 0.2
@@ -72,8 +78,33 @@ _TRADED_MEMBERS_PER_SECOND = 64
 """A trading round takes time for each member, so domains with more members trade less often."""
 
 
+class _Reading(NamedTuple):
+    time: float
+    watts: float
+
+
+class _PlannedCut(NamedTuple):
+    """A recent budget cut, which meters may not show yet."""
+
+    lag_until: float
+    previous_watts: float
+    """The shared watts before the cut."""
+
+
 class PowerDomain:
-    """One node's state in one power domain."""
+    """One node's state in one power domain.
+
+    Its parts:
+
+    - `ledger` owns the node's shares.
+    - `rebalancer` stores the peers' account reports and proposes transfers, which `trade` starts.
+    - `exchange` carries those reports between racks.
+    - `limits` lowers the value of the shares under a temporary limit.
+    - `emergency` throttles the node after a measured overload.
+
+    The results are `ceiling_watts`, the highest cap, and in a regulated domain `allowance_watts`,
+    the highest mean draw. `RackPower` calls the periodic steps, and owns the queue of effects.
+    """
 
     def __init__(
         self,
@@ -93,15 +124,17 @@ class PowerDomain:
         self.exchange = RackExchange(ledger.state.node_id, self.rebalancer)
         self._relay_seconds = 0.0
         """How much later than the rack's own reports those of other racks arrive."""
-        self._readings: deque[tuple[float, float]] = deque()
+        self._readings: deque[_Reading] = deque()
         self.limits = LimitEnforcer(self.rebalancer, settle_seconds)
         self._applied_limit: tuple[int | None, int | None] = (None, None)
         self._reported_limit_watts: int | None = None
         self.config: DomainConfig | None = None
         self.cover_watts = 0
+        """The reduction of the cap that compensates for peers on an older, larger budget."""
         self.covered_changes: tuple[str, ...] = ()
+        """The acknowledged layout changes for which the cap also covers unconfirmed members."""
         self.is_short = False
-        self._short: Collection[NodeId] = ()
+        self._short_members: Collection[NodeId] = ()
         """The members with unmet demand, as `find_short` last saw them."""
         self.level_watts: float | None = None
         """The allocation per unit of weight of the nodes that are short; None if none is."""
@@ -110,15 +143,18 @@ class PowerDomain:
         """Under a peak: the node's part of the continuous budget, divided by its highest cap."""
         self.budget_ratio = 1.0
         """The same ratio without any limit on the mean."""
-        self._lowest_watts: int | None = None
+        self._minimum_watts: int | None = None
         """This node's minimum, while not all minima fit. Whatever it holds beyond that is already
         being drawn by a parked node."""
         self._started_seconds = now
-        self._reported = OverloadWindow()
-        self._metered = OverloadWindow()
-        own = ledger.state
+        self._summed_window = OverloadWindow()
+        self._metered_window = OverloadWindow()
+        state = ledger.state
         self.emergency = EmergencyThrottle(
-            own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng, noun=domain_kind(currency)
+            state.node_id,
+            first_stamp=(state.incarnation + 1) << STAMP_BITS,  # the incarnation about to start
+            rng=rng,
+            noun=domain_kind(currency),
         )
         self._effects = effects
         self._rng = rng
@@ -131,39 +167,39 @@ class PowerDomain:
         self._alarmed: dict[str, None] = {}
         self._conservation = ConservationMonitor()
         self._settle_seconds = settle_seconds
-        self._superseded: list[tuple[float, float]] = []
-        """For each recent planned cut: until when meters may lag, and the shared watts before."""
+        self._planned_cuts: list[_PlannedCut] = []
         self._metered_cut: list[BroadcastEmergency] = []
         self._trade_due_seconds = now
         self._lent_seconds: dict[NodeId, float] = {}
+        """When each member last sent a loan."""
         self._transfer_started_seconds: dict[NodeId, float] = {}
         """Start time of each transfer, by recipient."""
 
     def take(self, effects: Iterable[LedgerEffect]) -> bool:
         """Translate and queue ledger effects; return whether there were any."""
-        is_any = False
+        has_effects = False
         for effect in effects:
-            is_any = True
+            has_effects = True
             match effect:
                 case AppendEntry(number=number, entry=entry):
-                    keep = PersistEntry(currency=self.domain_id, number=number, entry=entry)
-                    self._effects.append(keep)
+                    write = PersistEntry(currency=self.domain_id, number=number, entry=entry)
+                    self._effects.append(write)
                 case SendLedgerMessage(to=to, message=message, copies=copies):
                     self._effects.append(
                         SendMessage(to=to, currency=self.domain_id, message=message, copies=copies)
                     )
                 case LedgerAlarm(line=line):
                     self._effects.append(PowerAlarm(line=line, is_listed=True))
-        return is_any
+        return has_effects
 
     def _queue_emergency_effects(self, effects: Iterable[EmergencyEffect]) -> None:
         for effect in effects:
             match effect:
                 case BroadcastEmergency(message=message):
-                    excess = OverloadReport(
+                    report = OverloadReport(
                         stamp=message.stamp, cut_ppm=message.cut_parts_per_million
                     )
-                    self._send(excess, EMERGENCY_COPIES)
+                    self._send(report, EMERGENCY_COPIES)
                 case CutChanged(cut_parts_per_million=cut_ppm, reason=reason, witness=witness):
                     self._effects.append(
                         EmergencyChanged(
@@ -178,9 +214,9 @@ class PowerDomain:
     ) -> None:
         """Send to all members or, if `is_relayed`, to those that no rack report reaches."""
         state = self.ledger.state
-        others = tuple(entry for entry in state.members if entry != state.node_id)
+        others = tuple(member for member in state.members if member != state.node_id)
         if is_relayed and not self.is_rack:
-            others = tuple(entry for entry in others if not self.exchange.is_reached(entry))
+            others = tuple(member for member in others if not self.exchange.is_reached(member))
         if others:
             self._effects.append(
                 SendMessage(to=others, currency=self.domain_id, message=message, copies=copies)
@@ -218,10 +254,13 @@ class PowerDomain:
         limits = self.limits
         if self.config is None or limits.is_idle:
             return
-        limits.update(self.config, ledger.state, None if ledger.is_asking else ledger.row(now), now)
-        if (applied := (limits.enforced_watts, limits.announced_watts)) != self._applied_limit:
+        # During the rollback check after a start, the peers have had no time to report.
+        own_row = None if ledger.is_asking else ledger.row(now)
+        limits.update(self.config, ledger.state, own_row, now)
+        applied = (limits.enforced_watts, limits.announced_watts)
+        if applied != self._applied_limit:
             self._applied_limit = applied
-            self.take(ledger.limit(*applied, now))
+            self.take(ledger.limit(limits.enforced_watts, limits.announced_watts, now))
 
     def announce_limit(self, now: float) -> None:
         """Tell the peers at once when this node has confirmed a limit, or is about to lift one."""
@@ -251,24 +290,30 @@ class PowerDomain:
         return watts if limit_watts is None else min(watts, limit_watts)
 
     def _note_planned_cut(self, config: DomainConfig, now: float) -> None:
+        """Remember a budget cut, so that lagging meters do not turn it into an emergency."""
         state = self.ledger.state
-        before: float = math.inf  # the first budget cuts from uncapped
+        previous_watts: float = math.inf  # the first budget cuts from uncapped
         if self.config is not None:
-            before = self.config.version.watts
+            previous_watts = self.config.version.watts
         elif state.is_open:
             # The rack may have run under a higher budget, or none, that this ledger never saw.
-            missed = (one.watts for one in config.budgets if one.sequence > state.complied.sequence)
-            before = max((state.complied.watts, *missed))
-        self._superseded = [entry for entry in self._superseded if now < entry[0]]
-        if before > config.version.watts:
-            self._superseded.append((now + self._settle_seconds + PLANNED_CUT_SECONDS, before))
+            missed = (
+                version.watts
+                for version in config.budgets
+                if version.sequence > state.complied.sequence
+            )
+            previous_watts = max((state.complied.watts, *missed))
+        self._planned_cuts = [cut for cut in self._planned_cuts if now < cut.lag_until]
+        if previous_watts > config.version.watts:
+            lag_until = now + self._settle_seconds + PLANNED_CUT_SECONDS
+            self._planned_cuts.append(_PlannedCut(lag_until, previous_watts))
 
     def _is_planned_excess(self, config: DomainConfig, watts: float | None, now: float) -> bool:
         """Whether a reading was within the budget before a cut that is still taking effect."""
         limit_watts = MEASURED_RATIO_MAX * config.limit_watts
         return watts is not None and any(
-            now < until and watts <= limit_watts + before - config.version.watts
-            for until, before in self._superseded
+            now < cut.lag_until and watts <= limit_watts + cut.previous_watts - config.version.watts
+            for cut in self._planned_cuts
         )
 
     def handle_report(self, row: AccountReport, now: float) -> bool:
@@ -297,13 +342,13 @@ class PowerDomain:
                 continue
             self._conservation.record_report(row, now - node.row_age_seconds)
             if node.row is not None and self.rebalancer.is_alive(node.node_id, now):
-                # Only a node itself may testify to incarnations and credits.
+                # Only a node's own messages count as evidence of incarnations and credits.
                 self.ledger.handle_report(replace(row, stamp=0, credits=()), now)
         self.take(self.ledger.advance(now))
 
     def handle_overload(self, witness: NodeId, excess: OverloadReport, now: float) -> None:
         """Handle an overload report, if it comes from a designated meter reader."""
-        if witness in self._readers(now):
+        if witness in self._witnesses(now):
             message = EmergencyMessage(
                 witness=witness, stamp=excess.stamp, cut_parts_per_million=excess.cut_ppm
             )
@@ -311,9 +356,9 @@ class PowerDomain:
 
     def is_witness(self, now: float) -> bool:
         """Whether this node should read the rack meter."""
-        return self.ledger.state.node_id in self._readers(now)
+        return self.ledger.state.node_id in self._witnesses(now)
 
-    def _readers(self, now: float) -> list[NodeId]:
+    def _witnesses(self, now: float) -> list[NodeId]:
         """Return the live members with the lowest IDs.
 
         Two readers tolerate one faulty node without overloading a slow meter.
@@ -333,7 +378,7 @@ class PowerDomain:
             return
         if self._relay_seconds:
             watts = self._lasting_watts(watts, now)
-        watts, limit_watts = self._reported.compare(config, watts, now)
+        watts, limit_watts = self._summed_window.compare(config, watts, now)
         self._queue_emergency_effects(
             self.emergency.measured(
                 watts,
@@ -341,17 +386,17 @@ class PowerDomain:
                 limit_watts,
                 now,
                 budget_watts=config.version.watts,
-                is_only_reader=len(self._readers(now)) == 1,
+                is_only_reader=len(self._witnesses(now)) == 1,
             )
         )
 
     def _lasting_watts(self, watts: float, now: float) -> float:
         """Return the lowest recent sum. Watts that move between racks briefly count in both."""
         readings = self._readings
-        readings.append((now, watts))
-        while len(readings) > 1 and now - readings[1][0] >= self._relay_seconds:
+        readings.append(_Reading(now, watts))
+        while len(readings) > 1 and now - readings[1].time >= self._relay_seconds:
             readings.popleft()
-        return min(value for _, value in readings)
+        return min(reading.watts for reading in readings)
 
     def metered(self, draw: MeteredDraw | None, now: float) -> None:
         """Handle the result of the rack's independent meters. Only witnesses broadcast a cut."""
@@ -362,7 +407,7 @@ class PowerDomain:
             draw = MeteredDraw(watts=None, is_lost=True)  # neither deepen nor release a cut
         limit_watts = self.config.limit_watts
         if draw and draw.watts is not None:
-            watts, limit_watts = self._metered.compare(self.config, draw.watts, now)
+            watts, limit_watts = self._metered_window.compare(self.config, draw.watts, now)
             draw = replace(draw, watts=watts)
         if draw and draw.assumed_watts is not None:  # it must fit the budget, not only a peak
             above_budget_watts = limit_watts - self.config.budget_watts
@@ -375,8 +420,8 @@ class PowerDomain:
             lag_seconds=self._settle_seconds + METER_LAG_SECONDS,
         )
         if effects and not self.is_witness(now):
-            effects = [entry for entry in effects if not isinstance(entry, BroadcastEmergency)]
-        self._metered_cut = [entry for entry in effects if isinstance(entry, BroadcastEmergency)]
+            effects = [effect for effect in effects if not isinstance(effect, BroadcastEmergency)]
+        self._metered_cut = [effect for effect in effects if isinstance(effect, BroadcastEmergency)]
         self._queue_emergency_effects(effects)
 
     def repeat_metered_cut(self, now: float) -> None:
@@ -408,10 +453,10 @@ class PowerDomain:
 
         Coverage is subtracted in full, because the node that it covers does not regulate.
         """
-        above = max(0, self.ledger.allowance_watts - self.throttle_watts(wants))
-        if self._lowest_watts is not None:
-            above = min(above, self._lowest_watts)
-        return max(1, int(self.allowance_ratio * (floor_watts + above)) - self.cover_watts)
+        above_floor = max(0, self.ledger.allowance_watts - self.throttle_watts(wants))
+        if self._minimum_watts is not None:
+            above_floor = min(above_floor, self._minimum_watts)
+        return max(1, int(self.allowance_ratio * (floor_watts + above_floor)) - self.cover_watts)
 
     def lend(self, joules: int, now: float) -> None:
         """Divide unused energy among the members whose demand is not met."""
@@ -421,8 +466,12 @@ class PowerDomain:
         """Return the other members whose demand is not met."""
         if self.is_rack:  # a larger domain is surveyed only when it trades, to save CPU time
             self.find_short(now)
-        own = self.ledger.state.node_id
-        return [peer for peer in self._short if peer != own and self.rebalancer.is_alive(peer, now)]
+        own_id = self.ledger.state.node_id
+        return [
+            peer
+            for peer in self._short_members
+            if peer != own_id and self.rebalancer.is_alive(peer, now)
+        ]
 
     def record_lender(self, lender: NodeId, now: float) -> None:
         """Note that a member has energy to spare."""
@@ -444,7 +493,7 @@ class PowerDomain:
     def _may_lend_or_borrow(self) -> bool:
         """False while the allowances may total more than the budget."""
         is_cut = self.cover_watts or self.emergency.deadline() is not None
-        return not (is_cut or self.ledger.is_asking) and self._lowest_watts is None
+        return not (is_cut or self.ledger.is_asking) and self._minimum_watts is None
 
     def throttle_watts(self, wants: PowerDemand) -> int:
         """Return the emergency reduction of the cap."""
@@ -454,9 +503,10 @@ class PowerDomain:
             self.ledger.allowance_watts, wants.priority, self._watts_by_class(wants)
         )
 
-    def _watts_by_class(self, wants: PowerDemand) -> tuple[int, ...]:
+    def _watts_by_class(self, demand: PowerDemand) -> tuple[int, ...]:
+        """Return the watts that the members hold, by priority class."""
         state = self.ledger.state
-        held: Counter[int] = Counter({wants.priority: self.ledger.allowance_watts})
+        held: Counter[int] = Counter({demand.priority: self.ledger.allowance_watts})
         for node_id in state.members:
             row = self.rebalancer.row(node_id)
             if row is not None and row.epoch == state.epoch:
@@ -475,61 +525,71 @@ class PowerDomain:
             self._check_conservation(row, now)
         if row is None or not ledger.may_trade:
             return
-        budget = self._shared_watts
+        shared_watts = self._shared_watts
         members = self._trading_members
         if ledger.view().reserved_shares and self.rebalancer.is_below_target(
-            row, members, budget, now, last_in=state.last_in
+            row, members, shared_watts, now, last_in=state.last_in
         ):
+            # The reserved shares are needed here after all, and have not been debited yet.
             self.take(ledger.withdraw(now))
             self.announce(now, is_urgent=True)
             row = ledger.row(now) or row
         self.find_short(now)
         self.level_watts = self.rebalancer.level_watts(
-            row, members, budget, now, last_in=state.last_in
+            row, members, shared_watts, now, last_in=state.last_in
         )
         if self.level_watts is not None:
             self._target_watts = self.rebalancer.target_watts(
-                row, members, budget, now, last_in=state.last_in
+                row, members, shared_watts, now, last_in=state.last_in
             )
         if row.is_refusing and self._rng.random() > PROBE_RATIO:
             return
-        least = now - GROWING_RATIO * settle_seconds
+        growing_since = now - GROWING_RATIO * settle_seconds
         growing = {
-            to: None
+            to
             for to, started_at in self._transfer_started_seconds.items()
-            if started_at >= least
+            if started_at >= growing_since
         }
         transfers = self.rebalancer.gives(
-            row, members, budget, now, last_in=state.last_in, growing=growing, config=self.config
+            row,
+            members,
+            shared_watts,
+            now,
+            last_in=state.last_in,
+            growing=growing,
+            config=self.config,
         )
         if is_leaving:
-            transfers = self._parting_gifts(row, now) or transfers
+            transfers = self._handover_transfers(row, now) or transfers
         if row.is_refusing and not transfers:
             ledger.nothing_asked()
-        settling = 0 if growing else ledger.view().reserved_shares
-        if sum(one.shares for one in transfers) < _RESTART_RATIO * settling:
+        settling_shares = 0 if growing else ledger.view().reserved_shares
+        if sum(transfer.shares for transfer in transfers) < _RESTART_RATIO * settling_shares:
             return
         for transfer in transfers:
-            is_begun, effects = ledger.give(transfer.to, transfer.shares, now)
+            is_reserved, effects = ledger.give(transfer.to, transfer.shares, now)
             self.take(effects)
-            if is_begun:
+            if is_reserved:
                 if transfer.to not in growing:
                     self._transfer_started_seconds[transfer.to] = now
                 self.announce_soon(now)
 
     @property
     def _trading_members(self) -> list[NodeId]:
-        """Omits the peers that have not confirmed a limit: they would value shares above it."""
+        """The members, less those that have not confirmed a limit and would value
+        shares above it.
+        """
         state = self.ledger.state
-        behind = () if self.limits.compliance is None else self.limits.compliance.unconfirmed
-        return [node for node in state.members if node == state.node_id or node not in behind]
+        unconfirmed = () if self.limits.compliance is None else self.limits.compliance.unconfirmed
+        return [node for node in state.members if node == state.node_id or node not in unconfirmed]
 
     @property
     def equal_watts(self) -> int:
         """The value of an equal share."""
         return self._shared_watts // max(1, len(self.ledger.state.members))
 
-    def _parting_gifts(self, row: AccountReport, now: float) -> tuple[ProposedTransfer, ...]:
+    def _handover_transfers(self, row: AccountReport, now: float) -> tuple[ProposedTransfer, ...]:
+        """Return the transfers with which a leaving node gives away its surplus."""
         members = self._trading_members
         if not self.ledger.may_trade or row.node_id not in members or not self._shared_watts:
             return ()
@@ -542,8 +602,8 @@ class PowerDomain:
         row = self.ledger.row(now)
         if row is None or row.is_refusing:
             return False
-        is_giving = any(self.rebalancer.is_alive(promise.to, now) for promise in row.promises)
-        return is_giving or bool(self._parting_gifts(row, now))
+        is_giving = any(self.rebalancer.is_alive(transfer.to, now) for transfer in row.promises)
+        return is_giving or bool(self._handover_transfers(row, now))
 
     def usable_watts(self, wants: PowerDemand) -> int | None:
         """Return the most that this domain would give the node; None if it meets all demand.
@@ -563,7 +623,7 @@ class PowerDomain:
             short = self.rebalancer.short_watts(
                 row, state.members, self._shared_watts, now, last_in=state.last_in
             )
-            self._short = short
+            self._short_members = short
             self.is_short = bool(short)
 
     def _check_conservation(self, row: AccountReport, now: float) -> None:
@@ -586,9 +646,12 @@ class PowerDomain:
         late_seconds = max(0.0, self._settle_seconds - COVER_SETTLE_SECONDS)
         late_seconds += self._relay_seconds
         watts = self._coverage(now - self._version_seconds - late_seconds, now)
-        if is_nested and (watts < self.cover_watts or self._is_resumed):
-            needed = self._coverage(math.inf, now)
-            watts = needed if self._is_resumed else max(watts, min(self.cover_watts, needed))
+        if is_nested and self._is_resumed:
+            watts = self._coverage(math.inf, now)
+        elif is_nested and watts < self.cover_watts:
+            # Keep as much of the present coverage as would be needed without any grace period.
+            needed_watts = self._coverage(math.inf, now)
+            watts = max(watts, min(self.cover_watts, needed_watts))
         if watts == 0 or watts > self.cover_watts or self.cover_watts - watts > COVER_WATTS_MIN:
             self.cover_watts = watts
 
@@ -629,30 +692,34 @@ class PowerDomain:
         """Update `allowance_ratio`. Silent, refusing and older nodes count at their caps."""
         config = self.config
         state = self.ledger.state
-        own = self.ledger.row(now)
+        own_row = self.ledger.row(now)
         mean_watts = self.limits.mean_watts
-        if config is None or (config.peak_watts is None and mean_watts is None) or own is None:
+        if config is None or (config.peak_watts is None and mean_watts is None) or own_row is None:
             self.allowance_ratio = 1.0
-            self._lowest_watts = None
+            self._minimum_watts = None
             return
-        rows = self.rebalancer.partners(own, state.members, now)
-        regulating = holdings(rows, own.node_id, state.last_in)
+        rows = self.rebalancer.partners(own_row, state.members, now)
+        regulating = holdings(rows, own_row.node_id, state.last_in)
         minima = sum(row.demand.minimum_watts for row in rows.values())
         is_overcommitted = minima > watts_of(sum(regulating.values()), config.version.watts)
-        self._lowest_watts = own.demand.minimum_watts if is_overcommitted else None
+        self._minimum_watts = own_row.demand.minimum_watts if is_overcommitted else None
+
         grace_seconds = GRACE_SECONDS + self._relay_seconds
         if now - self._started_seconds < grace_seconds:  # peers have had no time to report
             regulating = dict.fromkeys(config.holders, 0)
         elif not self.is_rack:
             is_older = self.exchange.is_older
-            regulating = {node: held for node, held in regulating.items() if not is_older(node)}
-        regulating = {node: held for node, held in regulating.items() if node not in older_peers}
+            regulating = {node: shares for node, shares in regulating.items() if not is_older(node)}
+        regulating = {
+            node: shares for node, shares in regulating.items() if node not in older_peers
+        }
         if mean_watts is None:  # a limit answers an emergency, so shadow mode does not excuse it
             observers = self.rebalancer.observers
             regulating |= {node: observers[node] for node in config.holders if node in observers}
         ratio = allowance_ratio(config, regulating, mean_watts)
         self.budget_ratio = ratio if mean_watts is None else allowance_ratio(config, regulating)
-        if not 0 <= ratio - self.allowance_ratio < _RATIO_STEP_MIN:
+        is_small_increase = 0 <= ratio - self.allowance_ratio < _RATIO_STEP_MIN
+        if not is_small_increase:
             self.allowance_ratio = ratio
 
     def announce_soon(self, now: float) -> None:

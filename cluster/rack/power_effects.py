@@ -16,7 +16,7 @@ from cluster.rack.units import PowerDomainId
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PersistEntry:
-    """Durably append an entry to the domain's ledger, then call `kept`."""
+    """Durably append an entry to the domain's ledger, then confirm its number."""
 
     currency: PowerDomainId
     number: int
@@ -37,7 +37,7 @@ class SendMessage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetCap:
-    """Set the cap in watts above the floor, then call `written`."""
+    """Set the cap in watts above the floor, then report the read-back."""
 
     watts: int
     reason: str

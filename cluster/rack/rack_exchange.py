@@ -13,6 +13,7 @@ therefore gets one `RackReport` from this rack, so messages grow with the racks 
 
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from cluster.base.codec import encode_document
 from cluster.base.ids import NodeId
@@ -24,17 +25,33 @@ from cluster.rack.rebalancing import ROW_ALIVE_SECONDS, Rebalancer
 from cluster.rack.rows import AccountReport
 
 RELAY_SECONDS = 2.0
-"""How much later than its rack the other racks hear of a node, allowing for one lost report."""
+"""How much later than its rack the other racks learn of a node, allowing for one lost report."""
 _REPEAT_SECONDS = 2.5
+"""A changed account report is included for this long."""
 _ROTATION_REPORTS = 5
+"""An unchanged account report is included once in this many rounds."""
 _REPORTER_SECONDS = 2.5
 """A peer that is silent for this long no longer counts as a sender."""
 _NODES_BYTES_MAX = 1100
 _TRANSFERS_MAX = 12
 
 
+class _KnownRevision(NamedTuple):
+    """An account report and its revision: a checksum that ignores the report's counter."""
+
+    row: AccountReport
+    revision: int
+
+
+class _Change(NamedTuple):
+    """A rack peer's revision, and when it was first reported."""
+
+    revision: int
+    time: float
+
+
 class RackExchange:
-    """One node's part in the exchange."""
+    """One node's part in the exchange: `reports` sends, and `record` receives."""
 
     def __init__(self, own: NodeId, rebalancer: Rebalancer) -> None:
         self._own = own
@@ -42,9 +59,9 @@ class RackExchange:
         self.racks: Mapping[NodeId, str] = {}
         """Each node's rack. A node that is not listed counts as a rack peer."""
         self._is_capable: dict[NodeId, bool] = {}
-        self._revisions: dict[NodeId, tuple[AccountReport, int]] = {}
-        self._changes: dict[NodeId, tuple[int, float]] = {}
-        """Each rack peer's revision, and when it was first reported."""
+        """Whether each node's agent reads rack reports."""
+        self._revisions: dict[NodeId, _KnownRevision] = {}
+        self._changes: dict[NodeId, _Change] = {}
         self._round = 0
 
     def is_remote(self, node_id: NodeId) -> bool:
@@ -96,14 +113,16 @@ class RackExchange:
         local = sorted(node_id for node_id in members if not self.is_remote(node_id))
         if self._own not in local or len(local) == len(members):
             return ()
-        at = local.index(self._own)
-        turns = {at}
-        for back in range(1, len(local)):
-            peer = local[at - back]
+        own_index = local.index(self._own)
+        turns = {own_index}
+        # Stand in for the preceding peers in the ring, back to the first that sends reports itself.
+        for distance in range(1, len(local)):
+            index = (own_index - distance) % len(local)
+            peer = local[index]
             age = self._rebalancer.age_seconds(peer, now)
             if self._is_capable.get(peer) and age is not None and age <= _REPORTER_SECONDS:
                 break
-            turns.add((at - back) % len(local))
+            turns.add(index)
         remote = sorted(filter(self.is_remote, members))
         return tuple(node_id for turn, node_id in enumerate(remote) if turn % len(local) in turns)
 
@@ -115,10 +134,10 @@ class RackExchange:
         if row is None:
             return ReportedNode(node_id=node_id, load=load)
         revision = self._revision(row)
-        if node_id not in self._changes or self._changes[node_id][0] != revision:
-            self._changes[node_id] = revision, now
+        if node_id not in self._changes or self._changes[node_id].revision != revision:
+            self._changes[node_id] = _Change(revision, now)
         is_due = (
-            now - self._changes[node_id][1] <= _REPEAT_SECONDS
+            now - self._changes[node_id].time <= _REPEAT_SECONDS
             or (self._round + index) % _ROTATION_REPORTS == 0
         )
         return ReportedNode(
@@ -133,38 +152,43 @@ class RackExchange:
         """Return the nodes of a report for which its sender may speak."""
         if not self.is_remote(sender):
             return []
-        return [one for one in report.nodes if self.racks.get(one.node_id) == self.racks[sender]]
+        return [node for node in report.nodes if self.racks.get(node.node_id) == self.racks[sender]]
 
     def record(self, node: ReportedNode, now: float) -> AccountReport | None:
         """Store or refresh a remote node's account report; return it if it is current."""
         rebalancer = self._rebalancer
         node_id = node.node_id
         self._is_capable[node_id] = node.load.supports_nested_domains
-        heard_seconds = now - node.row_age_seconds
+        received_at = now - node.row_age_seconds
         if node.row is not None:
             if node.row_age_seconds <= ROW_ALIVE_SECONDS and not rebalancer.is_alive(node_id, now):
                 rebalancer.forget(node_id)  # a false stamp must not block later reports for good
-            if rebalancer.record_report(node.row, heard_seconds):
+            if rebalancer.record_report(node.row, received_at):
                 if node.revision is not None:
-                    self._revisions[node_id] = node.row, node.revision
+                    self._revisions[node_id] = _KnownRevision(node.row, node.revision)
                 return node.row
         row = rebalancer.row(node_id)
         if row is None or self._revision(row) != node.revision:
             return None
-        rebalancer.refresh(node_id, heard_seconds)
+        rebalancer.refresh(node_id, received_at)
         return row
 
     def _revision(self, row: AccountReport) -> int:
+        """Return a report's revision, encoding it only if its content has changed."""
         cached = self._revisions.get(row.node_id)
-        if cached is not None and cached[0] is row:
-            return cached[1]
-        content = replace(row, stamp=row.incarnation)
-        if cached is not None and content == replace(cached[0], stamp=cached[0].incarnation):
-            revision = cached[1]
+        if cached is not None and cached.row is row:
+            return cached.revision
+        content = _without_counter(row)
+        if cached is not None and content == _without_counter(cached.row):
+            revision = cached.revision
         else:
             revision = zlib.crc32(encode_document(encode_row(_shortened(content))))
-        self._revisions[row.node_id] = row, revision
+        self._revisions[row.node_id] = _KnownRevision(row, revision)
         return revision
+
+
+def _without_counter(row: AccountReport) -> AccountReport:
+    return replace(row, stamp=row.incarnation)
 
 
 def _shortened(row: AccountReport) -> AccountReport:

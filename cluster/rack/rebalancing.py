@@ -1,5 +1,9 @@
 """Proposes share transfers from peers' account reports. Only the ledger enforces safety.
 
+A node's *balance* is the shares that it holds or is about to receive, and its *target* is its fair
+part. A node whose balance is above its target by more than a *deadband* is a donor. Every node
+computes all transfers from the same reports, and starts only its own.
+
 Shares in flight count exactly once, for their recipient: as pending until it reports crediting that
 sequence, then in its balance. Counting them twice causes oscillation.
 """
@@ -48,22 +52,20 @@ def pair(donors: Mapping[NodeId, int], takers: Mapping[NodeId, int]) -> tuple[Tr
     Programming and Extensions, chapter 14).
     """
     transfers: list[Transfer] = []
-    waiting = iter(sorted(takers))
-    to = next(waiting, None)
-    missing = 0
-    if to is not None:
-        missing = takers[to]
+    recipients = iter(sorted(takers))
+    to = next(recipients, None)
+    deficit = 0 if to is None else takers[to]
     for donor in sorted(donors):
-        spare = donors[donor]
-        while to is not None and spare > 0:
-            moved = min(spare, missing)
-            if moved > 0:
-                transfers.append(Transfer(donor, to, moved))
-            spare = spare - moved
-            missing = missing - moved
-            if missing <= 0:
-                to = next(waiting, None)
-                missing = 0 if to is None else takers[to]
+        surplus = donors[donor]
+        while to is not None and surplus > 0:
+            shares = min(surplus, deficit)
+            if shares > 0:
+                transfers.append(Transfer(donor, to, shares))
+            surplus -= shares
+            deficit -= shares
+            if deficit <= 0:
+                to = next(recipients, None)
+                deficit = 0 if to is None else takers[to]
     return tuple(transfers)
 
 
@@ -80,13 +82,18 @@ class _Survey(NamedTuple):
 
     rows: Mapping[NodeId, AccountReport]
     balances: Mapping[NodeId, int]
-    aims: Mapping[NodeId, int]
+    targets: Mapping[NodeId, int]
     with_fixed: Mapping[NodeId, AccountReport]
     """All partners if any is frozen at a static cap; the fields above omit such peers."""
 
 
 class Rebalancer:
-    """Tracks a power domain's account reports and proposes transfers."""
+    """Tracks a power domain's account reports and proposes transfers.
+
+    It stores each member's latest report. The queries about transfers and targets all start from
+    `_survey`, which is cached because one trading round makes several of them. `coverage` uses the
+    same reports to compensate for members that have not confirmed a budget cut.
+    """
 
     def __init__(self, aim: AllocationPolicy = target) -> None:
         self._policy = aim
@@ -95,13 +102,11 @@ class Rebalancer:
         self._observers: dict[NodeId, int] = {}
         self.confirmed_sequences: Mapping[NodeId, int] = {}
         """The budget that each member had confirmed before this node restarted."""
-        self._aimed: (
-            tuple[tuple[int, Mapping[NodeId, PowerDemand], int], Mapping[NodeId, int]] | None
-        )
-        self._aimed = None
-        """The last inputs and targets, cached because demand rarely changes."""
-        self._surveyed: tuple[tuple[object, ...], _Survey] | None = None
-        """Shared by the questions of one trading round."""
+        # Each cache is a result, and the inputs that it was computed from.
+        self._targets: Mapping[NodeId, int] = {}
+        self._targets_inputs: object = None
+        self._cached_survey: _Survey | None = None
+        self._survey_inputs: object = None
 
     @property
     def observers(self) -> Mapping[NodeId, int]:
@@ -114,7 +119,9 @@ class Rebalancer:
 
     def add_observers(self, shares: Mapping[NodeId, int]) -> None:
         """Record members in shadow mode, unless they have reported an account."""
-        self._observers |= {node: held for node, held in shares.items() if node not in self._rows}
+        self._observers |= {
+            node: balance for node, balance in shares.items() if node not in self._rows
+        }
 
     def record_report(self, row: AccountReport, now: float) -> bool:
         """Store a report if it is the node's newest; return whether it was."""
@@ -122,7 +129,7 @@ class Rebalancer:
         if known is not None and known.stamp >= row.stamp:
             return False
         self._rows[row.node_id] = row
-        self._surveyed = None
+        self._cached_survey = None
         self._observers.pop(row.node_id, None)
         self._received_at[row.node_id] = now
         return True
@@ -135,7 +142,7 @@ class Rebalancer:
         """Discard a retired node's report."""
         self._rows.pop(node_id, None)
         self._received_at.pop(node_id, None)
-        self._surveyed = None
+        self._cached_survey = None
 
     def row(self, node_id: NodeId) -> AccountReport | None:
         """Return a node's latest report, regardless of age."""
@@ -181,25 +188,27 @@ class Rebalancer:
         skipped unless in `growing`. The caller limits attempts while the hardware refuses caps.
         Frozen nodes get their equal shares only if `config` is given.
         """
-        me = own_row.node_id
-        if own_row.is_frozen or budget_watts <= 0 or me not in members:
+        own_id = own_row.node_id
+        if own_row.is_frozen or budget_watts <= 0 or own_id not in members:
             return ()
-        rows, balances, aims, with_fixed = self._survey(
+        rows, balances, targets, with_fixed = self._survey(
             own_row, members, budget_watts, now, last_in
         )
         if with_fixed and config is not None:
-            donors, recipients = imbalance(with_fixed, holdings(with_fixed, me, last_in), config)
-            if me in donors and recipients:
-                return _gifts(own_row, donors, recipients, 1, growing)
+            donors, recipients = imbalance(
+                with_fixed, holdings(with_fixed, own_id, last_in), config
+            )
+            if own_id in donors and recipients:
+                return _own_transfers(own_row, donors, recipients, 1, growing)
         if len(rows) < 2 or own_row.demand.is_fixed:
             return ()
-        if balances[me] > own_row.shares:
+        if balances[own_id] > own_row.shares:
             return ()  # giving now would lower the cap below the target until the rest arrives
-        donors, recipients = _sides(rows, balances, aims, budget_watts)
-        if me not in donors or not recipients:
+        donors, recipients = _donors_and_recipients(rows, balances, targets, budget_watts)
+        if own_id not in donors or not recipients:
             return ()
-        least = shares_of(TRANSFER_WATTS_MIN, budget_watts)
-        return _gifts(own_row, donors, recipients, least, growing)
+        least_shares = shares_of(TRANSFER_WATTS_MIN, budget_watts)
+        return _own_transfers(own_row, donors, recipients, least_shares, growing)
 
     def parting_gifts(
         self,
@@ -211,15 +220,19 @@ class Rebalancer:
         last_in: Mapping[NodeId, int],
     ) -> tuple[ProposedTransfer, ...]:
         """Return the transfers of a node that is about to stop, whatever its peers' deadbands."""
-        _, balances, aims, _ = self._survey(own_row, members, budget_watts, now, last_in)
+        _, balances, targets, _ = self._survey(own_row, members, budget_watts, now, last_in)
         own_id = own_row.node_id
-        surplus = balances[own_id] - aims[own_id]
+        surplus = balances[own_id] - targets[own_id]
         is_above_equal = balances[own_id] > SHARES_TOTAL // len(members)
         least_watts = 1 if is_above_equal else burst_deadband_watts(own_row.demand)
         if watts_of(surplus, budget_watts) < least_watts:
             return ()
-        lacking = {node: aim - balances[node] for node, aim in aims.items() if aim > balances[node]}
-        return _gifts(own_row, {own_id: surplus}, lacking, 1, ())
+        deficits = {
+            node: node_target - balances[node]
+            for node, node_target in targets.items()
+            if node_target > balances[node]
+        }
+        return _own_transfers(own_row, {own_id: surplus}, deficits, 1, ())
 
     def is_below_target(
         self,
@@ -231,17 +244,17 @@ class Rebalancer:
         last_in: Mapping[NodeId, int],
     ) -> bool:
         """Whether the local node would need shares back after its transfers."""
-        rows, balances, aims, fixed = self._survey(own_row, members, budget_watts, now, last_in)
-        if own_row.demand.is_fixed or any(
-            one.to in fixed and one.to not in rows for one in own_row.promises
-        ):
-            return False  # demand does not decide what a frozen node gives or gets
-        me = own_row.node_id
-        aim = aims[own_row.node_id]
-        lacking = min(watts_of(aim, budget_watts), own_row.demand.demand_watts) - watts_of(
-            balances[me], budget_watts
+        survey = self._survey(own_row, members, budget_watts, now, last_in)
+        is_giving_to_frozen = any(
+            transfer.to in survey.with_fixed and transfer.to not in survey.rows
+            for transfer in own_row.promises
         )
-        return lacking > burst_deadband_watts(own_row.demand)
+        if own_row.demand.is_fixed or is_giving_to_frozen:
+            return False  # demand does not decide what a frozen node gives or gets
+        target_watts = watts_of(survey.targets[own_row.node_id], budget_watts)
+        balance_watts = watts_of(survey.balances[own_row.node_id], budget_watts)
+        deficit_watts = min(target_watts, own_row.demand.demand_watts) - balance_watts
+        return deficit_watts > burst_deadband_watts(own_row.demand)
 
     def level_watts(
         self,
@@ -253,14 +266,16 @@ class Rebalancer:
         last_in: Mapping[NodeId, int],
     ) -> float | None:
         """Return the target per unit of weight of the nodes that are short; None if none is."""
-        rows, _, aims, _ = self._survey(own_row, members, budget_watts, now, last_in)
-        short = [
-            (watts, row.demand.weight)
-            for node_id, row in rows.items()
-            if (watts := watts_of(aims[node_id], budget_watts)) + 1
-            < min(row.demand.demand_watts, row.demand.maximum_watts)
-        ]
-        return sum(one for one, _ in short) / sum(one for _, one in short) if short else None
+        survey = self._survey(own_row, members, budget_watts, now, last_in)
+        short_watts = []
+        short_weights = []
+        for node_id, row in survey.rows.items():
+            target_watts = watts_of(survey.targets[node_id], budget_watts)
+            # One watt allows for rounding between shares and watts.
+            if target_watts + 1 < min(row.demand.demand_watts, row.demand.maximum_watts):
+                short_watts.append(target_watts)
+                short_weights.append(row.demand.weight)
+        return sum(short_watts) / sum(short_weights) if short_watts else None
 
     def target_watts(
         self,
@@ -272,8 +287,8 @@ class Rebalancer:
         last_in: Mapping[NodeId, int],
     ) -> int:
         """Return the local node's target."""
-        aims = self._survey(own_row, members, budget_watts, now, last_in).aims
-        return watts_of(aims[own_row.node_id], budget_watts)
+        targets = self._survey(own_row, members, budget_watts, now, last_in).targets
+        return watts_of(targets[own_row.node_id], budget_watts)
 
     def _survey(
         self,
@@ -283,33 +298,40 @@ class Rebalancer:
         now: float,
         last_in: Mapping[NodeId, int],
     ) -> _Survey:
-        question = (own_row, members, budget_watts, now, dict(last_in))
-        if self._surveyed is None or self._surveyed[0] != question:
+        inputs = (own_row, members, budget_watts, now, dict(last_in))
+        if self._cached_survey is None or self._survey_inputs != inputs:
             rows = self.partners(own_row, members, now)
             with_fixed = {}
             if any(row.demand.is_fixed for row in rows.values()):
                 with_fixed = rows
-                rows = {n: r for n, r in rows.items() if r is own_row or not r.demand.is_fixed}
+                rows = {
+                    node_id: row
+                    for node_id, row in rows.items()
+                    if row is own_row or not row.demand.is_fixed
+                }
             balances = holdings(rows, own_row.node_id, last_in)
-            aims = self._aims(rows, balances, len(members), budget_watts)
-            self._surveyed = question, _Survey(rows, balances, aims, with_fixed)
-        return self._surveyed[1]
+            targets = self._compute_targets(rows, balances, len(members), budget_watts)
+            self._cached_survey = _Survey(rows, balances, targets, with_fixed)
+            self._survey_inputs = inputs
+        return self._cached_survey
 
-    def _aims(
+    def _compute_targets(
         self,
         rows: Mapping[NodeId, AccountReport],
         balances: Mapping[NodeId, int],
         members_count: int,
         budget_watts: int,
     ) -> Mapping[NodeId, int]:
-        wants = {
+        demands = {
             node: bounded_wants(row.demand, budget_watts, members_count)
             for node, row in rows.items()
         }
-        question = (sum(balances.values()), wants, budget_watts)
-        if self._aimed is None or self._aimed[0] != question:
-            self._aimed = question, self._policy(*question)
-        return self._aimed[1]
+        total_shares = sum(balances.values())
+        inputs = (total_shares, demands, budget_watts)
+        if self._targets_inputs != inputs:  # demand rarely changes
+            self._targets = self._policy(total_shares, demands, budget_watts)
+            self._targets_inputs = inputs
+        return self._targets
 
     def short_watts(
         self,
@@ -325,12 +347,11 @@ class Rebalancer:
         balances = holdings(rows, own_row.node_id, last_in)
         short: dict[NodeId, int] = {}
         for node_id, row in rows.items():
-            wants = row.demand
-            lacking = min(wants.demand_watts, wants.maximum_watts) - watts_of(
-                balances[node_id], budget_watts
-            )
-            if 2 * lacking > deadband_watts(wants):
-                short[node_id] = lacking
+            demand = row.demand
+            needed_watts = min(demand.demand_watts, demand.maximum_watts)
+            deficit_watts = needed_watts - watts_of(balances[node_id], budget_watts)
+            if 2 * deficit_watts > deadband_watts(demand):
+                short[node_id] = deficit_watts
         return short
 
     def coverage(
@@ -354,14 +375,14 @@ class Rebalancer:
         newest = _newest(versions)
         if newest is None:
             return 0
-        waits = known_for_seconds < GRACE_SECONDS
+        is_in_grace = known_for_seconds < GRACE_SECONDS
         confirmed = {own_row.node_id: own_row}
-        at_worst = newest.watts
+        worst_watts = newest.watts
         for node_id in members:
             if node_id == own_row.node_id or node_id in self._observers:
                 continue
             row = self._rows.get(node_id)
-            has_grace = (waits or node_id in awaited) and self.is_alive(node_id, now)
+            has_grace = (is_in_grace or node_id in awaited) and self.is_alive(node_id, now)
             if (
                 row is not None
                 and row.epoch == own_row.epoch
@@ -369,15 +390,18 @@ class Rebalancer:
             ):
                 confirmed[node_id] = row
             else:
-                at_worst = max(at_worst, self.highest_budget_watts(node_id, versions))
+                worst_watts = max(worst_watts, self.highest_budget_watts(node_id, versions))
         balances = holdings(confirmed, own_row.node_id, last_in)
-        all_held = sum(balances.values()) + sum(self._observers.get(one, 0) for one in members)
-        if at_worst <= newest.watts or all_held <= 0:
+        confirmed_shares = sum(balances.values()) + sum(
+            self._observers.get(member, 0) for member in members
+        )
+        if worst_watts <= newest.watts or confirmed_shares <= 0:
             return 0
         # The unconfirmed nodes' excess times the local fraction of confirmed shares, rounded up.
-        lacking = SHARES_TOTAL - all_held
-        part = max(0, lacking) * (at_worst - newest.watts) * balances[own_row.node_id]
-        return -(-part // (SHARES_TOTAL * all_held))
+        unconfirmed_shares = max(0, SHARES_TOTAL - confirmed_shares)
+        numerator = unconfirmed_shares * (worst_watts - newest.watts) * balances[own_row.node_id]
+        denominator = SHARES_TOTAL * confirmed_shares
+        return (numerator + denominator - 1) // denominator
 
     def partners(
         self, own_row: AccountReport, members: Sequence[NodeId], now: float
@@ -402,18 +426,18 @@ def holdings(
     """Return each node's balance plus uncredited transfers from the other given nodes."""
     balances = {node_id: row.shares for node_id, row in rows.items()}
     for donor, row in rows.items():
-        for promise in row.promises:
-            recipient = rows.get(promise.to)
+        for transfer in row.promises:
+            recipient = rows.get(transfer.to)
             if recipient is None:
                 continue
-            if promise.to == me:
-                arrived = last_in.get(donor, 0)
+            if transfer.to == me:
+                last_credited = last_in.get(donor, 0)
             else:
-                arrived = next(
+                last_credited = next(
                     (credit.sequence for credit in recipient.credits if credit.donor == donor), 0
                 )
-            if promise.sequence > arrived:
-                balances[promise.to] += promise.shares
+            if transfer.sequence > last_credited:
+                balances[transfer.to] += transfer.shares
     return balances
 
 
@@ -442,7 +466,7 @@ def burst_deadband_watts(wants: PowerDemand) -> int:
     return max(2 * DEADBAND_WATTS_MIN, round(wants.maximum_watts * BURST_DEADBAND_RATIO))
 
 
-def _gifts(
+def _own_transfers(
     own_row: AccountReport,
     donors: Mapping[NodeId, int],
     recipients: Mapping[NodeId, int],
@@ -450,21 +474,23 @@ def _gifts(
     growing: Container[NodeId],
 ) -> tuple[ProposedTransfer, ...]:
     """Return the local node's part of the transfers from donors to recipients."""
-    busy = {transfer.to: None for transfer in own_row.promises if transfer.to not in growing}
+    with_open_transfer = {
+        transfer.to: None for transfer in own_row.promises if transfer.to not in growing
+    }
     spendable = own_row.shares
-    gifts: list[ProposedTransfer] = []
-    for donor, to, wished in pair(donors, recipients):
-        shares = min(wished, spendable)
-        if donor == own_row.node_id and to not in busy and shares >= least_shares:
+    transfers: list[ProposedTransfer] = []
+    for donor, to, paired_shares in pair(donors, recipients):
+        shares = min(paired_shares, spendable)
+        if donor == own_row.node_id and to not in with_open_transfer and shares >= least_shares:
             spendable -= shares
-            gifts.append(ProposedTransfer(to=to, shares=shares))
-    return tuple(gifts)
+            transfers.append(ProposedTransfer(to=to, shares=shares))
+    return tuple(transfers)
 
 
-def _sides(
+def _donors_and_recipients(
     rows: Mapping[NodeId, AccountReport],
     balances: Mapping[NodeId, int],
-    aims: Mapping[NodeId, int],
+    targets: Mapping[NodeId, int],
     budget_watts: int,
 ) -> tuple[dict[NodeId, int], dict[NodeId, int]]:
     """Return the donors' surpluses and the recipients' deficits.
@@ -475,52 +501,55 @@ def _sides(
     recipients: dict[NodeId, int] = {}
     for node_id, row in rows.items():
         demand = shares_of(row.demand.demand_watts, budget_watts)
-        lacking = min(aims[node_id], demand) - balances[node_id]
-        if 2 * lacking > shares_of(deadband_watts(row.demand), budget_watts):
-            recipients[node_id] = lacking
+        deficit = min(targets[node_id], demand) - balances[node_id]
+        if 2 * deficit > shares_of(deadband_watts(row.demand), budget_watts):
+            recipients[node_id] = deficit
     is_any_starved = any(
         rows[node_id].demand.is_busy  # even a small deficit may set a job's pace
-        or lacking > shares_of(burst_deadband_watts(rows[node_id].demand), budget_watts)
-        for node_id, lacking in recipients.items()
+        or deficit > shares_of(burst_deadband_watts(rows[node_id].demand), budget_watts)
+        for node_id, deficit in recipients.items()
     )
-    bands = {node_id: deadband_watts(row.demand) for node_id, row in rows.items()}
+    deadbands = {node_id: deadband_watts(row.demand) for node_id, row in rows.items()}
     if not recipients:
+        # All demand is met, so only burst headroom moves, and a wider deadband applies.
         for node_id, row in rows.items():
-            wide = burst_deadband_watts(row.demand)
-            bands[node_id] = wide // 2
-            if aims[node_id] - balances[node_id] > shares_of(wide, budget_watts):
-                recipients[node_id] = aims[node_id] - balances[node_id]
+            burst_deadband = burst_deadband_watts(row.demand)
+            deadbands[node_id] = burst_deadband // 2
+            if targets[node_id] - balances[node_id] > shares_of(burst_deadband, budget_watts):
+                recipients[node_id] = targets[node_id] - balances[node_id]
     donors = {
-        node_id: balances[node_id] - aims[node_id]
-        for node_id, band in bands.items()
-        if balances[node_id] - aims[node_id] > shares_of(band, budget_watts)
+        node_id: balances[node_id] - targets[node_id]
+        for node_id, deadband in deadbands.items()
+        if balances[node_id] - targets[node_id] > shares_of(deadband, budget_watts)
     }
     if is_any_starved and not donors:
-        donors = _small_donors(rows, balances, aims, sum(recipients.values()), budget_watts)
+        donors = _small_donors(rows, balances, targets, sum(recipients.values()), budget_watts)
     return donors, recipients
 
 
 def _small_donors(
     rows: Mapping[NodeId, AccountReport],
     balances: Mapping[NodeId, int],
-    aims: Mapping[NodeId, int],
-    lacking: int,
+    targets: Mapping[NodeId, int],
+    deficit: int,
     budget_watts: int,
 ) -> dict[NodeId, int]:
     """Collect a large deficit from many surpluses within the deadband, the largest first.
 
     Each is rounded up to the smallest transfer, which is too little to make its donor a recipient.
     """
-    least = shares_of(TRANSFER_WATTS_MIN, budget_watts)
+    least_shares = shares_of(TRANSFER_WATTS_MIN, budget_watts)
     donors = {}
-    for node_id in sorted(rows, key=lambda node_id: (aims[node_id] - balances[node_id], node_id)):
-        surplus = balances[node_id] - aims[node_id]
-        if lacking <= 0 or surplus <= 0:
+    for node_id in sorted(
+        rows, key=lambda node_id: (targets[node_id] - balances[node_id], node_id)
+    ):
+        surplus = balances[node_id] - targets[node_id]
+        if deficit <= 0 or surplus <= 0:
             break
         spare = balances[node_id] - shares_of(rows[node_id].demand.minimum_watts, budget_watts)
-        if (shares := max(surplus, least)) <= spare:
+        if (shares := max(surplus, least_shares)) <= spare:
             donors[node_id] = shares
-            lacking -= shares
+            deficit -= shares
     return donors
 
 

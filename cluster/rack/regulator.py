@@ -13,6 +13,7 @@ Without an estimate there is no slack, and the cap alone bounds the draw. Watts 
 from collections import deque
 from enum import StrEnum
 from math import exp, inf
+from typing import NamedTuple
 
 _READING_SECONDS_MAX = 5.0
 """Readings arrive every second; without them the slack expires."""
@@ -23,19 +24,24 @@ _DEBT_SECONDS = 0.2
 _BUSY_DEBT_SECONDS = 0.3
 """A busy node leaves this much more for its next pause to repay."""
 _EXCEEDED_SECONDS = 1.8
-"""3 % of a minute, the default margin."""
+"""With more debt than this, the node reports `EXCEEDED`: 3 % of a minute, the default margin."""
 _DEBT_SECONDS_MAX = 6.0
+"""Debt beyond this is not recorded."""
 _REPAY_SECONDS = 15.0
+"""The node draws less by its debt, divided by this time."""
 _MEAN_SECONDS = 3.0
+"""The time constant of the moving average of the draw."""
 _RESPONSE_SECONDS = 2.5
 """Time for a new cap to show in the meter."""
 _ROOM_RATIO_MIN = 0.012
 _BUSY_ROOM_RATIO_MIN = 0.005
 """Less unused allowance is not worth a write."""
 _PAUSE_SECONDS = 30.0
+"""How long readings are kept to detect a job's pauses."""
 _PAUSE_RATIO = 0.15
-"""A draw this part of the cap below the highest of this period is a pause."""
+"""A reading is a pause if it is below the highest of that period by this part of the cap."""
 _BUSY_READINGS = 4
+"""How many of the latest readings between pauses estimate the draw under load."""
 _BUSY_EXCESS_RATIO = 0.015
 """What a busy node may overdraw between pauses, as a part of its allowance."""
 _RAISE_GAIN = 0.7
@@ -53,8 +59,22 @@ class BudgetControl(StrEnum):
     """It draws more than its part, and cannot lower its cap enough."""
 
 
+class _Gap(NamedTuple):
+    """How far one reading was below the cap."""
+
+    time: float
+    draw_gap_watts: float
+    """The cap minus the estimated draw."""
+    bound_gap_watts: float
+    """The cap minus the devices' draw and the whole reserve."""
+
+
 class MeanRegulator:
-    """Decides how far one node's cap may exceed its allowance."""
+    """Decides how far one node's cap may exceed its allowance.
+
+    `observe` takes one reading a second. It updates the debt, and then lowers the slack if the debt
+    is too high, or raises it if there is room. It waits for each change to show in the meter.
+    """
 
     def __init__(self) -> None:
         self._slack_watts = 0.0
@@ -67,8 +87,7 @@ class MeanRegulator:
         """The mean of draw minus allowance."""
         self._allowance_watts = self._cap_watts = 0
         self._cap_fell_seconds = -inf
-        self._gaps: deque[tuple[float, float, float]] = deque()
-        """(time, cap minus draw, cap minus the draw's bound) of recent readings."""
+        self._gaps: deque[_Gap] = deque()
         self._read_seconds = self._changed_seconds = self._lowered_seconds = -inf
 
     def control(self, now: float) -> BudgetControl:
@@ -114,67 +133,76 @@ class MeanRegulator:
         the devices' draw plus the whole reserve; an estimate also falls as it becomes certain.
         """
         self._record_gap(draw_watts, bound_watts or draw_watts, cap_watts, now)
+        error_watts = draw_watts - allowance_watts
+        self._record_error(error_watts, allowance_watts, now)
+
+        debt_joules = self._debt_joules
+        is_pulsed = is_busy and self._has_pauses()
+        if is_pulsed:
+            debt_joules = max(0.0, debt_joules - _BUSY_DEBT_SECONDS * allowance_watts)
+        slack_watts = self.slack_watts(allowance_watts, now)
+        repay_watts = debt_joules / _REPAY_SECONDS
+
+        if debt_joules > _DEBT_SECONDS * allowance_watts:
+            # At this slack, the draw would be below the allowance by the repayment.
+            lower_slack_watts = cap_watts - draw_watts - repay_watts
+            is_repaying = error_watts < -repay_watts / 2
+            shows_last_reduction = now - self._lowered_seconds >= _RESPONSE_SECONDS
+            if lower_slack_watts < slack_watts and not is_repaying and shows_last_reduction:
+                self._slack_watts = lower_slack_watts
+                self._changed_seconds = self._lowered_seconds = now
+        elif now - self._changed_seconds >= _RESPONSE_SECONDS:
+            # Both the mean and the last reading must show the room.
+            room_watts = -max(self._error_watts, error_watts) - repay_watts
+            if is_pulsed:
+                busy_slack_watts = self._busy_gap_watts() + _BUSY_EXCESS_RATIO * allowance_watts
+                room_watts = min(room_watts, busy_slack_watts - slack_watts)
+            room_ratio_min = _BUSY_ROOM_RATIO_MIN if is_busy else _ROOM_RATIO_MIN
+            if room_watts > room_ratio_min * allowance_watts:
+                self._slack_watts = slack_watts + _RAISE_GAIN * room_watts
+                self._changed_seconds = now
+
+    def _record_error(self, error_watts: float, allowance_watts: int, now: float) -> None:
+        """Update the debt, the unused watts and the mean for a draw this far above allowance."""
         elapsed = now - self._read_seconds
-        error = draw_watts - allowance_watts
         if elapsed > _READING_SECONDS_MAX:
+            # The draw during a gap in the readings is unknown, so start again without slack.
             elapsed = 0.0
             self._slack_watts = 0.0
-            self._error_watts = error
+            self._error_watts = error_watts
             self._changed_seconds = now
         self._read_seconds = now
         self._allowance_watts = allowance_watts
-        debt = max(0.0, self._debt_joules + error * elapsed)
-        self.unused_watts = max(0.0, -error - self._debt_joules / elapsed) if elapsed > 0 else 0.0
-        self._debt_joules = debt = min(debt, _DEBT_SECONDS_MAX * allowance_watts)
-        self._error_watts = error + (self._error_watts - error) * exp(-elapsed / _MEAN_SECONDS)
-        is_pulsed = is_busy and self._has_pauses()
-        if is_pulsed:
-            debt = max(0.0, debt - _BUSY_DEBT_SECONDS * allowance_watts)
-        slack = self.slack_watts(allowance_watts, now)
-        repay_watts = debt / _REPAY_SECONDS
-        if debt > _DEBT_SECONDS * allowance_watts:
-            lower = cap_watts - draw_watts - repay_watts
-            is_repaying = error < -repay_watts / 2
-            if (
-                lower < slack
-                and not is_repaying
-                and now - self._lowered_seconds >= _RESPONSE_SECONDS
-            ):
-                self._slack_watts = lower
-                self._changed_seconds = self._lowered_seconds = now
-        elif now - self._changed_seconds >= _RESPONSE_SECONDS:
-            room_watts = -max(self._error_watts, error) - repay_watts
-            if is_pulsed:
-                room_watts = min(
-                    room_watts,
-                    self._busy_gap_watts() + _BUSY_EXCESS_RATIO * allowance_watts - slack,
-                )
-            if (
-                room_watts
-                > (_BUSY_ROOM_RATIO_MIN if is_busy else _ROOM_RATIO_MIN) * allowance_watts
-            ):
-                self._slack_watts = slack + _RAISE_GAIN * room_watts
-                self._changed_seconds = now
+        if elapsed > 0:
+            self.unused_watts = max(0.0, -error_watts - self._debt_joules / elapsed)
+        else:
+            self.unused_watts = 0.0
+        debt_joules = max(0.0, self._debt_joules + error_watts * elapsed)
+        self._debt_joules = min(debt_joules, _DEBT_SECONDS_MAX * allowance_watts)
+        decay = exp(-elapsed / _MEAN_SECONDS)
+        self._error_watts = error_watts + (self._error_watts - error_watts) * decay
 
     def _record_gap(
         self, draw_watts: float, bound_watts: float, cap_watts: int, now: float
     ) -> None:
+        """Keep a reading for pause detection, unless it may still show an earlier cap."""
         if cap_watts < self._cap_watts:
             self._cap_fell_seconds = now
         is_unchanged = cap_watts == self._cap_watts
         self._cap_watts = cap_watts
         if is_unchanged and now - self._cap_fell_seconds >= _RESPONSE_SECONDS:
-            self._gaps.append((now, cap_watts - draw_watts, cap_watts - bound_watts))
-        while self._gaps and now - self._gaps[0][0] > _PAUSE_SECONDS:
+            self._gaps.append(_Gap(now, cap_watts - draw_watts, cap_watts - bound_watts))
+        while self._gaps and now - self._gaps[0].time > _PAUSE_SECONDS:
             self._gaps.popleft()
 
     def _has_pauses(self) -> bool:
-        unused = [watts for _, _, watts in self._gaps] or [0.0]
-        return max(unused) - min(unused) > _BUSY_EXCESS_RATIO * self._cap_watts
+        """Whether the devices' draw has recently varied under an unchanged cap."""
+        gaps = [gap.bound_gap_watts for gap in self._gaps] or [0.0]
+        return max(gaps) - min(gaps) > _BUSY_EXCESS_RATIO * self._cap_watts
 
     def _busy_gap_watts(self) -> float:
         """Return how far the cap overstates the draw between pauses."""
-        least = min((unused for _, _, unused in self._gaps), default=0.0)
-        most = least + _PAUSE_RATIO * self._cap_watts
-        busy = [gap for _, gap, unused in self._gaps if unused < most]
-        return min(busy[-_BUSY_READINGS:], default=inf)
+        smallest_gap = min((gap.bound_gap_watts for gap in self._gaps), default=0.0)
+        pause_gap = smallest_gap + _PAUSE_RATIO * self._cap_watts
+        busy_gaps = [gap.draw_gap_watts for gap in self._gaps if gap.bound_gap_watts < pause_gap]
+        return min(busy_gaps[-_BUSY_READINGS:], default=inf)

@@ -38,10 +38,10 @@ def encode_report(report: NodeReport) -> bytes:
             _FORMAT,
             bytes(report.node_id),
             report.status,
-            _scale(report.status_age_seconds),
-            _scale(report.heard_age_seconds),
+            _encode_age(report.status_age_seconds),
+            _encode_age(report.heard_age_seconds),
             report.state,
-            _scale(report.state_age_seconds),
+            _encode_age(report.state_age_seconds),
             report.view_digest,
         )
     )
@@ -54,7 +54,7 @@ def decode_report(part: bytes) -> NodeReport:
             1,
             bytes() as node_id,
             str() as status,
-            since,
+            status_age,
             contact_age,
             state,
             state_age,
@@ -67,21 +67,21 @@ def decode_report(part: bytes) -> NodeReport:
             return NodeReport(
                 node_id=NodeId.from_wire(node_id),
                 status=status,
-                status_age_seconds=_read(since),
-                heard_age_seconds=_read(contact_age),
+                status_age_seconds=_read_age(status_age),
+                heard_age_seconds=_read_age(contact_age),
                 state=state,
-                state_age_seconds=_read(state_age),
+                state_age_seconds=_read_age(state_age),
                 view_digest=digest if isinstance(digest, int) else None,
             )
         case _:
             raise Malformed("not a node report")
 
 
-def _scale(seconds: float | None) -> int | None:
+def _encode_age(seconds: float | None) -> int | None:
     return None if seconds is None else max(0, round(seconds * _TENTHS))
 
 
-def _read(value: Value) -> float | None:
+def _read_age(value: Value) -> float | None:
     if value is None:
         return None
     if isinstance(value, bool) or not isinstance(value, int) or value < 0:

@@ -93,7 +93,9 @@ class AccountReport:
     is_frozen: bool = False
     """Whether the account is frozen for epoch closing or is untrusted."""
     promises: tuple[PendingTransfer, ...] = ()
+    """The node's open outgoing transfers."""
     credits: tuple[Credit, ...] = ()
+    """The node's recent incoming transfers."""
     demand = FieldAlias[PowerDemand]("wants")
 
     @property

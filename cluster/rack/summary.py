@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
@@ -22,52 +23,53 @@ class ObservedNode:
     """Time since the state arrived."""
 
 
+class _Part(NamedTuple):
+    """One node's contribution to a total."""
+
+    value: float | None
+    is_estimated: bool
+    age_seconds: float | None
+
+
 def summarise(
     rack: RackId, nodes: Sequence[ObservedNode], *, power: RackBudgetSummary = NO_RACK_BUDGET
 ) -> RackState:
     """Summarize a rack. Nodes that are not live contribute only status and held job counts."""
-    here = [node for node in nodes if node.status in ("alive", "degraded", "suspect")]
-    states = [node.state for node in here if node.state is not None]
+    live = [node for node in nodes if node.status in ("alive", "degraded", "suspect")]
+    states = [node.state for node in live if node.state is not None]
     temperatures = [
         state.temperature_max_celsius
         for state in states
         if state.temperature_max_celsius is not None
     ]
+    draws = []
+    caps = []
+    for node in live:
+        if (state := node.state) is not None:
+            draw_age = _age(node.age_seconds, state.power_draw_age_seconds)
+            draws.append(_Part(state.power_draw_watts, state.is_power_draw_estimated, draw_age))
+            caps.append(_Part(state.power_cap_watts, False, node.age_seconds))
+    held_jobs = [
+        JobCounts(held=node.state.jobs.total)
+        for node in nodes
+        if node.status == "failed" and node.state is not None
+    ]
+    # A sum over only some of the live nodes would understate the slowed jobs.
     digests = [state.work for state in states if state.work is not None]
+    is_work_complete = bool(live) and len(digests) == len(live)
     return RackState(
         rack=rack,
-        work=add_work(digests).without_names() if here and len(digests) == len(here) else None,
+        work=add_work(digests).without_names() if is_work_complete else None,
         counts=_counted(node.status for node in nodes),
-        power_draw_watts=_total(
-            (
-                node.state.power_draw_watts,
-                node.state.is_power_draw_estimated,
-                _age(node.age_seconds, node.state.power_draw_age_seconds),
-            )
-            for node in here
-            if node.state is not None
-        ),
-        power_cap_watts=_total(
-            (node.state.power_cap_watts, False, node.age_seconds)
-            for node in here
-            if node.state is not None
-        ),
+        power_draw_watts=_total(draws),
+        power_cap_watts=_total(caps),
         power=power,
         gpu_count=_sum(state.gpu_count for state in states),
         gpu_healthy_count=_sum(state.gpu_healthy_count for state in states),
         gpu_busy_count=_sum(state.gpu_busy_count for state in states),
         temperature_max_celsius=max(temperatures, default=None),
         versions=_counted(state.agent_version for state in states),
-        jobs=add_jobs(
-            [
-                *(state.jobs for state in states),
-                *(
-                    JobCounts(held=node.state.jobs.total)
-                    for node in nodes
-                    if node.status == "failed" and node.state is not None
-                ),
-            ]
-        ),
+        jobs=add_jobs([state.jobs for state in states] + held_jobs),
     )
 
 
@@ -91,13 +93,14 @@ def _age(contact_seconds: float | None, reported_seconds: float | None) -> float
     return contact_seconds + reported_seconds
 
 
-def _total(parts: Iterable[tuple[float | None, bool, float | None]]) -> Total:
-    known = [(value, guess, age) for value, guess, age in parts if value is not None]
-    ages = [age for _, _, age in known if age is not None]
+def _total(parts: Iterable[_Part]) -> Total:
+    known = [part for part in parts if part.value is not None]
+    values = [part.value for part in known if part.value is not None]
+    ages = [part.age_seconds for part in known if part.age_seconds is not None]
     return Total(
-        value=sum(value for value, _, _ in known) if known else None,
+        value=sum(values) if values else None,
         known_count=len(known),
-        is_estimated=any(guess for _, guess, _ in known),
+        is_estimated=any(part.is_estimated for part in known),
         age_seconds=max(ages, default=None),
     )
 

@@ -54,4 +54,4 @@ def shares_of(watts: int, budget_watts: int) -> int:
     """Convert watts to shares, rounding up. Returns all shares if the budget is 0."""
     if budget_watts <= 0:
         return SHARES_TOTAL
-    return min(SHARES_TOTAL, -(-watts * SHARES_TOTAL // budget_watts))
+    return min(SHARES_TOTAL, (watts * SHARES_TOTAL + budget_watts - 1) // budget_watts)

@@ -11,10 +11,7 @@ from typing import TypeVar
 
 from cluster.base.codec import Value, decode_document, encode_document
 from cluster.base.errors import Malformed
-from cluster.base.fields import (
-    read_number,
-    read_printable,
-)
+from cluster.base.fields import read_number, read_printable
 from cluster.base.ids import parse_rack
 from cluster.base.structs import replace
 from cluster.rack._all_clear import AllClear, ClearDomain
@@ -62,11 +59,13 @@ _Value = TypeVar("_Value")
 
 def encode_node_state(state: NodeState) -> bytes:
     """Encode a node state: at most 1000 bytes for 16 GPUs, plus power account reports."""
+    # The document is these fields, then optional ones. Among those, the conditions and the work
+    # digest have a variable size, so they are encoded last, into the room that is left.
     fields: tuple[Value, ...] = (
         _FORMAT,
-        _cut(state.agent_version),
+        _truncate(state.agent_version),
         _scale(state.power_draw_watts, _TENTHS),
-        _cut(state.power_draw_source),
+        _truncate(state.power_draw_source),
         state.is_power_draw_estimated,
         _scale(state.power_draw_age_seconds, _TENTHS),
         _scale(state.power_cap_watts, _TENTHS),
@@ -82,14 +81,14 @@ def encode_node_state(state: NodeState) -> bytes:
         _scale(state.temperature_max_celsius, _TENTHS),
         state.jobs.running,
         state.degradation_score,
-        tuple(_cut(flag) for flag in state.flags[:FLAGS_MAX]),
+        tuple(_truncate(flag) for flag in state.flags[:FLAGS_MAX]),
         _scale(state.loop_lag_seconds, _THOUSANDTHS),
     )
     rows = tuple(
         (domain_id, encode_document(encode_row(row)))
         for domain_id, row in state.power_rows[:_ROWS_MAX]
     )
-    later: tuple[Value, ...] = (
+    before_conditions: tuple[Value, ...] = (
         rows,
         _scale(state.power_lowest_watts, _TENTHS),
         _scale(state.power_highest_watts, _TENTHS),
@@ -102,33 +101,42 @@ def encode_node_state(state: NodeState) -> bytes:
         _CONTROLS.get(state.budget_control),
     )
     conditions = None
-    newer = (
+    after_conditions = (
         state.supports_nested_domains,
         _encode_meters(state.domain_meters),
         encode_checks(state.power_checks),
     )
-    last = _trim_defaults(newer)
+    trimmed_after = _trim_defaults(after_conditions)
     if state.conditions or state.omitted_condition_count:
-        free_bytes = STATE_BYTES_MAX - len(encode_document((*fields, *later, *last)))
+        free_bytes = STATE_BYTES_MAX - len(
+            encode_document((*fields, *before_conditions, *trimmed_after))
+        )
         conditions = encode_conditions(state.conditions, state.omitted_condition_count, free_bytes)
     # The work digest only informs, so it takes no room from accounts, meters or conditions.
-    for work in (state.work, state.work.without_names()) if state.work else ():
-        data = encode_document((*fields, *later, conditions, *newer, encode_work(work)))
-        if len(data) <= STATE_BYTES_MAX:
-            return data
-    return encode_document((*fields, *_trim_defaults((*later, conditions, *last))))
+    if state.work is not None:
+        for work in (state.work, state.work.without_names()):
+            data = encode_document(
+                (*fields, *before_conditions, conditions, *after_conditions, encode_work(work))
+            )
+            if len(data) <= STATE_BYTES_MAX:
+                return data
+    return encode_document(
+        (*fields, *_trim_defaults((*before_conditions, conditions, *trimmed_after)))
+    )
 
 
 def decode_node_state(data: bytes) -> NodeState:
     """Decode a node state, or raise `Malformed`."""
     document = _document(data)
+    # Arguments are evaluated in the order of the wire format. Only the counts of waiting jobs are
+    # read out of turn, so a second reader continues after them.
     fields = _Fields(document, start=1)
-    later = _Fields(document, start=_WAITING_AT + 1)
+    after_waiting = _Fields(document, start=_WAITING_AT + 1)
     state = NodeState(
         agent_version=fields.text(),
         power_draw_watts=fields.scaled(_TENTHS),
         power_draw_source=fields.text(),
-        is_power_draw_estimated=fields.truth(),
+        is_power_draw_estimated=fields.flag(),
         power_draw_age_seconds=fields.scaled(_TENTHS),
         power_cap_watts=fields.scaled(_TENTHS),
         gpu_draw_watts=fields.scaled(_TENTHS),
@@ -148,22 +156,22 @@ def decode_node_state(data: bytes) -> NodeState:
         power_rows=_decode_rows(fields.next()),
         power_lowest_watts=fields.scaled_or_none(_TENTHS),
         power_highest_watts=fields.scaled_or_none(_TENTHS),
-        is_power_unset=fields.truth(),
-        supports_layout_changes=later.truth(),
-        acknowledged_changes=later.array(_read_text, _CHANGES_MAX),
-        metrics_endpoint=_decode_endpoint(later.next()),
-        meters=_decode_meters(later.next()),
-        budget_control=_decode_control(later.next()),
+        is_power_unset=fields.flag(),
+        supports_layout_changes=after_waiting.flag(),
+        acknowledged_changes=after_waiting.array(_read_text, _CHANGES_MAX),
+        metrics_endpoint=_decode_endpoint(after_waiting.next()),
+        meters=_decode_meters(after_waiting.next()),
+        budget_control=_decode_control(after_waiting.next()),
     )
-    conditions, omitted_count = decode_conditions(later.next())
+    conditions, omitted_count = decode_conditions(after_waiting.next())
     return replace(
         state,
         conditions=conditions,
         omitted_condition_count=omitted_count,
-        supports_nested_domains=later.truth(),
-        domain_meters=_decode_meters(later.next()),
-        power_checks=decode_checks(later.next()),
-        work=decode_work(later.next()),
+        supports_nested_domains=after_waiting.flag(),
+        domain_meters=_decode_meters(after_waiting.next()),
+        power_checks=decode_checks(after_waiting.next()),
+        work=decode_work(after_waiting.next()),
     )
 
 
@@ -180,20 +188,21 @@ def encode_rack_state(state: RackState) -> bytes:
         state.gpu_healthy_count,
         state.gpu_busy_count,
         _scale(state.temperature_max_celsius, _TENTHS),
-        tuple((_cut(version), count) for version, count in state.versions[:_COUNTS_MAX]),
+        tuple((_truncate(version), count) for version, count in state.versions[:_COUNTS_MAX]),
     )
-    later: tuple[Value, ...] = (
+    optional_fields: tuple[Value, ...] = (
         _scale(state.power.stranded_watts, _TENTHS),
-        _cut(state.power.grade),
+        _truncate(state.power.grade),
         state.jobs.running,
         _encode_waiting(state.jobs),
         _scale(state.power.peak_watts, _TENTHS),
         state.all_clear.is_quiet,
         state.all_clear.is_frozen,
         tuple(
-            _encode_clear_domain(one)
-            for one in state.all_clear.domains[:_CLEAR_DOMAINS_MAX]
-            if one.domain_id == _cut(one.domain_id)
+            _encode_clear_domain(domain)
+            for domain in state.all_clear.domains[:_CLEAR_DOMAINS_MAX]
+            if domain.domain_id
+            == _truncate(domain.domain_id)  # a truncated ID could name another domain
         ),
         state.power.is_shadow,
         _scale(state.power.predicted_cap_min_watts, 1),
@@ -201,7 +210,7 @@ def encode_rack_state(state: RackState) -> bytes:
         encode_summaries(state.power.unmet),
         encode_work(state.work),
     )
-    return encode_document((*fields, *_trim_defaults(later)))
+    return encode_document((*fields, *_trim_defaults(optional_fields)))
 
 
 def decode_rack_state(data: bytes) -> RackState:
@@ -231,15 +240,15 @@ def decode_rack_state(data: bytes) -> RackState:
     )
     try:
         all_clear = AllClear(
-            is_quiet=fields.truth(),
-            is_frozen=fields.truth(),
+            is_quiet=fields.flag(),
+            is_frozen=fields.flag(),
             domains=fields.array(_decode_clear_domain, _CLEAR_DOMAINS_MAX),
         )
     except Malformed:
         all_clear = AllClear()
     power = replace(
         power,
-        is_shadow=fields.truth(),
+        is_shadow=fields.flag(),
         predicted_cap_min_watts=fields.scaled_or_none(1),
         predicted_cap_max_watts=fields.scaled_or_none(1),
         unmet=decode_summaries(fields.next()),
@@ -248,9 +257,18 @@ def decode_rack_state(data: bytes) -> RackState:
     return replace(state, power=power, jobs=jobs, all_clear=all_clear, work=work)
 
 
-def _encode_clear_domain(one: ClearDomain) -> Value:
-    watts = (_scale(each, 1) for each in (one.limit_watts, one.draw_watts, one.caps_watts))
-    return (one.domain_id, one.sequence, one.grade, *watts, one.is_draw_complete, one.is_binding)
+def _encode_clear_domain(domain: ClearDomain) -> Value:
+    watts = (
+        _scale(value, 1) for value in (domain.limit_watts, domain.draw_watts, domain.caps_watts)
+    )
+    return (
+        domain.domain_id,
+        domain.sequence,
+        domain.grade,
+        *watts,
+        domain.is_draw_complete,
+        domain.is_binding,
+    )
 
 
 def _decode_clear_domain(value: Value) -> ClearDomain:
@@ -264,8 +282,8 @@ def _decode_clear_domain(value: Value) -> ClearDomain:
         limit_watts=fields.count(),
         draw_watts=fields.count(),
         caps_watts=fields.count(),
-        is_draw_complete=fields.truth(),
-        is_binding=fields.truth(),
+        is_draw_complete=fields.flag(),
+        is_binding=fields.flag(),
     )
 
 
@@ -274,15 +292,16 @@ class _Fields:
 
     def __init__(self, fields: Sequence[Value], start: int = 0) -> None:
         self._fields = fields
-        self._at = start
+        self._index = start
 
     def next(self) -> Value:
-        self._at += 1
-        return self._fields[self._at - 1] if self._at <= len(self._fields) else None
+        index = self._index
+        self._index += 1
+        return self._fields[index] if index < len(self._fields) else None
 
-    def at(self, place: int) -> Value:
+    def at(self, index: int) -> Value:
         """Read a field by index without advancing."""
-        return self._fields[place] if place < len(self._fields) else None
+        return self._fields[index] if index < len(self._fields) else None
 
     def scaled(self, scale: int) -> float | None:
         value = _read_number(self.next())
@@ -305,10 +324,10 @@ class _Fields:
         value = self.next()
         return "" if value is None else _read_text(value)
 
-    def truth(self) -> bool:
+    def flag(self) -> bool:
         return self.next() is True
 
-    def maybe(self) -> bool | None:
+    def optional_flag(self) -> bool | None:
         value = self.next()
         return value if isinstance(value, bool) else None
 
@@ -318,7 +337,7 @@ class _Fields:
             return ()
         if not isinstance(value, tuple) or len(value) > count_max:
             raise Malformed("state has an invalid or oversized array")
-        return tuple(read(one) for one in value)
+        return tuple(read(item) for item in value)
 
 
 def _encode_gpu(gpu: GpuDigest) -> Value:
@@ -340,21 +359,23 @@ def _decode_gpu(value: Value) -> GpuDigest:
     fields = _Fields(value)
     return GpuDigest(
         index=fields.count() or 0,
-        is_up=fields.truth(),
+        is_up=fields.flag(),
         power_draw_watts=fields.scaled(_TENTHS),
         power_cap_watts=fields.scaled(_TENTHS),
         utilization_ratio=fields.scaled(_THOUSANDTHS),
         memory_used_ratio=fields.scaled(_THOUSANDTHS),
         temperature_celsius=fields.scaled(_TENTHS),
-        is_throttled=fields.maybe(),
+        is_throttled=fields.optional_flag(),
     )
 
 
 def _decode_rows(value: Value) -> tuple[tuple[PowerDomainId, AccountReport], ...]:
     """Decode account reports, skipping invalid ones."""
+    if not isinstance(value, tuple):
+        return ()
     rows: list[tuple[PowerDomainId, AccountReport]] = []
-    for one in value[:_ROWS_MAX] if isinstance(value, tuple) else ():
-        match one:
+    for entry in value[:_ROWS_MAX]:
+        match entry:
             case (str() as domain_id, bytes() as row):
                 with contextlib.suppress(Malformed):
                     rows.append((read_domain_id(domain_id), decode_row(decode_document(row))))
@@ -363,12 +384,16 @@ def _decode_rows(value: Value) -> tuple[tuple[PowerDomainId, AccountReport], ...
     return tuple(rows)
 
 
-def _trim_defaults(later: tuple[Value, ...]) -> tuple[Value, ...]:
+def _trim_defaults(fields: tuple[Value, ...]) -> tuple[Value, ...]:
     """Drop trailing default fields to save bandwidth."""
-    end = len(later)
-    while end and (later[end - 1] in (None, (), "") or later[end - 1] is False):  # keep 0
+    end = len(fields)
+    while end and _is_default(fields[end - 1]):
         end -= 1
-    return later[:end]
+    return fields[:end]
+
+
+def _is_default(value: Value) -> bool:
+    return value is False or value in (None, (), "")  # 0 equals False, but is a real value
 
 
 def _decode_control(value: Value) -> BudgetControl | None:
@@ -376,7 +401,7 @@ def _decode_control(value: Value) -> BudgetControl | None:
 
 
 def _encode_endpoint(endpoint: MetricsEndpoint | None) -> Value:
-    return None if endpoint is None else (endpoint.port, endpoint.is_tls, _cut(endpoint.host))
+    return None if endpoint is None else (endpoint.port, endpoint.is_tls, _truncate(endpoint.host))
 
 
 def _decode_endpoint(value: Value) -> MetricsEndpoint | None:
@@ -406,7 +431,7 @@ def _encode_meters(meters: tuple[MeterReport, ...]) -> tuple[Value, ...]:
 
 def _encode_meter(meter: MeterReport) -> Value:
     return (
-        _cut(meter.id),
+        _truncate(meter.id),
         meter.fingerprint,
         str(meter.state),
         _scale(meter.watts, _TENTHS),
@@ -424,8 +449,8 @@ def _decode_meters(value: Value) -> tuple[MeterReport, ...]:
 def _decode_meter(fields: _Fields) -> MeterReport:
     name = fields.text()
     fingerprint = fields.count()
-    word = fields.text()
-    state = next((state for state in MeterState if state == word), MeterState.INVALID)
+    state_name = fields.text()
+    state = next((state for state in MeterState if state == state_name), MeterState.INVALID)
     watts = fields.scaled(_TENTHS)
     if state is MeterState.OK and (watts is None or watts < 0):
         state = MeterState.INVALID
@@ -471,7 +496,7 @@ def _decode_total(value: Value) -> Total:
     return Total(
         value=fields.scaled(_TENTHS),
         known_count=fields.count() or 0,
-        is_estimated=fields.truth(),
+        is_estimated=fields.flag(),
         age_seconds=fields.scaled(_TENTHS),
     )
 
@@ -489,7 +514,7 @@ def _scale(value: float | None, scale: int) -> int | None:
     return max(-_NUMBER_MAX, min(_NUMBER_MAX, round(value * scale)))
 
 
-def _cut(text: str) -> str:
+def _truncate(text: str) -> str:
     return text[:TEXT_CHARACTERS_MAX]
 
 

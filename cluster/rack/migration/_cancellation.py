@@ -1,6 +1,6 @@
-"""The cancellation of a removed node's job is a reclaim that no node can take.
+"""Cancels a removed node's job with a reclaim whose new owner does not exist.
 
-Agents of every release therefore give the job up, should its node ever return.
+Agents of every release understand a reclaim, so the node gives the job up if it ever returns.
 """
 
 from cluster.base.ids import KEY_ID_BYTES, NodeId

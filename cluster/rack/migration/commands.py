@@ -93,7 +93,7 @@ def encode_workload_command(decree: WorkloadCommand) -> tuple[str, bytes]:
     """Return a command's operator log kind and body."""
     match decree:
         case Drain():
-            reason = _checked(decree.reason)
+            reason = _check_text(decree.reason)
             return DRAIN, encode_document((_FORMAT, decree.node_id, decree.is_on, reason))
         case Reclaim():
             fields = (
@@ -102,7 +102,7 @@ def encode_workload_command(decree: WorkloadCommand) -> tuple[str, bytes]:
                 decree.epoch,
                 decree.from_node,
                 decree.to_node,
-                _checked(decree.evidence),
+                _check_text(decree.evidence),
             )
             return RECLAIM, encode_document(fields)
 
@@ -111,7 +111,7 @@ def decode_workload_command(kind: str, body: bytes) -> WorkloadCommand:
     """Decode a drain or reclaim command, or raise `Malformed`."""
     match kind, decode_document(body):
         case "work-drain", (1, bytes() as node_id, bool() as is_on, str() as reason):
-            return Drain(node_id=_node(node_id), is_on=is_on, reason=_checked(reason))
+            return Drain(node_id=_read_node_id(node_id), is_on=is_on, reason=_check_text(reason))
         case "work-reclaim", (
             1,
             str() as job,
@@ -123,21 +123,21 @@ def decode_workload_command(kind: str, body: bytes) -> WorkloadCommand:
             return Reclaim(
                 job=read_job(job),
                 epoch=read_epoch(epoch),
-                from_node=_node(from_node),
-                to_node=_node(to_node),
-                evidence=_checked(evidence),
+                from_node=_read_node_id(from_node),
+                to_node=_read_node_id(to_node),
+                evidence=_check_text(evidence),
             )
         case _:
             raise Malformed(f"this version cannot read a record of kind {kind}")
 
 
-def _node(data: bytes) -> NodeId:
+def _read_node_id(data: bytes) -> NodeId:
     if len(data) != KEY_ID_BYTES:
         raise Malformed("invalid node id")
     return NodeId(data)
 
 
-def _checked(text: str) -> str:
+def _check_text(text: str) -> str:
     if len(text) > TEXT_CHARACTERS_MAX or not text.isprintable():
         raise Malformed(f"text must be one line of at most {TEXT_CHARACTERS_MAX} characters")
     return text

@@ -152,13 +152,21 @@ class InboundReservation:
     until_seconds: float
     source = FieldAlias[NodeId]("giver")
 
+    def _is_for(self, source: NodeId, epoch: int) -> bool:
+        return self.source == source and self.epoch == epoch
+
 
 ProgressOf: TypeAlias = Callable[[bytes], Progress]
 """Looks up transfer progress by checkpoint digest."""
 
 
 class MigrationDestination:
-    """Handles inbound migration requests."""
+    """Handles inbound migration requests.
+
+    `Reserve` holds resources for a job, and `Stage` fetches its checkpoint; neither changes
+    ownership. `Commit` carries the ownership token, and the decision on it is persisted before the
+    reply. `Settle` says that the source will not repeat its commit.
+    """
 
     def __init__(
         self,
@@ -169,7 +177,7 @@ class MigrationDestination:
         progress_of: ProgressOf,
     ) -> None:
         """`own` returns the current node ID, which can change on rejoining."""
-        self._own = own
+        self._own_id = own
         self._ownership = rights
         self._admission = judge
         self._progress_of = progress_of
@@ -187,10 +195,7 @@ class MigrationDestination:
                 return self._reserve(question, giver, now)
             case Cancel():
                 reservation = self._places.get(question.job)
-                if reservation is not None and (reservation.source, reservation.epoch) == (
-                    giver,
-                    question.epoch,
-                ):
+                if reservation is not None and reservation._is_for(giver, question.epoch):
                     self._drop(question.job)
                 return InboundResponse(reply=Done(job=question.job, epoch=question.epoch))
             case Stage():
@@ -202,11 +207,12 @@ class MigrationDestination:
 
     def advance(self, now: float) -> None:
         """Release expired reservations."""
-        for job in [
+        expired = [
             reservation.job
             for reservation in self._places.values()
             if now >= reservation.until_seconds
-        ]:
+        ]
+        for job in expired:
             self._drop(job)
 
     def give_up(self, givers: Collection[NodeId]) -> None:
@@ -214,9 +220,10 @@ class MigrationDestination:
 
         A late commit from such a source is still accepted.
         """
-        for job in [
+        abandoned = [
             reservation.job for reservation in self._places.values() if reservation.source in givers
-        ]:
+        ]
+        for job in abandoned:
             self._drop(job)
 
     def deadline(self) -> float | None:
@@ -230,125 +237,135 @@ class MigrationDestination:
         if record.kind is not InboundRecordKind.SETTLED:
             self._drop(record.job)
 
-    def _reserve(self, asked: Reserve, source: NodeId, now: float) -> InboundResponse:
-        known = self._ownership.known(asked.job)
-        reservation = self._places.get(asked.job)
-        if known is not None and known.epoch > asked.epoch:
-            reason = f"the destination has the job at epoch {known.epoch}, not {asked.epoch}"
-        elif known is not None and known.standing is OwnershipStatus.HELD:
+    def _reserve(self, request: Reserve, source: NodeId, now: float) -> InboundResponse:
+        ownership = self._ownership.known(request.job)
+        reservation = self._places.get(request.job)
+        if ownership is not None and ownership.epoch > request.epoch:
+            reason = f"the destination has the job at epoch {ownership.epoch}, not {request.epoch}"
+        elif ownership is not None and ownership.standing is OwnershipStatus.HELD:
             reason = "the destination already owns the job"
-        elif reservation is not None and (reservation.source, reservation.epoch) != (
-            source,
-            asked.epoch,
-        ):
+        elif reservation is not None and not reservation._is_for(source, request.epoch):
             reason = "another node holds a reservation for the job"
         elif reservation is None and len(self._places) >= RESERVATIONS_MAX:
             reason = f"the limit of {RESERVATIONS_MAX} reservations is reached"
         elif reservation is not None:
-            reason = ""
+            reason = ""  # a renewal
         else:
-            reason = self._admission.why_no_place(asked.job, source, asked.work)
+            reason = self._admission.why_no_place(request.job, source, request.work)
         if reason:
-            return _refuse(asked, reason)
-        self._places[asked.job] = InboundReservation(
-            job=asked.job, epoch=asked.epoch, giver=source, until_seconds=now + TTL_SECONDS
+            return _refuse(request, reason)
+        self._places[request.job] = InboundReservation(
+            job=request.job, epoch=request.epoch, giver=source, until_seconds=now + TTL_SECONDS
         )
         return InboundResponse(
-            reply=Reserved(job=asked.job, epoch=asked.epoch, ttl_seconds=TTL_SECONDS)
+            reply=Reserved(job=request.job, epoch=request.epoch, ttl_seconds=TTL_SECONDS)
         )
 
-    def _stage(self, asked: Stage, source: NodeId, now: float) -> InboundResponse:
-        reservation = self._places.get(asked.job)
-        if reservation is None or (reservation.source, reservation.epoch) != (source, asked.epoch):
-            return _refuse(asked, "the job has no reservation")
-        self._places[asked.job] = InboundReservation(
-            job=asked.job, epoch=asked.epoch, giver=source, until_seconds=now + TTL_SECONDS
+    def _stage(self, request: Stage, source: NodeId, now: float) -> InboundResponse:
+        reservation = self._places.get(request.job)
+        if reservation is None or not reservation._is_for(source, request.epoch):
+            return _refuse(request, "the job has no reservation")
+        self._places[request.job] = InboundReservation(
+            job=request.job, epoch=request.epoch, giver=source, until_seconds=now + TTL_SECONDS
         )
-        progress = self._progress_of(asked.digest)
+        progress = self._progress_of(request.digest)
         if progress.trouble:
-            return _refuse(asked, progress.trouble)
+            return _refuse(request, progress.trouble)
         if progress.is_whole:
-            return InboundResponse(reply=Staged(job=asked.job, epoch=asked.epoch))
+            return InboundResponse(reply=Staged(job=request.job, epoch=request.epoch))
         return InboundResponse(
-            reply=Staging(job=asked.job, epoch=asked.epoch, verified_bytes=progress.verified_bytes),
-            fetch=FetchCheckpoint(giver=source, stage=asked),
+            reply=Staging(
+                job=request.job, epoch=request.epoch, verified_bytes=progress.verified_bytes
+            ),
+            fetch=FetchCheckpoint(giver=source, stage=request),
         )
 
-    def _commit(self, asked: Commit, source: NodeId) -> InboundResponse:
-        right = asked.signed_token.token
-        named = (right.job, right.epoch, right.source, right.taker)
-        if named != (asked.job, asked.epoch + 1, source, self._own()):
-            return _refuse(asked, "the ownership token does not match this migration")
-        if right.work_digest != digest_of(asked.work):
-            return _refuse(asked, "the ownership token is for a different job specification")
-        known = self._ownership.known(asked.job)
-        if known is not None and known.epoch >= right.epoch:
-            return InboundResponse(reply=self._earlier_response(asked, known, source))
-        reason = self._why_not_by(asked.job, known, source)
+    def _commit(self, request: Commit, source: NodeId) -> InboundResponse:
+        """Accept or decline an ownership token. A refusal decides nothing, and is retried."""
+        token = request.signed_token.token
+        terms = (token.job, token.epoch, token.source, token.taker)
+        if terms != (request.job, request.epoch + 1, source, self._own_id()):
+            return _refuse(request, "the ownership token does not match this migration")
+        if token.work_digest != digest_of(request.work):
+            return _refuse(request, "the ownership token is for a different job specification")
+        ownership = self._ownership.known(request.job)
+        if ownership is not None and ownership.epoch >= token.epoch:
+            # A retry must get the same answer as before, or both nodes could own the job.
+            return InboundResponse(reply=self._earlier_response(request, ownership, source))
+        reason = self._why_not_yet(request.job, ownership, source)
         if reason:
-            return _refuse(asked, reason)
-        decreed = self._ownership.decreed_epoch(asked.job)
-        if decreed >= right.epoch:
-            later = Superseded(job=asked.job, epoch=asked.epoch, later_epoch=decreed)
-            return InboundResponse(reply=later)
-        if known is not None and known.standing is OwnershipStatus.HELD:
-            return _refuse(asked, f"the destination already owns the job at epoch {known.epoch}")
-        reason = self._admission.why_never(source, asked.work)
-        if not reason and right.data_digest:
-            progress = self._progress_of(right.data_digest)
+            return _refuse(request, reason)
+        reclaimed_epoch = self._ownership.decreed_epoch(request.job)
+        if reclaimed_epoch >= token.epoch:
+            # An operator has reassigned the job, which voids this token.
+            superseded = Superseded(
+                job=request.job, epoch=request.epoch, later_epoch=reclaimed_epoch
+            )
+            return InboundResponse(reply=superseded)
+        if ownership is not None and ownership.standing is OwnershipStatus.HELD:
+            return _refuse(
+                request, f"the destination already owns the job at epoch {ownership.epoch}"
+            )
+
+        reason = self._admission.why_never(source, request.work)
+        if not reason and token.data_digest:
+            progress = self._progress_of(token.data_digest)
             if not progress.is_whole:
                 reason = "the checkpoint is missing on the destination"
-        kind = InboundRecordKind.DECLINED if reason else InboundRecordKind.ACCEPTED
-        reply: Reply = (
-            Declined(job=asked.job, epoch=asked.epoch, reason=reason)
-            if reason
-            else Accepted(job=asked.job, epoch=asked.epoch)
-        )
+        reply: Reply
+        if reason:
+            kind = InboundRecordKind.DECLINED
+            reply = Declined(job=request.job, epoch=request.epoch, reason=reason)
+        else:
+            kind = InboundRecordKind.ACCEPTED
+            reply = Accepted(job=request.job, epoch=request.epoch)
         record = InboundRecord(
             kind=kind,
-            job=asked.job,
-            epoch=right.epoch,
+            job=request.job,
+            epoch=token.epoch,
             giver=source,
             reason=reason,
-            right=asked.signed_token,
-            work=b"" if reason else asked.work,
+            right=request.signed_token,
+            work=b"" if reason else request.work,
         )
         return InboundResponse(reply=reply, record=record)
 
-    def _why_not_by(self, job: str, known: JobOwnership | None, source: NodeId) -> str:
+    def _why_not_yet(self, job: str, ownership: JobOwnership | None, source: NodeId) -> str:
         """Return why this source cannot commit the job yet, or an empty string."""
         reservation = self._places.get(job)
         if reservation is not None and reservation.source != source:
             return "another node holds a reservation for the job"
-        if known is not None and known.passed_to not in (None, source):
+        if ownership is not None and ownership.passed_to not in (None, source):
             return "the destination is migrating the job to another node"
         return ""
 
-    def _earlier_response(self, asked: Commit, known: JobOwnership, source: NodeId) -> Reply:
+    def _earlier_response(self, request: Commit, ownership: JobOwnership, source: NodeId) -> Reply:
         """Repeat the earlier response to a token, or report it as superseded or conflicting."""
-        epoch = asked.signed_token.token.epoch
-        if known.came_epoch == epoch and known.source == source:
-            if known.standing is OwnershipStatus.DECLINED:
-                return Declined(job=asked.job, epoch=asked.epoch, reason="declined before")
-            return Accepted(job=asked.job, epoch=asked.epoch)
-        if known.epoch > epoch:
-            return Superseded(job=asked.job, epoch=asked.epoch, later_epoch=known.epoch)
+        epoch = request.signed_token.token.epoch
+        if ownership.came_epoch == epoch and ownership.source == source:
+            if ownership.standing is OwnershipStatus.DECLINED:
+                return Declined(job=request.job, epoch=request.epoch, reason="declined before")
+            return Accepted(job=request.job, epoch=request.epoch)
+        if ownership.epoch > epoch:
+            return Superseded(job=request.job, epoch=request.epoch, later_epoch=ownership.epoch)
         return Refused(
-            job=asked.job,
-            epoch=asked.epoch,
-            reason=f"another source issued a conflicting ownership token for epoch {known.epoch}",
+            job=request.job,
+            epoch=request.epoch,
+            reason=(
+                f"another source issued a conflicting ownership token for epoch {ownership.epoch}"
+            ),
         )
 
-    def _settle(self, asked: Settle, source: NodeId) -> InboundResponse:
-        known = self._ownership.known(asked.job)
-        done = Done(job=asked.job, epoch=asked.epoch)
-        came_by_it = (
-            known is not None and known.came_epoch == asked.epoch + 1 and known.source == source
-        )
-        if not came_by_it or known is None or known.is_settled:
+    def _settle(self, request: Settle, source: NodeId) -> InboundResponse:
+        ownership = self._ownership.known(request.job)
+        done = Done(job=request.job, epoch=request.epoch)
+        if ownership is None or ownership.is_settled:
+            return InboundResponse(reply=done)
+        is_this_migration = ownership.came_epoch == request.epoch + 1 and ownership.source == source
+        if not is_this_migration:
             return InboundResponse(reply=done)
         record = InboundRecord(
-            kind=InboundRecordKind.SETTLED, job=asked.job, epoch=asked.epoch + 1, giver=source
+            kind=InboundRecordKind.SETTLED, job=request.job, epoch=request.epoch + 1, giver=source
         )
         return InboundResponse(reply=done, record=record)
 

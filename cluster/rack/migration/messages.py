@@ -10,9 +10,7 @@ from typing import TypeAlias
 from cluster._compat import FieldAlias
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
-from cluster.base.fields import (
-    read_number,
-)
+from cluster.base.fields import read_number
 from cluster.base.structs import base_dataclass, dataclass
 from cluster.rack.migration.ownership import (
     DIGEST_BYTES,
@@ -150,6 +148,7 @@ _TAGS: dict[type[Message], int] = {
     Superseded: 17,
     Done: 18,
 }
+"""Each message's tag on the wire. `_read` matches the same numbers."""
 
 
 def encode_message(message: Message) -> bytes:
@@ -185,8 +184,7 @@ def decode_message(data: bytes) -> Message:
         case (1, int() as tag, str() as job, int() as epoch, *fields):
             return _read(tag, read_job(job), read_epoch(epoch), fields)
         case _:
-            pass
-    raise Malformed("unsupported migration message format")
+            raise Malformed("unsupported migration message format")
 
 
 def _read(tag: int, job: str, epoch: int, fields: list[Value]) -> Message:
@@ -199,9 +197,9 @@ def _read(tag: int, job: str, epoch: int, fields: list[Value]) -> Message:
             return Cancel(job=job, epoch=epoch)
         case 3, [bytes() as digest, *_] if len(digest) == DIGEST_BYTES:
             return _read_stage(job, epoch, digest, fields)
-        case 4, [bytes() as right, bytes() as work, *_]:
+        case 4, [bytes() as token, bytes() as work, *_]:
             return Commit(
-                job=job, epoch=epoch, right=read_ownership_token(right), work=_read_work(work)
+                job=job, epoch=epoch, right=read_ownership_token(token), work=_read_work(work)
             )
         case 5, _:
             return Settle(job=job, epoch=epoch)
@@ -226,8 +224,7 @@ def _read(tag: int, job: str, epoch: int, fields: list[Value]) -> Message:
         case 18, _:
             return Done(job=job, epoch=epoch)
         case _:
-            pass
-    raise Malformed(f"invalid or unsupported migration message of kind {tag}")
+            raise Malformed(f"invalid or unsupported migration message of kind {tag}")
 
 
 def _read_stage(job: str, epoch: int, digest: bytes, fields: list[Value]) -> Stage:

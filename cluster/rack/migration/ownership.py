@@ -22,7 +22,7 @@ _FORMAT = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OwnershipToken:
-    """Transfers ownership of a job from `giver` to `taker`."""
+    """Transfers ownership of a job from its source node to its destination."""
 
     job: str
     epoch: int
@@ -113,8 +113,7 @@ def _read(payload: bytes) -> OwnershipToken:
                 data_digest=data_digest and _read_digest(data_digest),
             )
         case _:
-            pass
-    raise Malformed("unsupported ownership token format")
+            raise Malformed("unsupported ownership token format")
 
 
 def read_job(text: str) -> str:

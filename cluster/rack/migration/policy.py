@@ -171,11 +171,11 @@ def propose(
     conditions: NodeConditions, jobs: Sequence[MigrationCandidate]
 ) -> list[EvictionRequest]:
     """Return the jobs that should leave: by cause, then running jobs, then least progress lost."""
-    requests = [
-        EvictionRequest(job=job.job, cause=reason[0], evidence=reason[1])
-        for job in sorted(jobs, key=lambda job: (not job.is_running, _lost(job), job.job))
-        if (reason := cause_of(conditions, job))
-    ]
+    requests = []
+    for job in sorted(jobs, key=lambda job: (not job.is_running, _cost_rank(job), job.job)):
+        if reason := cause_of(conditions, job):
+            cause, evidence = reason
+            requests.append(EvictionRequest(job=job.job, cause=cause, evidence=evidence))
     return sorted(requests, key=lambda request: request.cause)
 
 
@@ -211,7 +211,7 @@ def why_blocked(
     return (
         job.why_fixed
         or _why_not_now(conditions, cause)
-        or _why_damped(job, cause, moves_at_seconds, job_count, now)
+        or _why_rate_limited(job, cause, moves_at_seconds, job_count, now)
         or ("another job is migrating from this node" if outgoing_count >= OUTGOING_MAX else "")
     )
 
@@ -227,36 +227,39 @@ def why_not_worth(
 
     Speeds are relative to one reference GPU. Unknown speeds never justify a migration.
     """
-    least = SHORT_TIMES * job.move_seconds
-    if short_seconds < least:
-        return f"short of power for {short_seconds:.0f} s; migration requires {least:.0f} s"
+    required_seconds = SHORT_TIMES * job.move_seconds
+    if short_seconds < required_seconds:
+        return (
+            f"short of power for {short_seconds:.0f} s; migration requires {required_seconds:.0f} s"
+        )
     if not speed_here or speed_there is None:
         return "the expected speedup is not known"
     gain = speed_there / speed_here - 1.0
     if gain < GAIN_RATIO_MIN:
         return f"the expected speedup of {gain:.0%} is below the minimum of {GAIN_RATIO_MIN:.0%}"
-    won = (speed_there - speed_here) * HORIZON_SECONDS
+    benefit = (speed_there - speed_here) * HORIZON_SECONDS
     cost = speed_here * (job.move_seconds + job.work_seconds_lost)
-    if won < COST_TIMES * cost:
+    if benefit < COST_TIMES * cost:
         return f"the speedup would not justify the migration cost within {HORIZON_SECONDS:.0f} s"
     return ""
 
 
-def _lost(job: MigrationCandidate) -> tuple[float, int]:
+def _cost_rank(job: MigrationCandidate) -> tuple[float, int]:
+    """Rank a job by the GPU-seconds that a migration would lose, then by its priority."""
     return job.work_seconds_lost * max(1, len(job.gpus)), job.priority
 
 
-def _why_not_now(condition: NodeConditions, cause: causes.Cause) -> str:
-    if condition.why_alone:
-        return condition.why_alone
-    if condition.steady_seconds < STEADY_SECONDS and cause is not causes.Cause.DRAIN:
-        return f"cluster membership changed {condition.steady_seconds:.0f} s ago"
-    if condition.mates_moving_count >= RACK_OUTGOING_MAX:
-        return f"{condition.mates_moving_count} other nodes of the rack are moving jobs"
+def _why_not_now(conditions: NodeConditions, cause: causes.Cause) -> str:
+    if conditions.why_alone:
+        return conditions.why_alone
+    if conditions.steady_seconds < STEADY_SECONDS and cause is not causes.Cause.DRAIN:
+        return f"cluster membership changed {conditions.steady_seconds:.0f} s ago"
+    if conditions.mates_moving_count >= RACK_OUTGOING_MAX:
+        return f"{conditions.mates_moving_count} other nodes of the rack are moving jobs"
     return ""
 
 
-def _why_damped(
+def _why_rate_limited(
     job: MigrationCandidate,
     cause: causes.Cause,
     moves_at_seconds: Sequence[float],
@@ -266,23 +269,22 @@ def _why_damped(
     """Which rate limit holds a migration back; empty if none does.
 
     A drain has no limit. Leaving a hot, failing or uncapped GPU has only the daily limit, which
-    stops a job that overheats every GPU from touring the cluster.
+    stops a job that overheats every GPU from moving endlessly.
     """
     if cause is causes.Cause.DRAIN:
         return ""
-    today = sum(1 for at in job.moved_at_seconds if now - at < DAY_SECONDS)
-    if today >= DAY_MAX:
-        return f"the job was moved {today} times within a day, which is the limit"
+    moves_today = sum(1 for time in job.moved_at_seconds if now - time < DAY_SECONDS)
+    if moves_today >= DAY_MAX:
+        return f"the job was moved {moves_today} times within a day, which is the limit"
     if cause in (causes.Cause.HEAT, causes.Cause.FAULT, causes.Cause.GATE):
         return ""
-    last = max(job.moved_at_seconds, default=None)
-    if last is not None and now - last < COOL_DOWN_SECONDS:
-        return (
-            f"the job was moved {now - last:.0f} s ago; the cooldown is {COOL_DOWN_SECONDS:.0f} s"
-        )
-    within_hour = sum(1 for at in moves_at_seconds if now - at < HOUR_SECONDS)
-    most = max(1, int(HOUR_RATIO * jobs_count))
-    if within_hour >= most:
+    last_move = max(job.moved_at_seconds, default=None)
+    if last_move is not None and now - last_move < COOL_DOWN_SECONDS:
+        elapsed = now - last_move
+        return f"the job was moved {elapsed:.0f} s ago; the cooldown is {COOL_DOWN_SECONDS:.0f} s"
+    within_hour = sum(1 for time in moves_at_seconds if now - time < HOUR_SECONDS)
+    hourly_limit = max(1, int(HOUR_RATIO * jobs_count))
+    if within_hour >= hourly_limit:
         jobs = "1 job has" if within_hour == 1 else f"{within_hour} jobs have"
-        return f"{jobs} left this node within an hour; the limit is {most}"
+        return f"{jobs} left this node within an hour; the limit is {hourly_limit}"
     return ""

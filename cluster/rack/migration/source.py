@@ -55,23 +55,29 @@ RESERVE_SECONDS = 10.0
 STALL_SECONDS = 60.0
 """Timeout for a checkpoint transfer without progress."""
 SETTLE_SECONDS = 600.0
+"""Timeout for the destination's acknowledgement of `Settle`."""
 
 
 class Event(StrEnum):
     """Events that trigger transitions."""
 
     PLACE = "place"
+    """The destination reserved room."""
     NO = "no"
+    """The destination refused the request."""
     DEAD = "dead"
     """All of the job's processes are confirmed to have exited."""
     STAGED = "staged"
     KEPT = "kept"
+    """The requested write is durable."""
     NOT_KEPT = "not kept"
+    """The requested write failed."""
     ACCEPTED = "accepted"
     DECLINED = "declined"
     SUPERSEDED = "superseded"
     DONE = "done"
     LATE = "late"
+    """The current step timed out."""
     DROPPED = "dropped"
     """The migration was cancelled or the job finished."""
 
@@ -99,14 +105,21 @@ TABLE: Mapping[tuple[MigrationStep, Event], MigrationStep] = {
     (MigrationStep.SETTLING, Event.DONE): MigrationStep.RELEASED,
     (MigrationStep.SETTLING, Event.LATE): MigrationStep.RELEASED,
 }
-"""Unlisted pairs, such as late or duplicate replies, are ignored."""
+"""Unlisted pairs, such as late or duplicate replies, are ignored.
+
+`COMMITTING` has no timeout, because the destination may already be running the job.
+"""
 
 FINAL_STEPS = (MigrationStep.RELEASED, MigrationStep.REOWNED, MigrationStep.ABORTED)
 ABORTABLE_STEPS = (MigrationStep.RESERVING, MigrationStep.STOPPING, MigrationStep.STAGING)
 
 
 class MigrationSource:
-    """One outbound migration."""
+    """One outbound migration.
+
+    `receive` and `advance` turn inputs and timeouts into events, and `TABLE` gives the next step.
+    `_enter` starts a step, and `_resend` repeats its request or write until an event ends it.
+    """
 
     def __init__(self, plan: MigrationPlan, *, right: SignedOwnershipToken | None = None) -> None:
         """Prepare a migration, or resume committing the persisted token `right`."""
@@ -122,6 +135,7 @@ class MigrationSource:
         self._resend_at = 0.0
         self._wait_seconds = RETRY_SECONDS
         self._late_at: float | None = None
+        """When the current step times out; None if it never does."""
         self._effects: list[Effect] = []
 
     @property
@@ -148,13 +162,12 @@ class MigrationSource:
 
     def receive(self, came: Input, now: float) -> list[Effect]:
         """Handle a reply from the destination or the result of a local effect."""
-        if isinstance(came, Reply) and not self._is_for_us(came):
+        if isinstance(came, Reply) and not self._is_for_this_migration(came):
             return []
         match came:
-            case Refused(reason=reason):
-                self.reason = reason
             case (
-                Declined(reason=reason)
+                Refused(reason=reason)
+                | Declined(reason=reason)
                 | PersistFailed(reason=reason)
                 | MigrationCancelled(reason=reason)
             ):
@@ -168,17 +181,17 @@ class MigrationSource:
                 return self._drain()
             case Superseded(later_epoch=later_epoch):
                 if later_epoch <= self.plan.epoch + 1:
-                    return []
+                    return []  # only an epoch beyond the token's supersedes it
                 self.reason = f"the job has advanced to epoch {later_epoch}"
             case _:
                 pass
-        self._turn(_EVENTS[type(came)], now)
+        self._transition(_EVENTS[type(came)], now)
         return self._drain()
 
     def advance(self, now: float) -> list[Effect]:
         """Run due timeouts and retries."""
         if self._late_at is not None and now >= self._late_at:
-            self._turn(Event.LATE, now)
+            self._transition(Event.LATE, now)
         elif not self.is_over and now >= self._resend_at:
             self._resend(now)
         return self._drain()
@@ -189,27 +202,25 @@ class MigrationSource:
             return None
         return min(self._resend_at, float("inf") if self._late_at is None else self._late_at)
 
-    def _is_for_us(self, reply: Reply) -> bool:
+    def _is_for_this_migration(self, reply: Reply) -> bool:
         return (reply.job, reply.epoch) == (self.plan.job, self.plan.epoch)
 
-    def _turn(self, event: Event, now: float) -> None:
-        after = TABLE.get((self.step, event))
-        if after is None:
+    def _transition(self, event: Event, now: float) -> None:
+        next_step = TABLE.get((self.step, event))
+        if next_step is None:
             return
         if event is Event.LATE and not self.reason:
-            self.reason = _LATE[self.step]
-        if after is MigrationStep.SETTLING and self.step is MigrationStep.RETAKING:
+            self.reason = _TIMEOUT_REASONS[self.step]
+        if next_step is MigrationStep.SETTLING and self.step is MigrationStep.RETAKING:
             self._ends_as = MigrationStep.REOWNED
-        before = self.step
-        self.step = after
-        if self.step is MigrationStep.STAGING and self.checkpoint is None:
-            self.step = MigrationStep.HANDING
-        if self.step is MigrationStep.RELEASED:
-            self.step = self._ends_as
-        if self.step is MigrationStep.ABORTED and (before, event) != (
-            MigrationStep.RESERVING,
-            Event.NO,
-        ):
+        is_reservation_refused = self.step is MigrationStep.RESERVING and event is Event.NO
+
+        if next_step is MigrationStep.STAGING and self.checkpoint is None:
+            next_step = MigrationStep.HANDING  # there is nothing to stage
+        elif next_step is MigrationStep.RELEASED:
+            next_step = self._ends_as
+        self.step = next_step
+        if self.step is MigrationStep.ABORTED and not is_reservation_refused:
             self._send(Cancel(job=self.plan.job, epoch=self.plan.epoch))
         self._enter(now)
 
@@ -336,7 +347,7 @@ _EVENTS: Mapping[type[Input], Event] = {
     Done: Event.DONE,
     MigrationCancelled: Event.DROPPED,
 }
-_LATE: Mapping[MigrationStep, str] = {
+_TIMEOUT_REASONS: Mapping[MigrationStep, str] = {
     MigrationStep.RESERVING: "the other node did not answer",
     MigrationStep.STOPPING: "the job did not stop in time",
     MigrationStep.STAGING: "the checkpoint transfer stalled",
