@@ -4,11 +4,18 @@ Pings and acks carry a digest of the operator and limit records. A digest proves
 """
 
 from collections import deque
+from typing import NamedTuple
 
 _BROADCAST_SECONDS = 0.5
 """A new record's broadcast usually arrives within this time, and saves the sync."""
 _RETRY_SECONDS_MAX = 30.0
 _DIGESTS_MAX = 32
+
+
+class _Retry(NamedTuple):
+    due_seconds: float
+    wait_seconds: float
+    """The wait before that time, which doubles with each sync."""
 
 
 class LogDigest:
@@ -18,8 +25,8 @@ class LogDigest:
         self.value = 0
         """0 if there is none, as from an agent before 0.5.0."""
         self._earlier: deque[int] = deque(maxlen=_DIGESTS_MAX)
-        self._retries: dict[int, tuple[float, float]] = {}
-        """By a peer's digest: when a sync is due, and the wait before that time."""
+        self._retries: dict[int, _Retry] = {}
+        """The next sync for each unknown digest that a peer has shown."""
 
     def update(self, value: int) -> None:
         """Set this node's digest."""
@@ -28,16 +35,16 @@ class LogDigest:
             self.value = value
             self._retries = {}
 
-    def is_sync_due(self, theirs: int, now: float) -> bool:
+    def is_sync_due(self, peer_digest: int, now: float) -> bool:
         """Handle a peer's digest. A peer with an earlier one is behind, and starts its own sync."""
-        if not self.value or theirs in (0, self.value) or theirs in self._earlier:
+        if not self.value or peer_digest in (0, self.value) or peer_digest in self._earlier:
             return False
         if len(self._retries) > _DIGESTS_MAX:
-            del self._retries[next(iter(self._retries))]
-        first = now + _BROADCAST_SECONDS, _BROADCAST_SECONDS
-        due_seconds, wait_seconds = self._retries.setdefault(theirs, first)
-        if now < due_seconds:
+            del self._retries[next(iter(self._retries))]  # the oldest
+        first_retry = _Retry(now + _BROADCAST_SECONDS, _BROADCAST_SECONDS)
+        retry = self._retries.setdefault(peer_digest, first_retry)
+        if now < retry.due_seconds:
             return False
-        wait_seconds = min(2 * wait_seconds, _RETRY_SECONDS_MAX)
-        self._retries[theirs] = now + wait_seconds, wait_seconds
+        wait_seconds = min(2 * retry.wait_seconds, _RETRY_SECONDS_MAX)
+        self._retries[peer_digest] = _Retry(now + wait_seconds, wait_seconds)
         return True

@@ -13,7 +13,7 @@ from cluster.base.structs import dataclass
 
 _TRIED_MAX = 64
 """A datagram is filled from the head of the queue, however long the queue is."""
-_SLACK_BYTES = 2
+_PREFIX_BYTES = 2
 """Size of each message's length prefix."""
 
 
@@ -36,7 +36,7 @@ _SHARES = {
 @dataclass(slots=True)
 class _Item:
     encoded: bytes = field(repr=False)
-    left_count: int
+    sends_left: int
 
 
 def retransmit_limit(members_count: int, multiplier: int) -> int:
@@ -49,7 +49,7 @@ class BroadcastQueue:
 
     def __init__(self) -> None:
         self._classes: dict[BroadcastPriority, dict[tuple[object, ...], _Item]] = {
-            u: {} for u in BroadcastPriority
+            priority: {} for priority in BroadcastPriority
         }
 
     def __bool__(self) -> bool:
@@ -78,41 +78,48 @@ class BroadcastQueue:
         if not self:
             return chosen
         taken: dict[BroadcastPriority, int] = dict.fromkeys(BroadcastPriority, 0)
-        left = free_bytes
-        for urgency in BroadcastPriority:
-            share = min(left, max(int(free_bytes * _SHARES[urgency]), self._first_bytes(urgency)))
-            left -= self._take(urgency, share, taken, chosen)
-        for urgency in BroadcastPriority:
-            left -= self._take(urgency, left, taken, chosen)
+        remaining_bytes = free_bytes
+        # First each class gets its share, and then any class may use what is left.
+        for priority in BroadcastPriority:
+            share = min(
+                remaining_bytes,
+                max(int(free_bytes * _SHARES[priority]), self._first_bytes(priority)),
+            )
+            remaining_bytes -= self._take(priority, share, taken, chosen)
+        for priority in BroadcastPriority:
+            remaining_bytes -= self._take(priority, remaining_bytes, taken, chosen)
         return chosen
 
-    def _first_bytes(self, urgency: BroadcastPriority) -> int:
+    def _first_bytes(self, priority: BroadcastPriority) -> int:
         """Return the next item's size, which is reserved so that large items do not starve."""
-        first = next(iter(self._classes[urgency].values()), None)
-        return 0 if first is None else len(first.encoded) + _SLACK_BYTES
+        first = next(iter(self._classes[priority].values()), None)
+        return 0 if first is None else len(first.encoded) + _PREFIX_BYTES
 
     def _take(
         self,
-        urgency: BroadcastPriority,
+        priority: BroadcastPriority,
         free_bytes: int,
         taken: dict[BroadcastPriority, int],
         chosen: list[bytes],
     ) -> int:
-        items = self._classes[urgency]
-        used = 0
-        for key in list(islice(items, min(_TRIED_MAX, max(0, len(items) - taken[urgency])))):
+        """Add a class's next items to `chosen`, and return the bytes that they use."""
+        items = self._classes[priority]
+        used_bytes = 0
+        # Items that are already in this datagram have moved to the end of the queue.
+        candidates_count = min(_TRIED_MAX, max(0, len(items) - taken[priority]))
+        for key in list(islice(items, candidates_count)):
             item = items[key]
-            size = len(item.encoded) + _SLACK_BYTES
-            if used + size > free_bytes:
+            size = len(item.encoded) + _PREFIX_BYTES
+            if used_bytes + size > free_bytes:
                 continue
-            used += size
-            taken[urgency] += 1
+            used_bytes += size
+            taken[priority] += 1
             chosen.append(item.encoded)
             del items[key]
-            item.left_count -= 1
-            if item.left_count > 0:
+            item.sends_left -= 1
+            if item.sends_left > 0:
                 items[key] = item
             else:
                 # `taken` counts items requeued at the end, and this item was not.
-                taken[urgency] -= 1
-        return used
+                taken[priority] -= 1
+        return used_bytes

@@ -18,7 +18,9 @@ from cluster.gossip.settings import GossipSettings
 
 _STRANGERS_PER_SECOND = 20.0
 _STRANGERS_MAX = 100.0
+"""The rate and the burst of certificate requests to unknown senders."""
 _TRIES_MAX = 16
+"""Failed members that are contacted at once, after this node may have been cut off."""
 _HURRY_SECONDS = 0.1
 """Coalesces several accusations into one attempt."""
 
@@ -46,8 +48,8 @@ class Reconnector:
         self._answering: dict[Address, NodeId] = {}
         """The node that answered at each seed, which may be a secondary or shared address."""
         self._rng = rng
-        self._strangers_count = _STRANGERS_MAX
-        self._strangers_seconds = 0.0
+        self._request_tokens = _STRANGERS_MAX
+        self._tokens_refilled_seconds = 0.0
         self._hurried_seconds = -math.inf
         self._is_hurried = False
         self.due_seconds = math.inf
@@ -65,11 +67,11 @@ class Reconnector:
 
     def is_here_at(self, address: Address) -> bool:
         """Whether a live member advertises this address or answered there as a seed."""
-        met = self._answering.get(address)
+        responder = self._answering.get(address)
         # A shared address may reach another node next time, so a lone node keeps trying.
-        is_own = met == self._own.node_id and self._members.here_count > 0
-        is_met = is_own or (met is not None and met in self._members.roll)
-        return is_met or self._members.is_here_at(address)
+        is_own = responder == self._own.node_id and self._members.here_count > 0
+        is_answered = is_own or (responder is not None and responder in self._members.roll)
+        return is_answered or self._members.is_here_at(address)
 
     def places(self) -> dict[NodeId, Address]:
         """Return the advertised address of each member, in any status."""
@@ -90,14 +92,16 @@ class Reconnector:
         settings = self._settings
         failed = self._members.failed
         # If most members failed, the local node was probably cut off and must rediscover each.
-        is_lost = len(failed) > self._members.here_count or self._is_hurried
-        is_urgent = is_alone or is_lost
+        may_be_cut_off = len(failed) > self._members.here_count or self._is_hurried
+        is_urgent = is_alone or may_be_cut_off
         self._is_hurried = False
-        wait = settings.join_interval_seconds if is_urgent else settings.reach_interval_seconds
-        self.due_seconds = now + wait * (0.75 + 0.5 * self._rng.random())
-        count = min(len(failed), _TRIES_MAX if is_lost else 1)
-        for lost in self._rng.sample(failed, count):
-            self._detector.run_errand(lost, [self._own.member], now)
+        wait_seconds = (
+            settings.join_interval_seconds if is_urgent else settings.reach_interval_seconds
+        )
+        self.due_seconds = now + wait_seconds * (0.75 + 0.5 * self._rng.random())
+        count = min(len(failed), _TRIES_MAX if may_be_cut_off else 1)
+        for member in self._rng.sample(failed, count):
+            self._detector.run_errand(member, [self._own.member], now)
         missing = [
             address
             for address in self._seeds
@@ -110,10 +114,10 @@ class Reconnector:
 
     def ask_stranger(self, claimed: NodeId, source: Address, now: float) -> None:
         """Request an unknown sender's certificates, subject to a rate limit."""
-        elapsed = now - self._strangers_seconds
-        self._strangers_seconds = now
-        left = self._strangers_count + elapsed * _STRANGERS_PER_SECOND
-        self._strangers_count = min(_STRANGERS_MAX, left)
-        if self._strangers_count >= 1:
-            self._strangers_count -= 1
+        elapsed = now - self._tokens_refilled_seconds
+        self._tokens_refilled_seconds = now
+        tokens = self._request_tokens + elapsed * _STRANGERS_PER_SECOND
+        self._request_tokens = min(_STRANGERS_MAX, tokens)
+        if self._request_tokens >= 1:
+            self._request_tokens -= 1
             self._outbox.emit(FetchCertificates(ask=source, node_ids=(claimed,)))

@@ -6,6 +6,7 @@ proof that the origin or a clone of it equivocated.
 
 import hashlib
 from enum import Enum
+from operator import attrgetter
 
 from cluster.base.errors import Misuse
 from cluster.base.ids import NodeId
@@ -75,9 +76,8 @@ def merge(left: VersionedEntry, right: VersionedEntry) -> VersionedEntry:
         return left if left.version > right.version else right
     # For equal contents keep the lower signature, so the merge is commutative.
     contents: dict[bytes, Statement] = {}
-    for statement in sorted(
-        (*left.statements, *right.statements), key=lambda statement: statement.encoded
-    ):
+    by_encoding = sorted((*left.statements, *right.statements), key=attrgetter("encoded"))
+    for statement in by_encoding:
         contents.setdefault(content_of(statement), statement)
     retained = sorted(
         contents.values(), key=lambda statement: (hash_of(content_of(statement)), statement.encoded)

@@ -22,12 +22,14 @@ from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import DATAGRAM_BYTES_MAX, GossipSettings
 
 _SIGNED = 0xE1
-_BARE = 0xE2
+_UNSIGNED = 0xE2
 """Format markers; a new format needs new values."""
 _HEAD = struct.Struct(">B16s16sQQ")
+"""Format marker, cluster ID, sender, epoch, sequence."""
 HEAD_BYTES = _HEAD.size
 PAYLOAD_BYTES_MAX = DATAGRAM_BYTES_MAX - HEAD_BYTES - SIGNATURE_BYTES
 _WINDOW = 64
+"""How far behind a sender's latest datagram another may be, and still be accepted."""
 _SOURCES_MAX = 1024
 _FAMILIAR_PER_SENDER_MAX = 4
 """Allows address changes without letting one member crowd out the sources of others."""
@@ -72,8 +74,8 @@ def seal(
     signer: Signer | None,
 ) -> bytes:
     """Build a datagram. Without a signer, it may only carry statements."""
-    form = _BARE if signer is None else _SIGNED
-    data = _HEAD.pack(form, cluster_id, sender, version.epoch, version.sequence) + payload
+    marker = _UNSIGNED if signer is None else _SIGNED
+    data = _HEAD.pack(marker, cluster_id, sender, version.epoch, version.sequence) + payload
     return data if signer is None else data + signer.sign(Purpose.DATAGRAM.wrap(data))
 
 
@@ -81,18 +83,18 @@ def parse_envelope(datagram: bytes, cluster_id: ClusterId) -> Envelope | DropRea
     """Parse a datagram's header without authenticating it."""
     if not HEAD_BYTES < len(datagram) <= DATAGRAM_BYTES_MAX:
         return DropReason.LENGTH
-    form, cluster, sender, epoch, sequence = _HEAD.unpack_from(datagram)
-    if form not in (_SIGNED, _BARE):
+    marker, cluster, sender, epoch, sequence = _HEAD.unpack_from(datagram)
+    if marker not in (_SIGNED, _UNSIGNED):
         return DropReason.FORMAT
     if cluster != cluster_id:
         return DropReason.CLUSTER
-    end = len(datagram) - (SIGNATURE_BYTES if form == _SIGNED else 0)
+    end = len(datagram) - (SIGNATURE_BYTES if marker == _SIGNED else 0)
     if end <= HEAD_BYTES:
         return DropReason.LENGTH
     return Envelope(
         sender=NodeId(sender),
         version=Version(epoch=epoch, sequence=sequence),
-        is_signed=form == _SIGNED,
+        is_signed=marker == _SIGNED,
         payload=datagram[HEAD_BYTES:end],
         datagram=datagram,
     )
@@ -100,15 +102,20 @@ def parse_envelope(datagram: bytes, cluster_id: ClusterId) -> Envelope | DropRea
 
 def claimed_sender(datagram: bytes) -> NodeId:
     """Return the unauthenticated sender ID of a datagram with a valid header."""
-    return NodeId(_HEAD.unpack_from(datagram)[2])
+    _marker, _cluster, sender, _epoch, _sequence = _HEAD.unpack_from(datagram)
+    return NodeId(sender)
 
 
 @dataclass(slots=True)
 class _ReplayWindow:
+    """Which of a sender's recent datagrams have been accepted."""
+
     epoch: int = 0
     highest: int = 0
     seen_bits: int = 0
+    """Bit N is set if sequence number `highest - N` was accepted."""
     is_anchored: bool = False
+    """Whether the sender has acked a nonce, so that the window excludes pre-startup replays."""
     sources: dict[Address, None] = field(default_factory=dict)
     """Sources of valid datagrams: the first seen, then the others from oldest to newest."""
 
@@ -116,7 +123,9 @@ class _ReplayWindow:
         if version.epoch != self.epoch:
             return version.epoch > self.epoch
         behind = self.highest - version.sequence
-        return behind < 0 or (behind < _WINDOW and not self.seen_bits >> behind & 1)
+        if behind < 0:
+            return True
+        return behind < _WINDOW and not (self.seen_bits >> behind) & 1
 
     def mark(self, version: Version) -> None:
         if version.epoch != self.epoch:
@@ -135,8 +144,10 @@ class _ReplayWindow:
 
 @dataclass(slots=True)
 class _TokenBucket:
-    left_count: float
-    at_seconds: float
+    """The failed signature checks that a source, or a group of sources, may still cause."""
+
+    tokens: float
+    refilled_seconds: float
     share_seconds: float = -math.inf
     """When the source last used its reserved quota."""
     senders_count: int = 0
@@ -144,7 +155,12 @@ class _TokenBucket:
 
 
 class DatagramAuthenticator:
-    """Authenticates incoming datagrams and rejects replays."""
+    """Authenticates incoming datagrams and rejects replays.
+
+    It keeps a replay window for each sender, and token buckets that bound the CPU time spent on bad
+    signatures. A check needs a token in its source's own bucket, and one in the bucket that all
+    familiar or all unfamiliar sources share. Only a failed check spends them.
+    """
 
     def __init__(
         self,
@@ -161,11 +177,11 @@ class DatagramAuthenticator:
         self._settings = settings
         self._public_key_of = public_key_of
         self._windows: dict[NodeId, _ReplayWindow] = {}
-        self._strangers: dict[Address, _TokenBucket] = {}
+        self._unfamiliar: dict[Address, _TokenBucket] = {}
         self._familiar: dict[Address, _TokenBucket] = {}
-        every = settings.failed_checks_all_per_second
-        self._all_strangers = _TokenBucket(left_count=every, at_seconds=0.0)
-        self._all_familiar = _TokenBucket(left_count=every, at_seconds=0.0)
+        total_per_second = settings.failed_checks_all_per_second
+        self._all_unfamiliar = _TokenBucket(tokens=total_per_second, refilled_seconds=0.0)
+        self._all_familiar = _TokenBucket(tokens=total_per_second, refilled_seconds=0.0)
         self.checks_total = 0
         """Signature verifications performed."""
 
@@ -188,7 +204,7 @@ class DatagramAuthenticator:
         if refusal is not None:
             return refusal
         window.mark(envelope.version)
-        self._remember(window, source, now)
+        self._mark_familiar(window, source, now)
         return envelope
 
     def open_relayed(
@@ -251,7 +267,7 @@ class DatagramAuthenticator:
             now,
         )
 
-    def _remember(self, window: _ReplayWindow, source: Address, now: float) -> None:
+    def _mark_familiar(self, window: _ReplayWindow, source: Address, now: float) -> None:
         """Mark a source as familiar.
 
         A sender's first source is never evicted: others can replay its datagrams from many ports.
@@ -259,10 +275,11 @@ class DatagramAuthenticator:
         sources = window.sources
         if source not in sources:
             if source not in self._familiar:
-                own = self._strangers.pop(source, None)
-                self._familiar[source] = own or self._new_allowance(now)
+                bucket = self._unfamiliar.pop(source, None)
+                self._familiar[source] = bucket or self._new_bucket(now)
             self._familiar[source].senders_count += 1
         elif source != next(iter(sources)):
+            # Reinsert the source as the newest.
             del sources[source]
         sources[source] = None
         if len(sources) > _FAMILIAR_PER_SENDER_MAX:
@@ -274,41 +291,42 @@ class DatagramAuthenticator:
 
     def _may_check(self, source: Address, now: float) -> bool:
         familiar = self._familiar.get(source)
-        own = familiar or self._strangers.get(source)
-        if own is not None:
-            _refill(own, self._settings.failed_checks_per_second, now)
-            if own.left_count < 1:
+        source_bucket = familiar or self._unfamiliar.get(source)
+        if source_bucket is not None:
+            _refill(source_bucket, self._settings.failed_checks_per_second, now)
+            if source_bucket.tokens < 1:
                 return False
-        shared = self._all_strangers if familiar is None else self._all_familiar
-        _refill(shared, self._settings.failed_checks_all_per_second, now)
-        if shared.left_count >= 1:
+        shared_bucket = self._all_unfamiliar if familiar is None else self._all_familiar
+        _refill(shared_bucket, self._settings.failed_checks_all_per_second, now)
+        if shared_bucket.tokens >= 1:
             return True
         if familiar is None:
             return False
+        # A flood has emptied the shared bucket, but a familiar source still has its reserve.
         share_per_second = self._settings.failed_checks_shares_per_second / len(self._familiar)
         return (now - familiar.share_seconds) * share_per_second >= 1
 
     def _charge(self, source: Address, now: float) -> None:
-        own = self._familiar.get(source)
-        shared = self._all_familiar
-        if own is None:
-            own = self._strangers.get(source)
-            shared = self._all_strangers
-        if own is None:
-            if len(self._strangers) >= _SOURCES_MAX:
-                self._strangers.pop(next(iter(self._strangers)))
-            own = self._strangers[source] = self._new_allowance(now)
-        own.left_count -= 1
-        if shared.left_count >= 1:
-            shared.left_count -= 1
+        source_bucket = self._familiar.get(source)
+        shared_bucket = self._all_familiar
+        if source_bucket is None:
+            source_bucket = self._unfamiliar.get(source)
+            shared_bucket = self._all_unfamiliar
+        if source_bucket is None:
+            if len(self._unfamiliar) >= _SOURCES_MAX:
+                self._unfamiliar.pop(next(iter(self._unfamiliar)))
+            source_bucket = self._unfamiliar[source] = self._new_bucket(now)
+        source_bucket.tokens -= 1
+        if shared_bucket.tokens >= 1:
+            shared_bucket.tokens -= 1
         else:
-            own.share_seconds = now
+            source_bucket.share_seconds = now
 
-    def _new_allowance(self, now: float) -> _TokenBucket:
+    def _new_bucket(self, now: float) -> _TokenBucket:
         return _TokenBucket(self._settings.failed_checks_per_second, now)
 
 
-def _refill(allowance: _TokenBucket, per_second: float, now: float) -> None:
-    elapsed = max(0.0, now - allowance.at_seconds)
-    allowance.left_count = min(per_second, allowance.left_count + elapsed * per_second)
-    allowance.at_seconds = now
+def _refill(bucket: _TokenBucket, per_second: float, now: float) -> None:
+    elapsed = max(0.0, now - bucket.refilled_seconds)
+    bucket.tokens = min(per_second, bucket.tokens + elapsed * per_second)
+    bucket.refilled_seconds = now

@@ -30,11 +30,12 @@ from cluster.gossip.records import StatementTable
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.suspicions import SuspicionTracker
 
-_AGAIN_RATIO_MAX = 0.6
+_DIRECT_RATIO_MAX = 0.6
 """Maximum fraction of the interval for the direct probe; indirect probes need the rest."""
 _REMIND_SECONDS = 1.0
 """Interval between extra pings to members that the local node suspects."""
 _CLAIMS_SHOWN = 2
+"""How many claims against a member a ping to it carries."""
 _SLOWER_RATIO = 5.0
 """Ratio of slowest to fastest join time among 50 agents on a busy machine."""
 _SILENT_RATIO = 3
@@ -56,12 +57,15 @@ class ProbeRound:
     nonce: int
     began_seconds: float
     again_seconds: float
+    """When the direct phase times out."""
     ends_seconds: float
     is_again: bool = False
     """Whether the indirect phase has started."""
     is_refused: bool = False
+    """Whether the target's host answered with port unreachable."""
     helpers: dict[NodeId, None] = field(default_factory=dict)
     nacks: dict[NodeId, None] = field(default_factory=dict)
+    """The helpers that reported that they could not reach the target either."""
 
     @property
     def due_seconds(self) -> float:
@@ -89,7 +93,13 @@ class PendingPing:
 
 
 class FailureDetector:
-    """Probes members and suspects those that do not respond."""
+    """Probes members and suspects those that do not respond.
+
+    It tracks three kinds of outstanding ping: its own `ProbeRound`, of which there is at most one;
+    each `IndirectProbe` that it performs as a helper; and each `PendingPing` that another component
+    needs an ack for. Only the first two can lead to an accusation, and neither does while suspicion
+    is suppressed.
+    """
 
     def __init__(
         self,
@@ -110,30 +120,32 @@ class FailureDetector:
         self._rng = rng
         self.health = LocalHealth(settings.health_max_score)
         self.hush_until_seconds = 0.0
-        self._began_seconds = self._arrival_seconds = 0.0
+        self._began_seconds = 0.0
+        self._join_grace_seconds = 0.0
+        """How long a new member that has never responded is assumed to be joining."""
         self.answered_seconds: float | None = None
         """Time of the last response from any peer, or of startup."""
         self._round: ProbeRound | None = None
-        self._favours: dict[int, IndirectProbe] = {}
-        self._errands: dict[int, PendingPing] = {}
+        self._indirect_probes: dict[int, IndirectProbe] = {}
+        self._pending_pings: dict[int, PendingPing] = {}
         self._own_id = own_id
         self._targets = ProbeTargetSelector(
             settings=settings, members=members, own_id=own_id, rng=rng
         )
-        self._next_seconds = 0.0
+        self._next_round_seconds = 0.0
         self._remind_seconds = math.inf
 
     def start(self, now: float) -> None:
         """Start probing at a random offset."""
         if self.answered_seconds is None:
             self.answered_seconds = self._began_seconds = now
-        self._next_seconds = now + self._rng.random() * self._settings.probe_interval_seconds
+        self._next_round_seconds = now + self._rng.random() * self._settings.probe_interval_seconds
 
     def begin_anew(self, now: float) -> None:
         """Discard outstanding probes after a local pause."""
         self._round = None
-        self._favours.clear()
-        self._errands.clear()
+        self._indirect_probes.clear()
+        self._pending_pings.clear()
         self.hush(now + self._settings.hush_seconds)
         self.start(now)
 
@@ -145,33 +157,33 @@ class FailureDetector:
         """Start a grace period after joining, scaled by how long the local join took."""
         self.hush(now + self._settings.arrival_seconds)
         slowest_seconds = _SLOWER_RATIO * (now - self._began_seconds)
-        self._arrival_seconds = min(slowest_seconds, self._settings.newcomer_seconds)
+        self._join_grace_seconds = min(slowest_seconds, self._settings.newcomer_seconds)
         # Probes would slow down other joining nodes, which are still validating the member list.
         reading_seconds = _READING_SECONDS * self._members.here_count
-        self._next_seconds = now + min(reading_seconds, self._settings.arrival_seconds)
+        self._next_round_seconds = now + min(reading_seconds, self._settings.arrival_seconds)
 
     def deadline(self) -> float:
         """Return when `advance` is next due."""
-        due = min(self._next_seconds, self._remind_seconds)
+        due = min(self._next_round_seconds, self._remind_seconds)
         if self._round is not None:
             due = min(due, self._round.due_seconds)
-        for favour in self._favours.values():
-            due = min(due, favour.nack_seconds)
+        for indirect in self._indirect_probes.values():
+            due = min(due, indirect.nack_seconds)
         return due
 
     def advance(self, now: float) -> None:
         """Run due timers."""
-        self._end_favours(now)
-        current = self._round
-        if current is not None and now >= current.due_seconds:
-            if not current.is_again:
-                current.is_again = True
+        self._expire_indirect_probes(now)
+        probe = self._round
+        if probe is not None and now >= probe.due_seconds:
+            if not probe.is_again:
+                probe.is_again = True
                 # While suspicion is suppressed, peers may be overloaded; retries would add load.
                 if now >= self.hush_until_seconds:
-                    self._ask_again(current, now)
-            if now >= current.ends_seconds:
-                self._end_round(current, now)
-        if now >= self._next_seconds:
+                    self._start_indirect_phase(probe, now)
+            if now >= probe.ends_seconds:
+                self._end_unanswered_round(probe, now)
+        if now >= self._next_round_seconds:
             self._begin_round(now)
         if now >= self._remind_seconds:
             self._remind(now)
@@ -180,25 +192,25 @@ class FailureDetector:
         """Send a ping that cannot cause suspicion. Return its nonce, or None without an address."""
         if member.address is None:
             return None
-        if len(self._errands) >= _PENDING_PINGS_MAX:
-            self._errands.pop(next(iter(self._errands)))
+        if len(self._pending_pings) >= _PENDING_PINGS_MAX:
+            self._pending_pings.pop(next(iter(self._pending_pings)))
         nonce = self._rng.getrandbits(64)
-        self._errands[nonce] = PendingPing(target=member.node_id, sent_seconds=now)
+        self._pending_pings[nonce] = PendingPing(target=member.node_id, sent_seconds=now)
         self._outbox.send(member.address, [self._ping(nonce, member), *claims(member), *extra])
         return nonce
 
     def handle_ack(self, nonce: int, sender: NodeId, datagram: bytes, now: float) -> bool:
         """Handle an ack; return whether it matches a locally initiated ping."""
-        favour = self._favours.get(nonce)
-        if favour is not None and favour.target == sender:
-            del self._favours[nonce]
-            self._outbox.send(favour.reply_to, [Relayed(datagram=datagram)], has_news=False)
-        current = self._round
-        errand = self._errands.get(nonce)
-        if errand is not None and errand.target == sender:
-            del self._errands[nonce]
-        elif current is not None and (current.nonce, current.target) == (nonce, sender):
-            self._end_well(current, now)
+        indirect = self._indirect_probes.get(nonce)
+        if indirect is not None and indirect.target == sender:
+            del self._indirect_probes[nonce]
+            self._outbox.send(indirect.reply_to, [Relayed(datagram=datagram)], has_news=False)
+        probe = self._round
+        pending = self._pending_pings.get(nonce)
+        if pending is not None and pending.target == sender:
+            del self._pending_pings[nonce]
+        elif probe is not None and (probe.nonce, probe.target) == (nonce, sender):
+            self._end_answered_round(probe, now)
         else:
             return False
         self._record_contact(sender, now)
@@ -210,12 +222,12 @@ class FailureDetector:
 
     def handle_relayed_ack(self, nonce: int, now: float) -> bool:
         """Handle a verified relayed ack; return whether it matches the current probe."""
-        current = self._round
-        if current is None or current.nonce != nonce:
+        probe = self._round
+        if probe is None or probe.nonce != nonce:
             return False
         self._round = None
         self.health.probe_succeeded()
-        self._record_contact(current.target, now)
+        self._record_contact(probe.target, now)
         return True
 
     def handle_nack(self, nonce: int, helper: NodeId) -> None:
@@ -228,10 +240,14 @@ class FailureDetector:
     ) -> None:
         """Perform an indirect probe for another member."""
         target = self._members.get(request.target)
-        if target is None or target.address is None or len(self._favours) >= _INDIRECT_PROBES_MAX:
+        if (
+            target is None
+            or target.address is None
+            or len(self._indirect_probes) >= _INDIRECT_PROBES_MAX
+        ):
             return
         # Ignore the request's address, so peers cannot direct pings at arbitrary hosts.
-        self._favours[request.nonce] = IndirectProbe(
+        self._indirect_probes[request.nonce] = IndirectProbe(
             asker=asker.node_id,
             reply_to=reply_to,
             target=target.node_id,
@@ -244,20 +260,20 @@ class FailureDetector:
     def handle_port_unreachable(self, address: Address, now: float) -> None:
         """Handle ICMP port unreachable. It is evidence only for an outstanding probe."""
         self.answered_seconds = now  # the host is reachable, so this node is not isolated
-        current = self._round
-        if current is not None and current.address == address and not current.is_refused:
-            current.is_refused = True
-            self._accuse(current.target, Evidence.REFUSED, now, now)
-            if not current.is_again:
-                self._ask_again(current, now)
-        for nonce, favour in list(self._favours.items()):
-            if favour.address == address:
-                self._accuse(favour.target, Evidence.REFUSED, now, now)
-                self._nack(nonce, favour)
+        probe = self._round
+        if probe is not None and probe.address == address and not probe.is_refused:
+            probe.is_refused = True
+            self._accuse(probe.target, Evidence.REFUSED, now, now)
+            if not probe.is_again:
+                self._start_indirect_phase(probe, now)
+        for nonce, indirect in list(self._indirect_probes.items()):
+            if indirect.address == address:
+                self._accuse(indirect.target, Evidence.REFUSED, now, now)
+                self._nack(nonce, indirect)
 
     def _begin_round(self, now: float) -> None:
         interval = self._settings.probe_interval_seconds * self.health.factor
-        self._next_seconds = now + interval
+        self._next_round_seconds = now + interval
         target = self._targets.next(now)
         if target is None or target.address is None:
             return
@@ -268,82 +284,81 @@ class FailureDetector:
             address=target.address,
             nonce=self._rng.getrandbits(64),
             began_seconds=now,
-            again_seconds=now + min(timeout, _AGAIN_RATIO_MAX * interval),
+            again_seconds=now + min(timeout, _DIRECT_RATIO_MAX * interval),
             ends_seconds=now + interval,
         )
         self._outbox.send(target.address, [self._ping(self._round.nonce, target), *claims(target)])
 
-    def _ask_again(self, current: ProbeRound, now: float) -> None:
-        current.is_again = True
-        target = self._members.get(current.target)
+    def _start_indirect_phase(self, probe: ProbeRound, now: float) -> None:
+        probe.is_again = True
+        target = self._members.get(probe.target)
         if target is None:
             return
         target.misses_count += 1
-        for helper in self._helpers(target):
+        for helper in self._pick_helpers(target):
             if helper.address is not None:
-                current.helpers[helper.node_id] = None
-                request = PingRequest(
-                    nonce=current.nonce, target=current.target, address=current.address
-                )
+                probe.helpers[helper.node_id] = None
+                request = PingRequest(nonce=probe.nonce, target=probe.target, address=probe.address)
                 self._outbox.send(helper.address, [request])
-        if not current.is_refused:
-            self._outbox.send(current.address, [self._ping(current.nonce, target), *claims(target)])
+        if not probe.is_refused:
+            self._outbox.send(probe.address, [self._ping(probe.nonce, target), *claims(target)])
 
-    def _helpers(self, target: Member) -> list[Member]:
+    def _pick_helpers(self, target: Member) -> list[Member]:
         """Pick helpers for indirect probes, avoiding suspects in case of a mass failure."""
         count = self._settings.helpers_count
         drawn = self._members.draw(self._rng, 3 * count, target.node_id)
         return sorted(drawn, key=_is_not_alive)[:count]
 
-    def _end_round(self, current: ProbeRound, now: float) -> None:
+    def _end_unanswered_round(self, probe: ProbeRound, now: float) -> None:
         self._round = None
-        target = self._members.get(current.target)
-        if target is None or current.again_seconds < self.hush_until_seconds:
+        target = self._members.get(probe.target)
+        if target is None or probe.again_seconds < self.hush_until_seconds:
             return  # the probe was not retried, and one lost ack is not evidence
         last_contact_seconds = target.last_contact_seconds
-        if last_contact_seconds is not None and last_contact_seconds > current.began_seconds:
-            return
-        if target.version != current.version:
+        if last_contact_seconds is not None and last_contact_seconds > probe.began_seconds:
+            return  # the target has made contact in another way
+        if target.version != probe.version:
             return  # refuted or restarted during the probe
-        if last_contact_seconds is None and self._may_be_arriving(target, now):
+        if last_contact_seconds is None and self._may_be_joining(target, now):
             return
         # A missing nack from a suspect helper does not count against local health.
-        asked = [node_id for node_id in current.helpers if self._is_sound(node_id)]
-        missing = [node_id for node_id in asked if node_id not in current.nacks]
+        alive_helpers = [node_id for node_id in probe.helpers if self._is_alive(node_id)]
+        silent_helpers = [node_id for node_id in alive_helpers if node_id not in probe.nacks]
         self.health.probe_failed(
-            helpers_asked_count=len(current.helpers),
-            nacks_count=len(current.helpers) - len(missing),
+            helpers_asked_count=len(probe.helpers),
+            nacks_count=len(probe.helpers) - len(silent_helpers),
         )
-        if not current.is_refused:
-            self._accuse(current.target, Evidence.SILENCE, current.began_seconds, now)
+        if not probe.is_refused:
+            self._accuse(probe.target, Evidence.SILENCE, probe.began_seconds, now)
 
-    def _may_be_arriving(self, target: Member, now: float) -> bool:
+    def _may_be_joining(self, target: Member, now: float) -> bool:
         """Whether a member that never responded may still be joining.
 
         True within the join grace period, or if most new members are silent.
         """
-        if now - target.changed_seconds < self._arrival_seconds:
+        if now - target.changed_seconds < self._join_grace_seconds:
             return True
         since = now - self._settings.newcomer_seconds
-        new = [member for member in self._members if member.changed_seconds > since]
-        contacted_count = sum(member.last_contact_seconds is not None for member in new)
+        newcomers = [member for member in self._members if member.changed_seconds > since]
+        contacted_count = sum(member.last_contact_seconds is not None for member in newcomers)
         silent_count = sum(
-            member.last_contact_seconds is None and member.misses_count > 0 for member in new
+            member.last_contact_seconds is None and member.misses_count > 0 for member in newcomers
         )
         return silent_count > _SILENT_RATIO * contacted_count
 
-    def _is_sound(self, node_id: NodeId) -> bool:
+    def _is_alive(self, node_id: NodeId) -> bool:
         member = self._members.get(node_id)
         return member is not None and not _is_not_alive(member)
 
-    def _end_well(self, current: ProbeRound, now: float) -> None:
+    def _end_answered_round(self, probe: ProbeRound, now: float) -> None:
         self._round = None
         self.health.probe_succeeded()
-        target = self._members.get(current.target)
+        target = self._members.get(probe.target)
         if target is not None:
             target.misses_count = 0
-            if not current.is_again:
-                target.round_trips.add(now - current.began_seconds)
+            if not probe.is_again:
+                # After a retry, it is unknown which ping the ack answers.
+                target.round_trips.add(now - probe.began_seconds)
 
     def _record_contact(self, node_id: NodeId, now: float) -> None:
         self.answered_seconds = now
@@ -368,14 +383,14 @@ class FailureDetector:
         if accused:
             self.run_errand(self._rng.choice(accused), [], now)
 
-    def _end_favours(self, now: float) -> None:
-        for nonce, favour in list(self._favours.items()):
-            if now >= favour.nack_seconds:
-                self._nack(nonce, favour)
+    def _expire_indirect_probes(self, now: float) -> None:
+        for nonce, indirect in list(self._indirect_probes.items()):
+            if now >= indirect.nack_seconds:
+                self._nack(nonce, indirect)
 
-    def _nack(self, nonce: int, favour: IndirectProbe) -> None:
-        del self._favours[nonce]
-        self._outbox.send(favour.reply_to, [Nack(nonce=nonce)])
+    def _nack(self, nonce: int, indirect: IndirectProbe) -> None:
+        del self._indirect_probes[nonce]
+        self._outbox.send(indirect.reply_to, [Nack(nonce=nonce)])
 
     def _ping(self, nonce: int, target: Member, *, is_bare: bool = False) -> Ping:
         return Ping(
@@ -389,7 +404,8 @@ class FailureDetector:
 
 def claims(member: Member) -> list[Message]:
     """Return the latest claims against a member, to send to it for refutation."""
-    return [*list(member.claims.values())[-_CLAIMS_SHOWN:]]
+    statements: list[Message] = list(member.claims.values())
+    return statements[-_CLAIMS_SHOWN:]
 
 
 def _is_not_alive(member: Member) -> bool:

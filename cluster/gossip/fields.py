@@ -4,11 +4,7 @@ from collections.abc import Sequence
 
 from cluster.base.codec import Value, decode_document
 from cluster.base.errors import Malformed
-from cluster.base.fields import (
-    DecodeError,
-    read_number,
-    read_text,
-)
+from cluster.base.fields import DecodeError, read_number, read_text
 from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.gossip.messages import Address, Version
 

@@ -76,5 +76,5 @@ class GracefulLeave:
     def _end(self) -> None:
         self.is_over = True
         self.due_seconds = math.inf
-        informed = self._asked_count - len(self._peers)
-        self._outbox.emit(LeaveEnded(informed_count=informed))
+        informed_count = self._asked_count - len(self._peers)
+        self._outbox.emit(LeaveEnded(informed_count=informed_count))

@@ -36,12 +36,14 @@ from cluster.gossip.state_merge import StateMerger
 from cluster.gossip.wire import decode_payload
 
 _WARN_SECONDS = 0.5
+"""Minimum interval between corrections to one member: claims, its newer record or a challenge."""
 _SUMMARY_SECONDS = 0.2
 """Minimum interval between answering summaries from one peer."""
 _SEEN_MAX = 4096
-_STATES_MAX = 8
+_STATE_DATAGRAMS_MAX = 8
 _VALID_RECORDS_MAX = 256
 _OFFERED_MAX = 4
+"""Operator records that accompany the answer to one summary."""
 _RECORDS_PER_SECOND = 20.0
 _RECORDS_MAX = 64.0
 """Burst limit for verifying untrusted operator records. Valid records are refunded."""
@@ -69,11 +71,11 @@ class GossipHandlers:
         self._merger = beliefs
         self._detector = detector
         self._reconciler = reconciler
-        self._summaries: dict[NodeId, float] = {}
-        self._records_seen: dict[bytes, None] = {}
-        self._records_standing: dict[bytes, None] = {}
-        self._records_left_count = _RECORDS_MAX
-        self._records_seconds = 0.0
+        self._summary_answered_seconds: dict[NodeId, float] = {}
+        self._seen_record_hashes: dict[bytes, None] = {}
+        self._valid_records: dict[bytes, None] = {}
+        self._record_tokens = _RECORDS_MAX
+        self._tokens_refilled_seconds = 0.0
 
     def answer(self, message: Message, envelope: Envelope, source: Address, now: float) -> None:
         """Handle one message of an accepted datagram."""
@@ -96,9 +98,9 @@ class GossipHandlers:
             case Relayed(datagram=datagram):
                 self._handle_relayed(datagram, source, now)
             case BucketSummary():
-                before = self._summaries.get(envelope.sender, -math.inf)
-                if now - before >= _SUMMARY_SECONDS:
-                    self._summaries[envelope.sender] = now
+                answered_seconds = self._summary_answered_seconds.get(envelope.sender, -math.inf)
+                if now - answered_seconds >= _SUMMARY_SECONDS:
+                    self._summary_answered_seconds[envelope.sender] = now
                     self._reconciler.answer_summary(message, source)
                     self._offer_records(source)
             case DigestPage():
@@ -131,16 +133,17 @@ class GossipHandlers:
     def keep_record(self, record: bytes) -> None:
         """Cache a valid operator record to offer to peers whose digest differs."""
         self._mark_record(record)
-        self._records_left_count += 1
-        if len(self._records_standing) >= _VALID_RECORDS_MAX:
-            self._records_standing.pop(next(iter(self._records_standing)))
-        self._records_standing[record] = None
+        self._record_tokens += 1  # a valid record does not count against the rate limit
+        if len(self._valid_records) >= _VALID_RECORDS_MAX:
+            self._valid_records.pop(next(iter(self._valid_records)))
+        self._valid_records[record] = None
 
     def _offer_records(self, to: Address) -> None:
         # A peer that missed a removal has a different digest only until it receives the record.
-        offered = list(self._records_standing)[:_OFFERED_MAX]
+        offered = list(self._valid_records)[:_OFFERED_MAX]
+        # Move them to the end, so that the records take turns.
         for record in offered:
-            self._records_standing[record] = self._records_standing.pop(record)
+            self._valid_records[record] = self._valid_records.pop(record)
         if offered:
             self._outbox.send(
                 to, [OperatorBroadcast(record=record) for record in offered], has_news=False
@@ -148,9 +151,9 @@ class GossipHandlers:
 
     def _mark_record(self, record: bytes) -> None:
         """Mark a record as seen, so it is not verified again."""
-        if len(self._records_seen) >= _SEEN_MAX:
-            self._records_seen.pop(next(iter(self._records_seen)))
-        self._records_seen[hashlib.sha256(record).digest()] = None
+        if len(self._seen_record_hashes) >= _SEEN_MAX:
+            self._seen_record_hashes.pop(next(iter(self._seen_record_hashes)))
+        self._seen_record_hashes[hashlib.sha256(record).digest()] = None
 
     def _answer_ping(self, ping: Ping, sender: NodeId, source: Address, now: float) -> None:
         member = self._merger.members.get(sender)
@@ -178,6 +181,9 @@ class GossipHandlers:
             self._outbox.emit(FetchCertificates(ask=source, node_ids=(self._merger.own_id,)))
 
     def _may_sync(self, sender: NodeId, digest: int, now: float) -> bool:
+        """Whether to start anti-entropy: the digests differ, and the last exchange is
+        not recent.
+        """
         member = self._merger.members.get(sender)
         if digest == self._merger.records.digest:
             self.views_equal_total += 1
@@ -207,28 +213,28 @@ class GossipHandlers:
             if isinstance(message, Ack):
                 self._detector.handle_relayed_ack(message.nonce, now)
 
-    def _answer_states(self, asked: StateDigest, sender: NodeId, source: Address) -> None:
+    def _answer_states(self, request: StateDigest, sender: NodeId, source: Address) -> None:
         requester = self._merger.members.get(sender)
         if requester is None or not self._merger.members.is_rack_peer(requester):
             return
-        given: list[Statement] = []
-        for entry in asked.entries:
+        newer: list[Statement] = []
+        for entry in request.entries:
             stored = self._merger.records.get(RecordSlot.STATE, entry.node_id)
             if stored is not None and stored.version > entry.version:
-                given.extend(stored.statements)
-        self._outbox.send_all(source, given, _STATES_MAX)
+                newer.extend(stored.statements)
+        self._outbox.send_all(source, newer, _STATE_DATAGRAMS_MAX)
 
     def _handle_record(self, record: bytes, source: Address, now: float) -> None:
-        if hashlib.sha256(record).digest() in self._records_seen:
+        if hashlib.sha256(record).digest() in self._seen_record_hashes:
             return
-        elapsed = now - self._records_seconds
-        self._records_seconds = now
-        left = self._records_left_count + max(0.0, elapsed) * _RECORDS_PER_SECOND
-        self._records_left_count = min(_RECORDS_MAX, left)
-        if self._records_left_count < 1:
+        elapsed = now - self._tokens_refilled_seconds
+        self._tokens_refilled_seconds = now
+        tokens = self._record_tokens + max(0.0, elapsed) * _RECORDS_PER_SECOND
+        self._record_tokens = min(_RECORDS_MAX, tokens)
+        if self._record_tokens < 1:
             self._outbox.reject(DropReason.BUDGET, source)  # gossip or a stream sync retries
             return
-        self._records_left_count -= 1
+        self._record_tokens -= 1
         self._mark_record(record)
         self._outbox.emit(OperatorRecordReceived(record=record, source=source))
 

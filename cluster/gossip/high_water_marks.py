@@ -26,10 +26,10 @@ class HighWaterMarkWriter:
         self._interval_seconds = settings.persist_interval_seconds
         self._outbox = outbox
         self._members = members
-        self._floors = floors
-        self._heads: tuple[HighWaterMark, ...] = ()
+        self._stored_marks = floors
+        self._written_marks: tuple[HighWaterMark, ...] = ()
         self._known_count = 0
-        self._partings_total = 0
+        self._leaves_total = 0
         self.due_seconds = math.inf
 
     def start(self, now: float) -> None:
@@ -38,8 +38,8 @@ class HighWaterMarkWriter:
 
     def notice(self, now: float) -> None:
         """Write early after a join or leave, so that a crash does not lose the change."""
-        if self._members.partings_total > self._partings_total:
-            self._partings_total = self._members.partings_total
+        if self._members.partings_total > self._leaves_total:
+            self._leaves_total = self._members.partings_total
             self.due_seconds = now
         if len(self._members) > self._known_count:
             self._known_count = len(self._members)
@@ -48,7 +48,7 @@ class HighWaterMarkWriter:
     def advance(self, now: float) -> None:
         """Request a write if any version changed."""
         self.due_seconds = now + self._interval_seconds
-        heads = self._members.heads(self._floors)
-        if heads != self._heads:
-            self._heads = heads
-            self._outbox.emit(PersistHighWaterMarks(heads=heads))
+        marks = self._members.heads(self._stored_marks)
+        if marks != self._written_marks:
+            self._written_marks = marks
+            self._outbox.emit(PersistHighWaterMarks(heads=marks))

@@ -33,6 +33,7 @@ class LocalMember:
         self._addresses = identity.addresses
         self._epoch = identity.epoch
         self._counts = {StatementKind.STATE: 0, StatementKind.SUMMARY: 0, StatementKind.SUSPECT: 0}
+        """The last sequence number of each kind. Both kinds of claim count as `SUSPECT`."""
         self._datagrams_total = 0
         self._member = self._sign_member(Version(epoch=self._epoch, sequence=1))
 

@@ -27,6 +27,7 @@ from cluster.gossip.shared_baseline import EMPTY_BASELINE, SharedBaseline
 from cluster.gossip.suspicion_timer import Suspicion
 
 _MISSES_DEGRADED = 2
+"""Consecutive missed probes after which a member is reported as degraded."""
 _WEIGHT = 0.125
 _SPREAD_WEIGHT = 0.25
 """Source of both: RFC 6298, section 2."""
@@ -52,17 +53,17 @@ class RttEstimator:
             self._mean_seconds = seconds
             self._spread_seconds = seconds / 2
             return
-        off = abs(seconds - self._mean_seconds)
-        self._spread_seconds += _SPREAD_WEIGHT * (off - self._spread_seconds)
+        deviation = abs(seconds - self._mean_seconds)
+        self._spread_seconds += _SPREAD_WEIGHT * (deviation - self._spread_seconds)
         self._mean_seconds += _WEIGHT * (seconds - self._mean_seconds)
 
     def timeout_seconds(self, settings: GossipSettings) -> float:
         """Return the direct probe timeout for this peer."""
         if self._mean_seconds is None:
             return settings.probe_timeout_max_seconds
-        node_id = self._mean_seconds + 4 * self._spread_seconds
+        timeout = self._mean_seconds + 4 * self._spread_seconds
         return min(
-            settings.probe_timeout_max_seconds, max(settings.probe_timeout_min_seconds, node_id)
+            settings.probe_timeout_max_seconds, max(settings.probe_timeout_min_seconds, timeout)
         )
 
 
@@ -103,12 +104,15 @@ class Member:
     state_seconds: float | None = None
     state_version: Version = NEVER
     is_quarantined: bool = False
+    """Whether the member signed conflicting statements with its current version."""
     misses_count: int = 0
     """Consecutive direct probes without an ack."""
     round_trips: RttEstimator = field(default_factory=RttEstimator)
     flaps: FlapScore = field(default_factory=FlapScore)
     synced_seconds: float = -math.inf
+    """When anti-entropy with the member last started."""
     warned_seconds: float = -math.inf
+    """When the member was last sent a correction, such as the claims against it."""
     identity = FieldAlias[MemberIdentity]("introduction")
     last_contact_seconds = FieldAlias[float | None]("heard_seconds")
 
@@ -150,7 +154,11 @@ def missing_member(introduction: MemberIdentity, since_seconds: float) -> Member
 
 
 class MemberList:
-    """All members except the local node, indexed so that protocol rounds need no full scan."""
+    """All members except the local node, indexed so that protocol rounds need no full scan.
+
+    Change a member's status only through `change`, which keeps the indexes current. In simulations,
+    the list also includes the members of a `SharedBaseline`; a real agent's baseline is empty.
+    """
 
     def __init__(
         self, own_id: NodeId, own_rack: RackId, ground: SharedBaseline = EMPTY_BASELINE
@@ -187,14 +195,14 @@ class MemberList:
             member.changed_seconds = max(member.changed_seconds, now)
 
     def __len__(self) -> int:
-        on_ground = len(self._baseline.order) - (self._own_id in self._baseline.places)
-        return on_ground - len(self._forgotten) + self._new_count
+        baseline_count = len(self._baseline.order) - (self._own_id in self._baseline.places)
+        return baseline_count - len(self._forgotten) + self._new_count
 
     def __iter__(self) -> Iterator[Member]:
         yield from self._members.values()
         for node_id in self._baseline.order:
-            if node_id not in self._members and self._is_shown(node_id):
-                yield self._from_ground(node_id)
+            if node_id not in self._members and self._is_listed(node_id):
+                yield self._from_baseline(node_id)
 
     def forget(self, member: Member) -> None:
         """Reap a removed member."""
@@ -210,9 +218,9 @@ class MemberList:
     def get(self, node_id: NodeId) -> Member | None:
         """Look up a member by ID."""
         member = self._members.get(node_id)
-        if member is None and node_id in self._baseline.places and self._is_shown(node_id):
-            member = self._members[node_id] = self._from_ground(node_id)
-            self._place(member)
+        if member is None and node_id in self._baseline.places and self._is_listed(node_id):
+            member = self._members[node_id] = self._from_baseline(node_id)
+            self._update_indexes(member)
         return member
 
     def add(self, member: Member) -> None:
@@ -223,8 +231,8 @@ class MemberList:
         else:
             self._new_count += 1
         self._racks.setdefault(member.identity.rack, {})[member.node_id] = None
-        self._locate(member)
-        self._place(member)
+        self._index_address(member)
+        self._update_indexes(member)
 
     def renew(
         self, member: Member, introduction: MemberIdentity, record: MemberRecord, version: Version
@@ -233,15 +241,16 @@ class MemberList:
         member.identity = introduction
         member.record = record
         member.version = version
-        self._locate(member)
+        self._index_address(member)
 
     def change(self, member: Member, after: MemberStatus, reason: str, now: float) -> MemberChanged:
         """Set a member's status and return the change event."""
         before = member.status
         member.status = after
         member.changed_seconds = now
-        self.partings_total += after is MemberStatus.LEFT
-        self._place(member)
+        if after is MemberStatus.LEFT:
+            self.partings_total += 1
+        self._update_indexes(member)
         return MemberChanged(node_id=member.node_id, before=before, after=after, reason=reason)
 
     @property
@@ -257,7 +266,7 @@ class MemberList:
     @property
     def here(self) -> list[Member]:
         """All live members; takes linear time."""
-        return self._known(self.roll)
+        return self._members_of(self.roll)
 
     @property
     def rack_peers(self) -> list[Member]:
@@ -276,7 +285,7 @@ class MemberList:
 
     def draw(self, rng: random.Random, count: int, without: NodeId | None = None) -> list[Member]:
         """Sample up to `count` live members."""
-        return self._known(self.roll.draw(rng, count, without))
+        return self._members_of(self.roll.draw(rng, count, without))
 
     def is_rack_peer(self, member: Member) -> bool:
         """Whether the member is live and in the local rack."""
@@ -294,7 +303,7 @@ class MemberList:
         """Return the members of the local rack, in any status."""
         rack = self._own_rack
         ids = dict.fromkeys((*self._baseline.racks.get(rack, ()), *self._racks.get(rack, ())))
-        return self._known(ids)
+        return self._members_of(ids)
 
     def rack_of(self, member: Member) -> list[NodeId]:
         """Return the node IDs in a member's rack, in any status."""
@@ -307,37 +316,37 @@ class MemberList:
         newest.pop(self._own_id, None)
         newest.update(floors)
         for member in self._members.values():
-            floor = floors.get(member.node_id) or HighWaterMark(node_id=member.node_id)
+            stored = floors.get(member.node_id) or HighWaterMark(node_id=member.node_id)
             newest[member.node_id] = HighWaterMark(
                 node_id=member.node_id,
-                member=max(member.version, floor.member),
-                state=max(member.state_version, floor.state),
+                member=max(member.version, stored.member),
+                state=max(member.state_version, stored.state),
                 has_left=member.status is MemberStatus.LEFT,
             )
         return tuple(newest[node_id] for node_id in sorted(newest))
 
-    def _is_shown(self, node_id: NodeId) -> bool:
+    def _is_listed(self, node_id: NodeId) -> bool:
         return node_id != self._own_id and node_id not in self._forgotten
 
-    def _known(self, node_ids: Iterable[NodeId]) -> list[Member]:
+    def _members_of(self, node_ids: Iterable[NodeId]) -> list[Member]:
         members = (self.get(node_id) for node_id in node_ids)
         return [member for member in members if member is not None]
 
-    def _from_ground(self, node_id: NodeId) -> Member:
-        ground = self._baseline
+    def _from_baseline(self, node_id: NodeId) -> Member:
+        baseline = self._baseline
         return Member(
-            introduction=ground.introductions[node_id],
-            record=ground.bodies[node_id],
-            version=ground.held[node_id].version,
+            introduction=baseline.introductions[node_id],
+            record=baseline.bodies[node_id],
+            version=baseline.held[node_id].version,
             status=MemberStatus.ALIVE,
             changed_seconds=self._began_seconds,
         )
 
-    def _locate(self, member: Member) -> None:
+    def _index_address(self, member: Member) -> None:
         if member.address is not None:
             self._addresses[member.address] = member.node_id
 
-    def _place(self, member: Member) -> None:
+    def _update_indexes(self, member: Member) -> None:
         """Update the status indexes for a member."""
         self.revision += 1
         node_id = member.node_id
@@ -347,12 +356,12 @@ class MemberList:
         else:
             self.roll.strike(node_id)
         is_rack_peer = member.identity.rack == self._own_rack
-        _list(self._rack_peers, member, is_listed=member.is_here and is_rack_peer)
-        _list(self._suspects, member, is_listed=status is MemberStatus.SUSPECT)
-        _list(self._failed, member, is_listed=status is MemberStatus.FAILED)
+        _set_listed(self._rack_peers, member, is_listed=member.is_here and is_rack_peer)
+        _set_listed(self._suspects, member, is_listed=status is MemberStatus.SUSPECT)
+        _set_listed(self._failed, member, is_listed=status is MemberStatus.FAILED)
 
 
-def _list(members: dict[NodeId, Member], member: Member, *, is_listed: bool) -> None:
+def _set_listed(members: dict[NodeId, Member], member: Member, *, is_listed: bool) -> None:
     if is_listed:
         members[member.node_id] = member
     else:

@@ -16,6 +16,11 @@ from cluster.gossip.wire import encode_message, join_messages
 OPAQUE_BYTES_MAX = 1200
 """Largest application message or operator record that fits a datagram with its framing."""
 _FRAME_BYTES = 2
+"""A payload's format byte and message count."""
+_LENGTH_BYTES = 2
+"""Each message's length prefix."""
+_STATEMENT_FRAME_BYTES = 8
+"""Room for a statement's length prefix, tag and msgpack headers."""
 _MESSAGES_MAX = 255
 
 
@@ -48,17 +53,18 @@ class Outbox:
     def send(self, to: Address, messages: Sequence[Message], *, has_news: bool = True) -> None:
         """Send one datagram. Messages that do not fit are dropped, like packet loss."""
         parts: list[bytes] = []
-        free = PAYLOAD_BYTES_MAX - _FRAME_BYTES
+        free_bytes = PAYLOAD_BYTES_MAX - _FRAME_BYTES
         for message in messages:
             encoded = encode_message(message)
-            if len(encoded) + 2 <= free:
+            if len(encoded) + _LENGTH_BYTES <= free_bytes:
                 parts.append(encoded)
-                free -= len(encoded) + 2
+                free_bytes -= len(encoded) + _LENGTH_BYTES
+        # Statements and operator records carry their own signatures.
         is_signed = not all(
             isinstance(message, Statement | OperatorBroadcast) for message in messages
         )
         if has_news:
-            parts.extend(part for part in self.broadcasts.fill(free) if part not in parts)
+            parts.extend(part for part in self.broadcasts.fill(free_bytes) if part not in parts)
         if parts:
             payload = join_messages(parts[:_MESSAGES_MAX])
             self.emit(Send(to=to, datagram=self._own.seal(payload, is_signed=is_signed)))
@@ -68,7 +74,7 @@ class Outbox:
         batch: list[Statement] = []
         used = 0
         for statement in statements:
-            size = len(statement.encoded) + 8
+            size = len(statement.encoded) + _STATEMENT_FRAME_BYTES
             if used + size > PAYLOAD_BYTES_MAX - _FRAME_BYTES:
                 self.send(to, batch, has_news=False)
                 batch = []

@@ -10,15 +10,15 @@ from cluster.gossip.settings import GossipSettings
 
 _PROBERS = 4
 """Expected extra probes per interval, cluster-wide, for a suspect or one of its rack peers."""
-_WITNESSED_COUNT = 4
+_CONFIRMED_COUNT = 4
 """Accusers after which a suspect gets no extra probes."""
 _SUSPECTS_RATIO_MAX = 0.34
-_NEIGHBOURS_RATIO_MAX = 0.25
+_RACK_PEERS_RATIO_MAX = 0.25
 """These ratios leave room for round-robin probes to detect other failures."""
 
 
 class ProbeTargetSelector:
-    """Selects probe targets."""
+    """Selects the target of each probe, preferring members that are likely to have failed."""
 
     def __init__(
         self, *, settings: GossipSettings, members: MemberList, own_id: NodeId, rng: random.Random
@@ -36,7 +36,7 @@ class ProbeTargetSelector:
             return self._rng.choice(overdue)
         suspects = self._members.suspects
         if suspects:
-            chosen = self._witnessless(suspects) or self._near(suspects)
+            chosen = self._unconfirmed_suspect(suspects) or self._rack_peer_of_suspect(suspects)
             if chosen is not None:
                 return chosen
         node_id = self._turns.next()
@@ -53,29 +53,29 @@ class ProbeTargetSelector:
             and max(member.state_seconds, member.last_contact_seconds or 0.0) < limit
         ]
 
-    def _witnessless(self, suspects: list[Member]) -> Member | None:
+    def _unconfirmed_suspect(self, suspects: list[Member]) -> Member | None:
         """Possibly pick a suspect that needs the local node's confirmation."""
-        doubtful = [
+        unconfirmed = [
             member
             for member in suspects
             if member.suspicion is not None
             and self._own_id not in member.suspicion.accusers
-            and len(member.suspicion.accusers) < _WITNESSED_COUNT
+            and len(member.suspicion.accusers) < _CONFIRMED_COUNT
         ]
-        return self._perhaps(doubtful, _SUSPECTS_RATIO_MAX)
+        return self._maybe_pick(unconfirmed, _SUSPECTS_RATIO_MAX)
 
-    def _near(self, suspects: list[Member]) -> Member | None:
+    def _rack_peer_of_suspect(self, suspects: list[Member]) -> Member | None:
         """Possibly pick a suspect's rack peer, since power failures affect whole racks."""
         rack = self._members.rack_of(self._rng.choice(suspects))
-        near = [member for member in map(self._members.get, rack) if member is not None]
-        return self._perhaps(
-            [member for member in near if member.status is MemberStatus.ALIVE],
-            _NEIGHBOURS_RATIO_MAX,
+        peers = [member for member in map(self._members.get, rack) if member is not None]
+        return self._maybe_pick(
+            [member for member in peers if member.status is MemberStatus.ALIVE],
+            _RACK_PEERS_RATIO_MAX,
         )
 
-    def _perhaps(self, offered: list[Member], ratio_max: float) -> Member | None:
+    def _maybe_pick(self, candidates: list[Member], ratio_max: float) -> Member | None:
         """Pick a candidate with a probability that yields `_PROBERS` probes cluster-wide."""
-        target_count = _PROBERS * len(offered) / max(1, self._members.here_count)
-        if offered and self._rng.random() < min(ratio_max, target_count):
-            return self._rng.choice(offered)
+        probability = _PROBERS * len(candidates) / max(1, self._members.here_count)
+        if candidates and self._rng.random() < min(ratio_max, probability):
+            return self._rng.choice(candidates)
         return None

@@ -53,74 +53,74 @@ class Reconciler:
 
     def words_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
         """Return the nodes' member records, followed by any failure claims against them."""
-        given: list[Statement] = []
-        verdicts: list[Statement] = []
+        records: list[Statement] = []
+        failure_claims: list[Statement] = []
         for node_id in node_ids:
             entry = self._records.get(RecordSlot.MEMBER, node_id)
             if entry is not None:
-                given.extend(entry.statements)
-                verdicts.extend(self._suspicions.verdicts(node_id))
-        return (*given, *verdicts)
+                records.extend(entry.statements)
+                failure_claims.extend(self._suspicions.verdicts(node_id))
+        return (*records, *failure_claims)
 
     def answer_summary(self, summary: BucketSummary, to: Address) -> None:
         """Send records or pages for the buckets that differ."""
-        given: list[Statement] = []
-        verdicts: list[Statement] = []
+        records: list[Statement] = []
+        failure_claims: list[Statement] = []
         pages: list[DigestPage] = []
         buckets = list(range(BUCKETS))
         # Shuffle so that truncated exchanges eventually cover every bucket.
         self._rng.shuffle(buckets)
-        ours = self._records.buckets
+        local_hashes = self._records.buckets
         for bucket in buckets:
-            theirs = summary.buckets[bucket]
-            if theirs == ours[bucket]:
+            peer_hash = summary.buckets[bucket]
+            if peer_hash == local_hashes[bucket]:
                 continue
             entries = self._records.bucket(bucket)
-            if theirs == 0:
+            if peer_hash == 0:
                 for node_id, entry in entries:
-                    given.extend(entry.statements)
-                    verdicts.extend(self._suspicions.verdicts(node_id))
+                    records.extend(entry.statements)
+                    failure_claims.extend(self._suspicions.verdicts(node_id))
             else:
                 pages.extend(_pages(bucket, entries))
         # Records go first, because a claim counts only if its signer is a known member.
-        self._outbox.send_all(to, [*given, *verdicts], _DATAGRAMS_MAX)
+        self._outbox.send_all(to, [*records, *failure_claims], _DATAGRAMS_MAX)
         self._send_pages(to, pages[:_PAGES_MAX])
 
     def answer_page(self, page: DigestPage, to: Address) -> None:
         """Send records that the peer lacks, and a reply page if the peer has newer ones."""
         bucket = bucket_of(NodeId(page.begin))
-        theirs = {entry.node_id: entry for entry in page.entries}
+        peer_entries = {entry.node_id: entry for entry in page.entries}
         entries = [
             (node_id, entry)
             for node_id, entry in self._records.bucket(bucket)
             if page.begin <= node_id <= page.end
         ]
-        given: list[Statement] = []
+        newer: list[Statement] = []
         for node_id, entry in entries:
-            known = theirs.get(node_id)
-            version = NEVER if known is None else known.version
-            is_other = known is None or known.content_hash != entry.content_hash
-            if entry.version > version or (entry.version == version and is_other):
-                given.extend([*entry.statements, *self._suspicions.verdicts(node_id)])
-        self._outbox.send_all(to, given, _DATAGRAMS_MAX)
+            peer_entry = peer_entries.get(node_id)
+            peer_version = NEVER if peer_entry is None else peer_entry.version
+            is_different = peer_entry is None or peer_entry.content_hash != entry.content_hash
+            if entry.version > peer_version or (entry.version == peer_version and is_different):
+                newer.extend([*entry.statements, *self._suspicions.verdicts(node_id)])
+        self._outbox.send_all(to, newer, _DATAGRAMS_MAX)
         if not page.is_reply and any(self._is_behind(entry) for entry in page.entries):
             reply = DigestPage(
                 begin=page.begin,
                 end=page.end,
-                entries=tuple(_entry(*pair) for pair in entries[:_ENTRIES_MAX]),
+                entries=tuple(_digest_entry(*pair) for pair in entries[:_ENTRIES_MAX]),
                 is_reply=True,
             )
             self._outbox.send(to, [reply])
 
-    def _is_behind(self, theirs: DigestEntry) -> bool:
-        entry = self._records.get(RecordSlot.MEMBER, theirs.node_id)
-        return entry is None or theirs.version > entry.version
+    def _is_behind(self, peer_entry: DigestEntry) -> bool:
+        entry = self._records.get(RecordSlot.MEMBER, peer_entry.node_id)
+        return entry is None or peer_entry.version > entry.version
 
     def _send_pages(self, to: Address, pages: list[DigestPage]) -> None:
         batch: list[DigestPage] = []
         count = 0
         for page in pages:
-            size = len(page.entries) + 1
+            size = len(page.entries) + 1  # a page's own fields take about as much as an entry
             if count + size > _ENTRIES_MAX:
                 self._outbox.send(to, batch, has_news=False)
                 batch = []
@@ -133,18 +133,23 @@ class Reconciler:
 
 def _pages(bucket: int, stored: list[tuple[NodeId, VersionedEntry]]) -> list[DigestPage]:
     """Split a bucket into pages with contiguous ID ranges."""
-    chunks = [
-        stored[i : i + _ENTRIES_MAX - 1] for i in range(0, len(stored), _ENTRIES_MAX - 1)
-    ] or [[]]
+    size = _ENTRIES_MAX - 1
+    chunks = [stored[start : start + size] for start in range(0, len(stored), size)]
+    if not chunks:
+        chunks = [[]]  # an empty page asks the peer for everything in the bucket
     pages = []
     begin = bytes([bucket]) + _FIRST[1:]
     for index, chunk in enumerate(chunks):
-        end = _LAST if index == len(chunks) - 1 else bytes(chunk[-1][0])
-        entries = tuple(_entry(*pair) for pair in chunk)
+        if index == len(chunks) - 1:
+            end = _LAST
+        else:
+            last_node_id, _ = chunk[-1]
+            end = bytes(last_node_id)
+        entries = tuple(_digest_entry(*pair) for pair in chunk)
         pages.append(DigestPage(begin=begin, end=end, entries=entries))
         begin = end
     return pages
 
 
-def _entry(node_id: NodeId, entry: VersionedEntry) -> DigestEntry:
+def _digest_entry(node_id: NodeId, entry: VersionedEntry) -> DigestEntry:
     return DigestEntry(node_id=node_id, version=entry.version, content_hash=entry.content_hash)

@@ -38,7 +38,7 @@ class StatementTable:
     def __init__(self, ground: SharedBaseline = EMPTY_BASELINE) -> None:
         self.log_digest = LogDigest()
         self._baseline = ground
-        self._held: dict[RecordSlot, dict[NodeId, VersionedEntry | None]] = {
+        self._entries: dict[RecordSlot, dict[NodeId, VersionedEntry | None]] = {
             slot: {} for slot in RecordSlot
         }
         """None marks a deleted baseline entry."""
@@ -59,14 +59,14 @@ class StatementTable:
 
     def get(self, slot: RecordSlot, origin: NodeId) -> VersionedEntry | None:
         """Return a node's entry in a slot, if any."""
-        own = self._held[slot]
-        if origin in own or slot is not RecordSlot.MEMBER:
-            return own.get(origin)
+        entries = self._entries[slot]
+        if origin in entries or slot is not RecordSlot.MEMBER:
+            return entries.get(origin)
         return self._baseline.held.get(origin)
 
     def summaries(self) -> Iterator[tuple[NodeId, VersionedEntry]]:
         """Yield rack summaries with their origins."""
-        for origin, entry in self._held[RecordSlot.SUMMARY].items():
+        for origin, entry in self._entries[RecordSlot.SUMMARY].items():
             if entry is not None:
                 yield origin, entry
 
@@ -99,7 +99,7 @@ class StatementTable:
                 self._replace(slot, origin, entry, None)
 
     def bucket(self, bucket: int) -> list[tuple[NodeId, VersionedEntry]]:
-        """The member entries of a bucket, by id."""
+        """Return the member entries of a bucket, sorted by ID."""
         ids = list(self._ids.get(bucket, ()))
         if self._baseline.buckets:
             ids.extend(self._baseline.buckets[bucket])
@@ -113,21 +113,22 @@ class StatementTable:
         old: VersionedEntry | None,
         new: VersionedEntry | None,
     ) -> None:
-        own = self._held[slot]
-        is_on_ground = slot is RecordSlot.MEMBER and origin in self._baseline.held
-        if new is None and not is_on_ground:
-            own.pop(origin, None)
+        entries = self._entries[slot]
+        is_in_baseline = slot is RecordSlot.MEMBER and origin in self._baseline.held
+        if new is None and not is_in_baseline:
+            entries.pop(origin, None)
         else:
-            own[origin] = new
+            entries[origin] = new
         if slot is not RecordSlot.MEMBER:
             return
         bucket = bucket_of(origin)
-        if not is_on_ground:
+        if not is_in_baseline:
             ids = self._ids.setdefault(bucket, {})
             if new is None:
                 ids.pop(origin, None)
             else:
                 ids[origin] = None
+        # XOR removes the old entry's hash from the digests, and adds the new one's.
         change = 0
         for entry in (old, new):
             if entry is not None:

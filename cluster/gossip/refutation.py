@@ -1,4 +1,10 @@
-"""Refutation of suspicions, recovery from a stale incarnation and duplicate key detection."""
+"""Refutation of suspicions, recovery from a stale incarnation and duplicate key detection.
+
+A node refutes a claim by signing a higher version of its member record. If it sees a record of its
+own that it did not sign in this run, its disk was rolled back or another process has its key. It
+then moves to a higher incarnation, with backoff, so that two clones do not outbid each other at
+full speed.
+"""
 
 import math
 import random
@@ -102,12 +108,12 @@ class Refuter:
             self._backoff.record_version(version)
         accused_by = self._suspicions.accused_by
         self._suspicions.accused_by = None
-        outlived = self._backoff.take(now)
-        if outlived is not None:
+        superseded = self._backoff.take(now)
+        if superseded is not None:
             entry = self._merger.records.get(RecordSlot.MEMBER, self._own.node_id)
             if entry is not None and (entry.is_equivocal or self._backoff.is_contested(now)):
                 self._outbox.emit(Equivocated(node_id=self._own.node_id, proof=entry.statements))
-            statement = self._own.outlive(outlived)
+            statement = self._own.outlive(superseded)
             self._outbox.emit(PersistEpoch(epoch=self._own.epoch))
             self.announce(statement)
         elif accused_by is not None:

@@ -20,22 +20,22 @@ class IndexedNodeSet:
         self, shared: Sequence[NodeId] = (), places: Mapping[NodeId, int] | None = None
     ) -> None:
         self._shared = shared
-        self._shared_places: Mapping[NodeId, int] = places or {}
-        self._struck: dict[int, None] = {}
+        self._shared_indexes: Mapping[NodeId, int] = places or {}
+        self._vacant: dict[int, None] = {}
         """Vacant indexes in the shared prefix."""
         self._added: list[NodeId | None] = []
-        self._added_places: dict[NodeId, int] = {}
+        self._added_indexes: dict[NodeId, int] = {}
         self.generation = 0
         """Incremented by each compaction."""
 
     def __len__(self) -> int:
-        return len(self._shared) - len(self._struck) + len(self._added_places)
+        return len(self._shared) - len(self._vacant) + len(self._added_indexes)
 
     def __contains__(self, node_id: NodeId) -> bool:
-        if node_id in self._added_places:
+        if node_id in self._added_indexes:
             return True
-        index = self._shared_places.get(node_id)
-        return index is not None and index not in self._struck
+        index = self._shared_indexes.get(node_id)
+        return index is not None and index not in self._vacant
 
     def __iter__(self) -> Iterator[NodeId]:
         for index in range(self.places_count):
@@ -50,39 +50,42 @@ class IndexedNodeSet:
 
     def at(self, place: int) -> NodeId | None:
         """Return the ID at an index, or None if vacant."""
-        shared = len(self._shared)
-        if place >= shared:
-            return self._added[place - shared]
-        return None if place in self._struck else self._shared[place]
+        shared_count = len(self._shared)
+        if place >= shared_count:
+            return self._added[place - shared_count]
+        return None if place in self._vacant else self._shared[place]
 
     def add(self, node_id: NodeId) -> None:
         """Add an ID if absent."""
         if node_id in self:
             return
-        index = self._shared_places.get(node_id)
+        index = self._shared_indexes.get(node_id)
         if index is not None:
-            del self._struck[index]
+            del self._vacant[index]
             return
-        self._added_places[node_id] = len(self._added)
+        self._added_indexes[node_id] = len(self._added)
         self._added.append(node_id)
 
     def strike(self, node_id: NodeId) -> None:
         """Remove an ID if present."""
-        index = self._added_places.pop(node_id, None)
+        index = self._added_indexes.pop(node_id, None)
         if index is not None:
             self._added[index] = None
-            self._close_up()
+            self._compact()
             return
-        index = self._shared_places.get(node_id)
+        index = self._shared_indexes.get(node_id)
         if index is not None:
-            self._struck[index] = None
+            self._vacant[index] = None
 
     def draw(self, rng: random.Random, count: int, without: NodeId | None = None) -> list[NodeId]:
         """Sample up to `count` distinct IDs."""
-        there = len(self) - (without is not None and without in self)
-        if there <= 3 * count or self.places_count > 8 * len(self):
-            everybody = [node_id for node_id in self if node_id != without]
-            return rng.sample(everybody, min(count, len(everybody)))
+        available_count = len(self)
+        if without is not None and without in self:
+            available_count -= 1
+        # Drawing random indexes would need many retries in a small or mostly vacant set.
+        if available_count <= 3 * count or self.places_count > 8 * len(self):
+            candidates = [node_id for node_id in self if node_id != without]
+            return rng.sample(candidates, min(count, len(candidates)))
         drawn: dict[NodeId, None] = {}
         while len(drawn) < count:
             node_id = self.at(rng.randrange(self.places_count))
@@ -90,25 +93,29 @@ class IndexedNodeSet:
                 drawn[node_id] = None
         return list(drawn)
 
-    def _close_up(self) -> None:
-        empty = len(self._added) - len(self._added_places)
-        if empty >= _VACANCIES_MIN and 2 * empty > len(self._added):
+    def _compact(self) -> None:
+        vacant_count = len(self._added) - len(self._added_indexes)
+        if vacant_count >= _VACANCIES_MIN and 2 * vacant_count > len(self._added):
             self._added = [node_id for node_id in self._added if node_id is not None]
-            self._added_places = {
+            self._added_indexes = {
                 node_id: index for index, node_id in enumerate(self._added) if node_id is not None
             }
             self.generation += 1
 
 
 class ShuffledRoundRobin:
-    """Round-robin over a `IndexedNodeSet`, reordered each round by a lazy Fisher-Yates shuffle."""
+    """Round-robin over an `IndexedNodeSet`, reordered each round by a lazy Fisher-Yates shuffle.
+
+    The indexes that remain in this round form a virtual array, in which position N holds index N
+    unless `_moved` says otherwise. A round therefore needs no list of all members.
+    """
 
     def __init__(self, roll: IndexedNodeSet, rng: random.Random) -> None:
         self._nodes = roll
         self._rng = rng
         self._generation = roll.generation
         self._known_count = 0
-        self._left_count = 0
+        self._remaining_count = 0
         self._moved: dict[int, int] = {}
 
     def next(self) -> NodeId | None:
@@ -116,33 +123,35 @@ class ShuffledRoundRobin:
         if not len(self._nodes):
             return None
         while True:
-            self._take_in_newcomers()
-            if not self._left_count:
+            self._add_new_indexes()
+            if not self._remaining_count:
                 self._known_count = 0
                 continue
-            node_id = self._nodes.at(self._pull())
+            node_id = self._nodes.at(self._draw_index())
             if node_id is not None:
                 return node_id
 
-    def _take_in_newcomers(self) -> None:
+    def _add_new_indexes(self) -> None:
+        """Add the set's new indexes to this round. Start a new round if it is over or invalid."""
         if self._generation != self._nodes.generation:
             self._generation = self._nodes.generation
-            self._known_count = self._left_count = 0
+            self._known_count = self._remaining_count = 0
             self._moved.clear()
         count = self._nodes.places_count
-        if not self._left_count:
+        if not self._remaining_count:
             self._known_count = count
-            self._left_count = count
+            self._remaining_count = count
         for index in range(self._known_count, count):
-            self._moved[self._left_count] = index
-            self._left_count += 1
+            self._moved[self._remaining_count] = index
+            self._remaining_count += 1
         self._known_count = count
 
-    def _pull(self) -> int:
-        chosen = self._rng.randrange(self._left_count)
-        self._left_count -= 1
-        last = self._moved.pop(self._left_count, self._left_count)
-        if chosen == self._left_count:
+    def _draw_index(self) -> int:
+        """Remove a random index from the virtual array, and move the last into its position."""
+        chosen = self._rng.randrange(self._remaining_count)
+        self._remaining_count -= 1
+        last = self._moved.pop(self._remaining_count, self._remaining_count)
+        if chosen == self._remaining_count:
             return last
         index = self._moved.get(chosen, chosen)
         self._moved[chosen] = last

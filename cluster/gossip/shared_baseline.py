@@ -39,9 +39,9 @@ def build_baseline(
     introductions: Mapping[NodeId, MemberIdentity], members: Iterable[Statement]
 ) -> SharedBaseline:
     """Build a baseline from identities and member records."""
-    held = {statement.signer: make_entry(statement) for statement in members}
-    bodies = {node_id: read_member(entry.statements[0].body) for node_id, entry in held.items()}
-    order = tuple(held)
+    entries = {statement.signer: make_entry(statement) for statement in members}
+    bodies = {node_id: read_member(entry.statements[0].body) for node_id, entry in entries.items()}
+    order = tuple(entries)
     racks: dict[RackId, list[NodeId]] = {}
     buckets: list[list[NodeId]] = [[] for _ in range(BUCKETS)]
     hashes = [0] * BUCKETS
@@ -50,16 +50,16 @@ def build_baseline(
         racks.setdefault(bodies[node_id].rack, []).append(node_id)
         bucket = bucket_of(node_id)
         buckets[bucket].append(node_id)
-        change = entry_hash(node_id, held[node_id])
+        change = entry_hash(node_id, entries[node_id])
         hashes[bucket] ^= change
         digest ^= change
     return SharedBaseline(
         introductions=introductions,
-        held=held,
+        held=entries,
         bodies=bodies,
         heads={
             node_id: HighWaterMark(node_id=node_id, member=entry.version)
-            for node_id, entry in held.items()
+            for node_id, entry in entries.items()
         },
         order=order,
         places={node_id: index for index, node_id in enumerate(order)},

@@ -47,7 +47,13 @@ _REMOVED_SECONDS = 600.0
 
 
 class StateMerger:
-    """Applies statements to the records and members of one node."""
+    """Applies statements to the records and members of one node.
+
+    It also holds the identities of trusted nodes, and which nodes are excluded. `merge_statement`
+    is the way in for every statement: one from an unknown signer waits for its certificate, a claim
+    goes to `SuspicionTracker`, and any other is checked by `_handle_record`, stored in `records`,
+    and applied to `members`.
+    """
 
     def __init__(
         self,
@@ -65,16 +71,19 @@ class StateMerger:
         self._outbox = outbox
         self._verifier = verifier
         self.floors = dict(heads)
+        """The versions that were seen before this start. Anything lower is a replay."""
         self.records = StatementTable(ground)
         self.members = doubts.members
         self._suspicions = doubts
         self._baseline = ground
-        self._introductions = {own.node_id: own.introduction}
-        self._unmet: dict[NodeId, float] = {}
+        self._identities = {own.node_id: own.introduction}
+        self._awaiting_record: dict[NodeId, float] = {}
         """When each node without a member record was first trusted."""
         self._excluded: dict[NodeId, str] = {}
-        self._pending: dict[NodeId, Statement] = {}
-        self._wanted: dict[Address, dict[NodeId, None]] = {}
+        self._buffered: dict[NodeId, Statement] = {}
+        """Member records that wait for their signer's certificate."""
+        self._missing_certificates: dict[Address, dict[NodeId, None]] = {}
+        """The certificates to request, by the address that sent a statement without one."""
         self._should_broadcast = True
         """Whether joins being merged should be rebroadcast."""
         self.summary_seconds: dict[NodeId, float] = {}
@@ -88,8 +97,8 @@ class StateMerger:
             settings=settings,
             public_key_of=self._public_key_of,
         )
-        for head in heads.values():
-            self.authenticator.floor(head.node_id, head.member.epoch)
+        for mark in heads.values():
+            self.authenticator.floor(mark.node_id, mark.member.epoch)
         self.records.put(own.member)
 
     @property
@@ -107,34 +116,34 @@ class StateMerger:
         node_id = introduction.node_id
         if node_id == self._own.node_id:
             return
-        self._introductions[node_id] = introduction
+        self._identities[node_id] = introduction
         if self.members.get(node_id) is None:
-            self._unmet.setdefault(node_id, now)
-        waiting = self._pending.pop(node_id, None)
+            self._awaiting_record.setdefault(node_id, now)
+        waiting = self._buffered.pop(node_id, None)
         if waiting is not None:
             self.merge_statements([waiting], Address(""), now, are_news=are_news)
 
     def is_known(self, node_id: NodeId) -> bool:
         """Whether the node's certificate is known."""
-        return self._introduction(node_id) is not None
+        return self._identity_of(node_id) is not None
 
     def has_others(self) -> bool:
         """Whether any other known node has neither left nor been removed."""
         gone = (MemberStatus.LEFT, MemberStatus.REMOVED)
-        return any(member.status not in gone for member in self.members) or not all(
-            map(self._is_gone, self._unmet)
-        )
+        if any(member.status not in gone for member in self.members):
+            return True
+        return any(not self._is_gone(node_id) for node_id in self._awaiting_record)
 
     def absent(self, now: float) -> Iterator[Member]:
         """Yield, as failed, members known before the restart that have been silent since."""
         latest = now - self._settings.newcomer_seconds
-        for node_id, since in self._unmet.items():
+        for node_id, since in self._awaiting_record.items():
             if since <= latest and node_id in self.floors and not self._is_gone(node_id):
-                yield missing_member(self._introduced(node_id), since)
+                yield missing_member(self._require_identity(node_id), since)
 
     def _is_gone(self, node_id: NodeId) -> bool:
-        head = self.floors.get(node_id)
-        is_known_to_have_left = head is not None and head.has_left
+        mark = self.floors.get(node_id)
+        is_known_to_have_left = mark is not None and mark.has_left
         return node_id in self._excluded or is_known_to_have_left
 
     def is_excluded(self, node_id: NodeId) -> bool:
@@ -144,7 +153,7 @@ class StateMerger:
     def exclude(self, node_id: NodeId, reason: str, now: float) -> None:
         """Discard a removed or revoked node's statements and ignore future ones."""
         self._excluded[node_id] = reason
-        self._pending.pop(node_id, None)
+        self._buffered.pop(node_id, None)
         self.records.drop(node_id)
         self._outbox.broadcasts.drop(broadcast_key(StatementKind.MEMBER, node_id, None))
         self._outbox.broadcasts.drop(broadcast_key(StatementKind.SUMMARY, node_id, None))
@@ -164,7 +173,7 @@ class StateMerger:
                 node_id=node_id, member=member.version, state=member.state_version
             )
             self.members.forget(member)
-            self._introductions.pop(node_id, None)
+            self._identities.pop(node_id, None)
 
     def readmit(self, introduction: MemberIdentity, now: float) -> None:
         """Readmit an excluded node that has a new valid certificate."""
@@ -177,7 +186,7 @@ class StateMerger:
         if signer in self._excluded:
             self._outbox.reject(DropReason.EXCLUDED, source)
         elif not self.is_known(signer):
-            self._wait_for_chain(statement, source)
+            self._await_certificate(statement, source)
         else:
             try:
                 self._merge_known(statement, source, now)
@@ -192,55 +201,55 @@ class StateMerger:
         Clear `are_news` for an initial sync: rebroadcasting it would dominate the traffic of a mass
         join, and anti-entropy repairs any gap.
         """
-        for word in words:
-            if not self.is_known(word.signer):
-                self._buffer_unknown(word)  # the certificate follows
+        for statement in words:
+            if not self.is_known(statement.signer):
+                self._buffer_unknown(statement)  # the certificate follows
                 continue
             self._should_broadcast = are_news
-            self.merge_statement(word, source, now)
+            self.merge_statement(statement, source, now)
             self._should_broadcast = True
 
     def flush_wanted(self) -> None:
         """Request missing certificates, batched by source."""
-        for address, node_ids in self._wanted.items():
+        for address, node_ids in self._missing_certificates.items():
             missing = tuple(node_id for node_id in node_ids if not self.is_known(node_id))
             if missing:
                 self._outbox.emit(FetchCertificates(ask=address, node_ids=missing))
-        self._wanted.clear()
+        self._missing_certificates.clear()
 
-    def _introduction(self, node_id: NodeId) -> MemberIdentity | None:
-        own = self._introductions.get(node_id)
-        return self._baseline.introductions.get(node_id) if own is None else own
+    def _identity_of(self, node_id: NodeId) -> MemberIdentity | None:
+        identity = self._identities.get(node_id)
+        return self._baseline.introductions.get(node_id) if identity is None else identity
 
-    def _introduced(self, node_id: NodeId) -> MemberIdentity:
-        known = self._introduction(node_id)
-        if known is None:
+    def _require_identity(self, node_id: NodeId) -> MemberIdentity:
+        identity = self._identity_of(node_id)
+        if identity is None:
             raise Misuse(f"no identity is known for node {node_id}")
-        return known
+        return identity
 
     def _public_key_of(self, node_id: NodeId) -> bytes | DropReason:
         if node_id in self._excluded:
             return DropReason.EXCLUDED
-        known = self._introduction(node_id)
-        return DropReason.UNKNOWN if known is None else known.public_key
+        identity = self._identity_of(node_id)
+        return DropReason.UNKNOWN if identity is None else identity.public_key
 
-    def _wait_for_chain(self, statement: Statement, source: Address) -> None:
+    def _await_certificate(self, statement: Statement, source: Address) -> None:
         if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
             self._outbox.reject(DropReason.UNKNOWN, source)
         elif not self._buffer_unknown(statement):
             self._outbox.reject(DropReason.BUDGET, source)
         else:
-            self._wanted.setdefault(source, {})[statement.signer] = None
+            self._missing_certificates.setdefault(source, {})[statement.signer] = None
 
     def _buffer_unknown(self, statement: Statement) -> bool:
         """Buffer an unknown signer's newest member record; return False if that is not possible."""
         if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
             return False
-        held = self._pending.get(statement.signer)
-        if held is None and len(self._pending) >= _PENDING_MAX:
+        buffered = self._buffered.get(statement.signer)
+        if buffered is None and len(self._buffered) >= _PENDING_MAX:
             return False
-        if held is None or held.version < statement.version:
-            self._pending[statement.signer] = statement
+        if buffered is None or buffered.version < statement.version:
+            self._buffered[statement.signer] = statement
         return True
 
     def _merge_known(self, statement: Statement, source: Address, now: float) -> None:
@@ -261,7 +270,7 @@ class StateMerger:
             lambda: verify_statement(
                 statement,
                 cluster_id=self._own.cluster_id,
-                public_key=self._introduced(statement.signer).public_key,
+                public_key=self._require_identity(statement.signer).public_key,
                 verifier=self._verifier,
             ),
             source,
@@ -272,6 +281,7 @@ class StateMerger:
         return refusal is None
 
     def _merge_about_self(self, statement: Statement, source: Address, now: float) -> None:
+        """Notice a record that was signed with the local key, but not by this process."""
         if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
             return
         if self.records.compare(statement) not in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
@@ -281,26 +291,27 @@ class StateMerger:
             self.outlived = max(self.outlived or NEVER, statement.version)
 
     def _handle_record(self, statement: Statement, source: Address, now: float) -> None:
-        introduction = self._introduced(statement.signer)
-        floor = self.floors.get(statement.signer, HighWaterMark(node_id=statement.signer))
+        """Store and apply a new record, unless it contradicts its certificate or is a replay."""
+        identity = self._require_identity(statement.signer)
+        stored_mark = self.floors.get(statement.signer, HighWaterMark(node_id=statement.signer))
         record: MemberRecord | None = None
         match statement.kind:
             case StatementKind.MEMBER:
                 record = read_member(statement.body)
-                is_own_word = (record.name, record.rack) == (introduction.name, introduction.rack)
-                lowest = floor.member
+                matches_certificate = (record.name, record.rack) == (identity.name, identity.rack)
+                lowest_version = stored_mark.member
             case StatementKind.SUMMARY:
-                is_own_word = read_summary(statement.body).rack == introduction.rack
-                lowest = NEVER
+                matches_certificate = read_summary(statement.body).rack == identity.rack
+                lowest_version = NEVER
             case StatementKind.STATE:
-                is_own_word = introduction.rack == self._own.introduction.rack
-                lowest = floor.state
+                matches_certificate = identity.rack == self._own.introduction.rack
+                lowest_version = stored_mark.state
             case _:
-                is_own_word = True
-                lowest = floor.member
-        if not is_own_word:
+                matches_certificate = True
+                lowest_version = stored_mark.member
+        if not matches_certificate:
             self._outbox.reject(DropReason.CONTRADICTS_CERTIFICATE, source)
-        elif statement.version < lowest:
+        elif statement.version < lowest_version:
             self._outbox.reject(DropReason.REPLAYED, source)
         elif self._verify(statement, source, now):
             outcome = self.records.put(statement)
@@ -327,19 +338,19 @@ class StateMerger:
                 self._outbox.spread(statement, BroadcastPriority.SUMMARY)
 
     def _apply_member(self, statement: Statement, record: MemberRecord, now: float) -> None:
-        introduction = self._introduced(statement.signer)
+        identity = self._require_identity(statement.signer)
         member = self.members.get(statement.signer)
         self.authenticator.floor(statement.signer, statement.version.epoch)
         if member is None:
             member = Member(
-                introduction=introduction,
+                introduction=identity,
                 record=record,
                 version=statement.version,
                 status=MemberStatus.ALIVE,
                 changed_seconds=now,
             )
             self.members.add(member)
-            self._unmet.pop(member.node_id, None)
+            self._awaiting_record.pop(member.node_id, None)
             if self._should_broadcast:
                 self._outbox.spread(statement, BroadcastPriority.MEMBER)
             self._outbox.emit(
@@ -347,21 +358,26 @@ class StateMerger:
                     node_id=member.node_id, before=None, after=MemberStatus.ALIVE, reason="joined"
                 )
             )
-            for verdict in self._suspicions.ripe(member.node_id):
-                self.merge_statement(verdict, Address(""), now)
+            for claim in self._suspicions.ripe(member.node_id):
+                self.merge_statement(claim, Address(""), now)
             return
         is_restart = statement.version.epoch > member.version.epoch
         self._suspicions.void(member)
         member.is_quarantined = False
         is_move = member.record.addresses != record.addresses
-        self.members.renew(member, introduction, record, statement.version)
+        self.members.renew(member, identity, record, statement.version)
         if is_restart:
             # Frequent restarts indicate a crash loop or a competing clone.
             member.flaps.add(now, self._settings.flap_half_life_seconds)
             member.state_body = None
             member.state_seconds = None
             member.misses_count = 0
-        reason = "restarted" if is_restart else "moved" if is_move else "refuted"
+        if is_restart:
+            reason = "restarted"
+        elif is_move:
+            reason = "moved"
+        else:
+            reason = "refuted"
         if member.status is not MemberStatus.ALIVE or is_move:
             self._outbox.emit(self.members.change(member, MemberStatus.ALIVE, reason, now))
         self._outbox.spread(statement, BroadcastPriority.CLAIM)
@@ -370,7 +386,7 @@ class StateMerger:
         member = self.members.get(statement.signer)
         if member is None:
             # The node was never listed here, but other members need its leave.
-            self._unmet.pop(statement.signer, None)
+            self._awaiting_record.pop(statement.signer, None)
             self._outbox.spread(statement, BroadcastPriority.CLAIM)
             return
         self._suspicions.void(member)
@@ -385,8 +401,8 @@ class StateMerger:
         if entry is None or member is None:
             return
         member.is_quarantined = True
-        for index, one in enumerate(entry.statements):
+        for index, proof in enumerate(entry.statements):
             # Queue one proof per node, so repeated equivocation cannot flood the queue.
-            key = ("proof", one.signer, index)
-            self._outbox.spread_as(key, one, BroadcastPriority.CLAIM)
+            key = ("proof", proof.signer, index)
+            self._outbox.spread_as(key, proof, BroadcastPriority.CLAIM)
         self._outbox.emit(Equivocated(node_id=statement.signer, proof=entry.statements))

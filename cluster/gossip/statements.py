@@ -59,11 +59,11 @@ def read_statement(encoded: bytes) -> Statement | None:
     if not STATEMENT_OVERHEAD_BYTES < len(encoded) <= STATEMENT_BYTES_MAX:
         raise DecodeError(f"invalid statement length: {len(encoded)} bytes")
     kind, signer, epoch, sequence = _HEAD.unpack_from(encoded)
-    known = _KINDS.get(kind)
-    if known is None:
+    known_kind = _KINDS.get(kind)
+    if known_kind is None:
         return None
     return Statement(
-        kind=known,
+        kind=known_kind,
         signer=NodeId(signer),
         version=Version(epoch=epoch, sequence=sequence),
         body=encoded[_HEAD.size : -SIGNATURE_BYTES],

@@ -16,6 +16,7 @@ from cluster.gossip.messages import Evidence, Version
 from cluster.gossip.settings import GossipSettings
 
 _REFUSALS = 2
+"""Members that must see a port unreachable error before the short timeout applies."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -56,9 +57,8 @@ def suspicion_seconds(confirmations: int, settings: GossipSettings, *, possible:
     if confirmations >= needed:
         return settings.suspicion_min_seconds
     span = settings.suspicion_max_seconds - settings.suspicion_min_seconds
-    return settings.suspicion_max_seconds - span * math.log(confirmations + 1) / math.log(
-        needed + 1
-    )
+    reduction = span * math.log(confirmations + 1) / math.log(needed + 1)
+    return settings.suspicion_max_seconds - reduction
 
 
 def ends_seconds(
@@ -74,17 +74,16 @@ def ends_seconds(
     `others_count` excludes the suspect and includes the local node.
     """
     if suspicion.is_refused(others_count=others_count):
-        started_at = suspicion.refused_seconds
-        return (
-            suspicion.began_seconds if started_at is None else started_at
-        ) + settings.refused_seconds
+        refused_at = suspicion.refused_seconds
+        if refused_at is None:
+            refused_at = suspicion.began_seconds
+        return refused_at + settings.refused_seconds
     quorum = min(settings.quorum_count, others_count)
     if own_id not in suspicion.accusers and len(suspicion.accusers) < quorum:
         return None
     confirmations = len(suspicion.accusers) - 1
-    ends = suspicion.began_seconds + suspicion_seconds(
-        confirmations, settings, possible=others_count - 1
-    )
+    timeout = suspicion_seconds(confirmations, settings, possible=others_count - 1)
+    ends = suspicion.began_seconds + timeout
     if heard_seconds is not None:
         ends = max(ends, heard_seconds + settings.suspicion_min_seconds)
     return ends

@@ -20,11 +20,17 @@ from cluster.gossip.suspicion_timer import Suspicion, ends_seconds
 _ACCUSERS_ENOUGH = 5
 """Further accusations would change nothing and are not broadcast."""
 _ACCUSED_FEW = 3
+"""A member may always accuse this many others, even if they are most of a small cluster."""
 _EARLY_MAX = 256
 
 
 class SuspicionTracker:
-    """Tracks suspicions and declares members failed."""
+    """Tracks suspicions and declares members failed.
+
+    Evidence comes from local probes (`accuse`) and from peers (`handle_claim`), and is collected in
+    each member's `Suspicion`. `expire` fails the members whose timeout has passed. A claim against
+    the local node only sets `accused_by`, on which `Refuter` acts.
+    """
 
     def __init__(
         self, *, own: LocalMember, settings: GossipSettings, outbox: Outbox, members: MemberList
@@ -37,9 +43,10 @@ class SuspicionTracker:
         """The accuser of the local node's current version, if a refutation is pending."""
         self._end_seconds: float | None = None
         """Lower bound on the next suspicion timeout."""
-        self._counted_count = 0
+        self._deadline_live_count = 0
         """The live member count when that bound was computed."""
-        self._early: dict[tuple[NodeId, NodeId], Statement] = {}
+        self._early_claims: dict[tuple[NodeId, NodeId], Statement] = {}
+        """FAILED claims whose signer or subject is still unknown, by (signer, subject)."""
 
     def accuse(self, member: Member, evidence: Evidence, began: float, now: float) -> None:
         """Suspect a member after a failed local probe."""
@@ -48,8 +55,8 @@ class SuspicionTracker:
         suspicion = self._suspect(member, began, "probe from this node failed", now)
         is_enough = len(suspicion.accusers) >= _ACCUSERS_ENOUGH
         if suspicion.accuse(self._own.node_id, evidence, now) and not is_enough:
-            self._claim(StatementKind.SUSPECT, member, evidence)
-        self._hasten(member)
+            self._broadcast_claim(StatementKind.SUSPECT, member, evidence)
+        self._advance_deadline(member)
 
     def handle_claim(
         self, statement: Statement, claim: Claim, is_genuine: Callable[[], bool], now: float
@@ -61,11 +68,11 @@ class SuspicionTracker:
                 self.accused_by = statement.signer
             return
         member = self.members.get(claim.subject)
-        by = self.members.get(statement.signer)
-        if member is None or by is None:
+        accuser = self.members.get(statement.signer)
+        if member is None or accuser is None:
             self._buffer_early_claim(statement, claim)
             return
-        if not by.is_here:
+        if not accuser.is_here:
             return
         if member.status is MemberStatus.FAILED:
             self._collect_failure_claim(statement, claim, member, is_genuine)
@@ -73,21 +80,22 @@ class SuspicionTracker:
             return
         if claim.subject_version != member.version or _is_counted(statement, claim, member):
             return
-        if self._accuses_most(by) or not is_genuine():
+        if self._accuses_most(accuser) or not is_genuine():
             return
+
         # A probe timeout means that the accuser already waited one interval.
         is_silence = claim.evidence is Evidence.SILENCE
         started_at = now - self._settings.probe_interval_seconds if is_silence else now
-        suspicion = self._suspect(member, started_at, f"suspected by {by.identity.name}", now)
+        suspicion = self._suspect(member, started_at, f"suspected by {accuser.identity.name}", now)
         suspicion.accuse(statement.signer, claim.evidence, now)
-        self._hasten(member)
+        self._advance_deadline(member)
         member.claims[statement.signer] = statement
         if statement.kind is StatementKind.FAILED:
             suspicion.gave_up[statement.signer] = None
         self._outbox.spread(statement, BroadcastPriority.CLAIM, claim.subject)
         quorum = min(self._settings.quorum_count, self.members.here_count)
         if len(suspicion.gave_up) >= quorum and not self._had_contact(member, now):
-            self._give_up(member, now)
+            self._declare_failed(member, now)
 
     def withdraw(self, accuser: NodeId) -> None:
         """Discard all claims made by `accuser`."""
@@ -105,12 +113,12 @@ class SuspicionTracker:
         member = self.members.get(node_id)
         if member is None or member.status is not MemberStatus.FAILED:
             return []
-        given = [
+        claims = [
             statement
             for statement in member.claims.values()
             if statement.kind is StatementKind.FAILED
         ]
-        return given[: self._settings.quorum_count]
+        return claims[: self._settings.quorum_count]
 
     def expire(self, now: float) -> None:
         """Mark members failed whose suspicion has timed out."""
@@ -118,15 +126,15 @@ class SuspicionTracker:
         if end is None or now < end:
             return
         for member in self.members.suspects:
-            ends = self._ends(member)
+            ends = self._timeout_of(member)
             if ends is not None and ends <= now:
-                self._give_up(member, now)
-        self._reckon()
+                self._declare_failed(member, now)
+        self._recompute_deadline()
 
     def next_end(self) -> float | None:
         """Return when `expire` is next due."""
-        if self._counted_count != self.members.here_count:
-            self._reckon()
+        if self._deadline_live_count != self.members.here_count:
+            self._recompute_deadline()
         return self._end_seconds
 
     def begin_anew(self, now: float) -> None:
@@ -137,7 +145,7 @@ class SuspicionTracker:
                 member.suspicion.accusers.pop(self._own.node_id, None)
                 if member.suspicion.refused_seconds is not None:
                     member.suspicion.refused_seconds = now
-        self._reckon()
+        self._recompute_deadline()
 
     def void(self, member: Member) -> None:
         """Clear the suspicion and claims against a member."""
@@ -150,13 +158,13 @@ class SuspicionTracker:
 
     def ripe(self, node_id: NodeId) -> list[Statement]:
         """Pop buffered FAILED claims by or about a newly known member."""
-        ripe = [key for key in self._early if node_id in key]
-        return [self._early.pop(key) for key in ripe]
+        keys = [key for key in self._early_claims if node_id in key]
+        return [self._early_claims.pop(key) for key in keys]
 
     def _buffer_early_claim(self, statement: Statement, claim: Claim) -> None:
         # With reordering, a joining node can receive a claim before its subject's record.
-        if statement.kind is StatementKind.FAILED and len(self._early) < _EARLY_MAX:
-            self._early[statement.signer, claim.subject] = statement
+        if statement.kind is StatementKind.FAILED and len(self._early_claims) < _EARLY_MAX:
+            self._early_claims[statement.signer, claim.subject] = statement
 
     def _collect_failure_claim(
         self, statement: Statement, claim: Claim, member: Member, is_genuine: Callable[[], bool]
@@ -174,15 +182,17 @@ class SuspicionTracker:
         member.claims[statement.signer] = statement
         self._outbox.spread(statement, BroadcastPriority.CLAIM, claim.subject)
 
-    def _accuses_most(self, by: Member) -> bool:
+    def _accuses_most(self, accuser: Member) -> bool:
+        """Whether a member accuses so many others that it is probably partitioned itself."""
         suspects = self.members.suspects
         accused = sum(
-            member.suspicion is not None and by.node_id in member.suspicion.accusers
+            member.suspicion is not None and accuser.node_id in member.suspicion.accusers
             for member in suspects
         )
         return accused > _ACCUSED_FEW and 2 * accused > self.members.here_count
 
     def _had_contact(self, member: Member, now: float) -> bool:
+        """Whether the member responded too recently to be failed on its peers' claims alone."""
         last_contact_seconds = member.last_contact_seconds
         return (
             last_contact_seconds is not None
@@ -196,7 +206,7 @@ class SuspicionTracker:
             self._change(member, MemberStatus.SUSPECT, reason, now)
         return member.suspicion
 
-    def _claim(self, kind: StatementKind, member: Member, evidence: Evidence) -> None:
+    def _broadcast_claim(self, kind: StatementKind, member: Member, evidence: Evidence) -> None:
         claim = Claim(subject=member.node_id, subject_version=member.version, evidence=evidence)
         statement = self._own.accuse(kind, claim)
         member.claims[self._own.node_id] = statement
@@ -205,17 +215,17 @@ class SuspicionTracker:
     def _change(self, member: Member, after: MemberStatus, reason: str, now: float) -> None:
         self._outbox.emit(self.members.change(member, after, reason, now))
 
-    def _reckon(self) -> None:
-        self._counted_count = self.members.here_count
-        ends = [self._ends(member) for member in self.members.suspects]
-        self._end_seconds = min((at for at in ends if at is not None), default=None)
+    def _recompute_deadline(self) -> None:
+        self._deadline_live_count = self.members.here_count
+        ends = [self._timeout_of(member) for member in self.members.suspects]
+        self._end_seconds = min((end for end in ends if end is not None), default=None)
 
-    def _hasten(self, member: Member) -> None:
-        ends = self._ends(member)
+    def _advance_deadline(self, member: Member) -> None:
+        ends = self._timeout_of(member)
         if ends is not None and (self._end_seconds is None or ends < self._end_seconds):
             self._end_seconds = ends
 
-    def _ends(self, member: Member) -> float | None:
+    def _timeout_of(self, member: Member) -> float | None:
         if member.suspicion is None:
             return None
         return ends_seconds(
@@ -226,22 +236,23 @@ class SuspicionTracker:
             heard_seconds=member.last_contact_seconds,
         )
 
-    def _give_up(self, member: Member, now: float) -> None:
+    def _declare_failed(self, member: Member, now: float) -> None:
         suspicion = member.suspicion
         if suspicion is None:
             return
         is_refused = suspicion.is_refused(others_count=self.members.here_count)
         evidence = Evidence.REFUSED if is_refused else Evidence.SILENCE
-        words = "connection refused" if evidence is Evidence.REFUSED else "no response"
+        cause = "connection refused" if evidence is Evidence.REFUSED else "no response"
         count = len(suspicion.accusers)
-        reason = f"{words}; reported by {count} {'node' if count == 1 else 'nodes'}"
+        reason = f"{cause}; reported by {count} {'node' if count == 1 else 'nodes'}"
         if len(suspicion.gave_up) < self._settings.quorum_count:
             suspicion.gave_up[self._own.node_id] = None
-            self._claim(StatementKind.FAILED, member, evidence)
+            self._broadcast_claim(StatementKind.FAILED, member, evidence)
         self._change(member, MemberStatus.FAILED, reason, now)
 
 
 def _is_counted(statement: Statement, claim: Claim, member: Member) -> bool:
+    """Whether a claim adds nothing to the evidence that its signer has already given."""
     suspicion = member.suspicion
     if suspicion is None:
         return False

@@ -1,12 +1,31 @@
 """The deterministic, I/O-free SWIM state machine. Callers execute its effects in order.
 
+Terms:
+
+- A *statement* is signed by its origin, and relayed unchanged. A *member record* is the statement
+  in which a node gives its name, rack and addresses.
+- A *version* orders one node's statements: its *incarnation* (`Version.epoch`), which rises with
+  each start, and then a sequence number.
+- A *claim* is a statement that one version of another member is suspect or has failed. The subject
+  *refutes* it by signing a higher version.
+- A member is *live* while it is alive or suspect.
+- *High-water marks* are the versions that this node has seen, persisted to reject replays.
+
+Invariant: no node speaks for another. Only a node's own signature changes its record or its
+version, and a claim about it holds only until it refutes. Nodes that exchange datagrams converge on
+the same member records, in any order of delivery.
+
 1. Each node stores every member's latest signed record (`records`). Updates are gossiped to random
-  members and piggybacked on other datagrams (`broadcast_queue`).
+   members and piggybacked on other datagrams (`broadcast_queue`).
 2. Pings and acks carry a membership digest. A mismatch starts anti-entropy (`reconcile`).
 3. One member is probed per interval (`failure_detector`). An unresponsive member becomes suspect,
-  then failed (`suspicions`), unless it signs a higher version (`refutation`).
+   then failed (`suspicions`), unless it signs a higher version (`refutation`).
 4. Node states go directly to rack peers (`states`).
-5. After a local pause, a node catches up before suspecting any member.
+5. A node that was paused or is overloaded has not read its acks. It therefore suspects no member
+   until it has caught up.
+
+Certificates are outside this package: the caller fetches and validates them, and then calls
+`Swim.trust`.
 """
 
 import math
@@ -49,13 +68,29 @@ from cluster.gossip.suspicions import SuspicionTracker
 from cluster.gossip.view import GossipView
 from cluster.gossip.wire import decode_payload
 
-_URGENT_FEW = 16
-"""About two datagrams of claims."""
-_HURRY_MAX = 5
+_URGENT_PER_SPEEDUP = 16
+"""Each time that this many claims are queued, about two datagrams, gossip speeds up by one step."""
+_SPEEDUP_MAX = 5
 
 
 class Swim:
-    """The gossip state machine of one node."""
+    """The gossip state machine of one node.
+
+    The caller feeds it network input with `receive`, and calls `advance` when `deadline` is due.
+    This class only connects its components and runs their timers:
+
+    - `LocalMember` signs. `MemberList` holds the other members and their status.
+    - `StateMerger` authenticates statements and applies them. `GossipHandlers` answers all
+      messages.
+    - `FailureDetector` probes, `SuspicionTracker` weighs the evidence, and `Refuter` defends this
+      node.
+    - `Reconciler` repairs lost broadcasts, and `Reconnector` retries seeds and failed members.
+    - `StateExchange`, `HighWaterMarkWriter` and `GracefulLeave` each run one periodic task.
+    - `GossipQueries` builds read-only views.
+
+    All of them queue their effects in one `Outbox`. Each method that returns effects ends in
+    `_finish`, which takes the follow-up steps and empties that queue.
+    """
 
     def __init__(
         self,
@@ -96,10 +131,12 @@ class Swim:
             rng=rng,
         )
         self._reconciler = Reconciler(self._merger.records, self._outbox, self._suspicions, rng)
-        self._build_talk(tuple(seeds))
+        self._build_exchanges(tuple(seeds))
         self._due_seconds = math.inf
-        self._gossip_seconds = 0.0
-        self._arriving_until_seconds = -math.inf
+        """When `advance` is next due. A call much later than that reveals a local pause."""
+        self._next_gossip_seconds = 0.0
+        self._joining_until_seconds = -math.inf
+        """Until when this node counts as newly joined."""
 
     def start(self, now: float) -> list[Effect]:
         """Start the timers and contact the seeds."""
@@ -108,7 +145,7 @@ class Swim:
         self.reconnector.due_seconds = now
         self._states.start(now)
         self._high_water_marks.start(now)
-        self._gossip_seconds = now
+        self._next_gossip_seconds = now
         self._run_timers(now)
         return self._finish(now)
 
@@ -116,10 +153,10 @@ class Swim:
         """Handle a network input."""
         if self._graceful_leave.is_over:
             return []
-        self._notice_pause(now)
+        self._detect_pause(now)
         match came:
             case Datagram(source=source, data=data):
-                self._receive(data, source, now)
+                self._handle_datagram(data, source, now)
             case PortUnreachable(address=address):
                 self._detector.handle_port_unreachable(address, now)
             case Backlog(waited_seconds=waited_seconds):
@@ -132,7 +169,7 @@ class Swim:
         """Run due timers."""
         if self._graceful_leave.is_over:
             return []
-        self._notice_pause(now)
+        self._detect_pause(now)
         self._run_timers(now)
         return self._finish(now)
 
@@ -141,21 +178,22 @@ class Swim:
         return None if self._due_seconds == math.inf else self._due_seconds
 
     def _next_due(self) -> float:
+        """Return the earliest deadline of all components."""
         if self._graceful_leave.is_over:
             return math.inf
-        parts = (
+        components = (
             self.reconnector,
             self._states,
             self._high_water_marks,
             self._graceful_leave,
             self._refuter,
         )
-        due = min(self._detector.deadline(), *(part.due_seconds for part in parts))
-        end = self._suspicions.next_end()
-        if end is not None:
-            due = min(due, max(end, self._detector.hush_until_seconds))
+        due = min(self._detector.deadline(), *(component.due_seconds for component in components))
+        suspicion_end = self._suspicions.next_end()
+        if suspicion_end is not None:  # no suspicion expires while suspicion is suppressed
+            due = min(due, max(suspicion_end, self._detector.hush_until_seconds))
         if self._outbox.broadcasts and self._members.here_count:
-            due = min(due, self._gossip_seconds)
+            due = min(due, self._next_gossip_seconds)
         return due
 
     @property
@@ -168,7 +206,7 @@ class Swim:
         self._merger.records.log_digest.update(digest)
 
     def view(self, now: float) -> GossipView:
-        """Return a full snapshot. `outlook` offers cheaper partial views."""
+        """Return a full snapshot. `queries` offers cheaper partial views."""
         return self.queries.view(now)
 
     def words_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
@@ -190,14 +228,16 @@ class Swim:
         not rebroadcast.
         """
         was_alone = not self._members.here_count
-        for introduction in introductions:
-            if not self._merger.is_excluded(introduction.node_id):
-                self._merger.trust(introduction, now, are_news=are_news)
+        for identity in introductions:
+            if not self._merger.is_excluded(identity.node_id):
+                self._merger.trust(identity, now, are_news=are_news)
         self._merger.merge_statements(words, source or Address(""), now, are_news=are_news)
         if was_alone and self._members.here_count:
+            # This node has just joined, perhaps with many others, so peers may be slow to answer.
             self._detector.arrive(now)
-            self._arriving_until_seconds = now + self._settings.newcomer_seconds
+            self._joining_until_seconds = now + self._settings.newcomer_seconds
         if source is not None and not self.reconnector.is_here_at(source):
+            # The source is not a live member yet. Introduce this node, and start anti-entropy.
             self._outbox.send(source, [self._own.member, self._reconciler.summary()])
         return self._finish(now)
 
@@ -233,7 +273,7 @@ class Swim:
         return self._finish(now)
 
     def publish_summary(self, payload: bytes, now: float) -> list[Effect]:
-        """Broadcast the rack summary. Only the rack's speaker calls this."""
+        """Broadcast the rack summary. Only the rack's live node with the lowest ID calls this."""
         summary = RackSummary(rack=self._own.introduction.rack, payload=payload)
         statement = self._own.say(StatementKind.SUMMARY, summary_body(summary))
         self._merger.records.put(statement)
@@ -259,7 +299,7 @@ class Swim:
         self._graceful_leave.begin(self._rng, now)
         return self._finish(now)
 
-    def _build_talk(self, seeds: tuple[Address, ...]) -> None:
+    def _build_exchanges(self, seeds: tuple[Address, ...]) -> None:
         """Build the components that depend on the member list and failure detector."""
         self._states = StateExchange(
             own=self._own,
@@ -319,25 +359,28 @@ class Swim:
             answers=self._handlers,
         )
 
-    def _receive(self, data: bytes, source: Address, now: float) -> None:
-        opened = self._merger.authenticator.open(data, source, now)
-        if isinstance(opened, DropReason):
-            self._outbox.reject(opened, source)
-            if opened is DropReason.UNKNOWN:
+    def _handle_datagram(self, data: bytes, source: Address, now: float) -> None:
+        """Authenticate and decode a datagram, and pass its messages to the handlers."""
+        envelope = self._merger.authenticator.open(data, source, now)
+        if isinstance(envelope, DropReason):
+            self._outbox.reject(envelope, source)
+            if envelope is DropReason.UNKNOWN:
                 self.reconnector.ask_stranger(claimed_sender(data), source, now)
-            elif opened is DropReason.REPLAYED:
+            elif envelope is DropReason.REPLAYED:
                 self._handlers.answer_stale_incarnation(data, source, now)
             return
         try:
-            messages = decode_payload(opened.payload)
+            messages = decode_payload(envelope.payload)
         except DecodeError:
             self._outbox.reject(DropReason.MALFORMED, source)
             return
         for message in messages:
-            if not opened.is_signed and not isinstance(message, Statement | OperatorBroadcast):
+            # An unsigned datagram proves nothing about its sender, so it may carry only messages
+            # that have their own signatures.
+            if not envelope.is_signed and not isinstance(message, Statement | OperatorBroadcast):
                 self._outbox.reject(DropReason.NOT_ALLOWED, source)
                 return
-            self._handlers.answer(message, opened, source, now)
+            self._handlers.answer(message, envelope, source, now)
 
     def _run_timers(self, now: float) -> None:
         self._detector.advance(now)
@@ -350,47 +393,61 @@ class Swim:
         if now >= self._high_water_marks.due_seconds:
             self._high_water_marks.advance(now)
             self._merger.forget(now)
-        if self._outbox.broadcasts and now >= self._gossip_seconds:
+        if self._outbox.broadcasts and now >= self._next_gossip_seconds:
             self._gossip(now)
         if now >= self._graceful_leave.due_seconds:
             self._graceful_leave.advance(now)
 
     def _finish(self, now: float) -> list[Effect]:
         """Finish a call and return its effects. Any call may be the first after a pause."""
-        self._notice_pause(now)
+        self._detect_pause(now)
         if not self._graceful_leave.is_begun:
             self._refuter.advance(now)
         self._merger.flush_wanted()
         self._high_water_marks.notice(now)
         if self._outbox.is_urgent:
             self._outbox.is_urgent = False
-            self._gossip_seconds = min(self._gossip_seconds, now + self._settings.eager_seconds)
+            self._next_gossip_seconds = min(
+                self._next_gossip_seconds, now + self._settings.eager_seconds
+            )
         effects = self._outbox.drain()
         # Clamp to now, so that newly due work is not mistaken for a pause.
         self._due_seconds = max(self._next_due(), now)
         return effects
 
     def _gossip(self, now: float) -> None:
+        """Send queued broadcasts to a few random members."""
         # Gossip faster when claims pile up, as after a rack failure.
-        hurry = min(_HURRY_MAX, 1 + self._outbox.broadcasts.urgent_count // _URGENT_FEW)
-        self._gossip_seconds = now + self._settings.gossip_interval_seconds / hurry
+        speedup = min(_SPEEDUP_MAX, 1 + self._outbox.broadcasts.urgent_count // _URGENT_PER_SPEEDUP)
+        self._next_gossip_seconds = now + self._settings.gossip_interval_seconds / speedup
         for member in self._members.draw(self._rng, self._settings.fanout_count):
             if member.address is not None:
-                self._outbox.send(member.address, [])
+                self._outbox.send(member.address, [])  # the outbox fills it with broadcasts
 
-    def _notice_pause(self, now: float) -> None:
-        is_arriving = now < max(self._detector.hush_until_seconds, self._arriving_until_seconds)
-        if (late := now - self._due_seconds) > self._settings.busy_seconds:
+    def _detect_pause(self, now: float) -> None:
+        """Keep this node's own lateness from being blamed on its peers.
+
+        A slightly late timer means CPU starvation, and only suppresses suspicion. A very late one
+        means that the process was stopped, so its probes and its view are outdated too.
+        """
+        is_joining_or_busy = now < max(
+            self._detector.hush_until_seconds, self._joining_until_seconds
+        )
+        late_seconds = now - self._due_seconds
+        if late_seconds > self._settings.busy_seconds:
             self._detector.hush(now + self._settings.hush_seconds)
-        if late <= self._settings.pause_seconds:
+        if late_seconds <= self._settings.pause_seconds:
             return
-        self._due_seconds = math.inf
-        self._outbox.emit(Paused(pause_seconds=late))
+
+        self._due_seconds = math.inf  # so that `_finish` does not report the same pause again
+        self._outbox.emit(Paused(pause_seconds=late_seconds))
         self._detector.begin_anew(now)
         self._suspicions.begin_anew(now)
-        if not self._graceful_leave.is_begun and not is_arriving:
-            # Refute preemptively: peers probably suspected this node during the pause.
+        # Peers probably suspected this node during the pause, so refute preemptively. During a mass
+        # join or an overload, that would only add to the load.
+        if not self._graceful_leave.is_begun and not is_joining_or_busy:
             self._refuter.announce(self._own.refute())
+        # Catch up on the changes that were missed.
         for member in self._members.draw(self._rng, self._settings.fanout_count):
             if member.address is not None:
                 self._outbox.send(member.address, [self._reconciler.summary()])

@@ -120,17 +120,19 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
         version=member.version,
         status=member.shown(now, settings),
         status_age_seconds=now - member.changed_seconds,
-        heard_age_seconds=None
-        if member.last_contact_seconds is None
-        else now - member.last_contact_seconds,
+        heard_age_seconds=_age(member.last_contact_seconds, now),
         accusers=() if suspicion is None else tuple(suspicion.accusers),
         flaps_ratio=member.flaps.score(now, settings.flap_half_life_seconds),
         is_quarantined=member.is_quarantined,
         round_trip_seconds=member.round_trips.mean_seconds,
         state=member.state_body,
-        state_age_seconds=None if member.state_seconds is None else now - member.state_seconds,
+        state_age_seconds=_age(member.state_seconds, now),
         state_version=member.state_version,
     )
+
+
+def _age(time: float | None, now: float) -> float | None:
+    return None if time is None else now - time
 
 
 def is_speaker(own: LocalMember, members: MemberList) -> bool:
@@ -147,25 +149,25 @@ def view_racks(
     now: float,
 ) -> dict[RackId, RackView]:
     """Return each other rack's summary, preferring the live origin with the lowest ID."""
-    speakers: dict[RackId, RackView] = {}
+    views: dict[RackId, RackView] = {}
     for node_id, entry in records.summaries():
         member = members.get(node_id)
-        summary = _read(entry.statements[0].body)
+        summary = _read_valid_summary(entry.statements[0].body)
         if member is None or summary is None or not member.is_here:
             continue
-        before = speakers.get(summary.rack)
-        is_own = summary.rack == own.introduction.rack
-        if not is_own and (before is None or node_id < before.speaker):
-            speakers[summary.rack] = RackView(
+        previous = views.get(summary.rack)
+        is_own_rack = summary.rack == own.introduction.rack
+        if not is_own_rack and (previous is None or node_id < previous.speaker):
+            views[summary.rack] = RackView(
                 speaker=node_id,
                 version=entry.version,
                 payload=summary.payload,
                 age_seconds=now - heard_seconds.get(node_id, now),
             )
-    return dict(sorted(speakers.items()))
+    return dict(sorted(views.items()))
 
 
-def _read(body: bytes) -> RackSummary | None:
+def _read_valid_summary(body: bytes) -> RackSummary | None:
     try:
         return read_summary(body)
     except DecodeError:

@@ -81,11 +81,12 @@ def decode_message(data: bytes) -> Message | None:
 
 
 def _fields(message: Message) -> Fields:
+    """Return a message's tag and fields. `_READERS` has the same tags."""
     match message:
         case Ping(nonce=nonce, target=target, view_digest=digest, is_bare=is_bare):
-            return (1, nonce, target, digest, is_bare, *filter(None, [message.log_digest]))
+            return (1, nonce, target, digest, is_bare, *_log_digest_field(message.log_digest))
         case Ack(nonce=nonce, view_digest=digest):
-            return (2, nonce, digest, *filter(None, [message.log_digest]))
+            return (2, nonce, digest, *_log_digest_field(message.log_digest))
         case PingRequest(nonce=nonce, target=target, address=address):
             return (3, nonce, target, address)
         case Nack(nonce=nonce):
@@ -104,6 +105,11 @@ def _fields(message: Message) -> Fields:
             return (10, channel, priority, payload)
         case Statement(encoded=encoded):
             return (11, encoded)
+
+
+def _log_digest_field(digest: int) -> Fields:
+    """Return the optional last field of a ping or ack, which is omitted if it is 0."""
+    return (digest,) if digest else ()
 
 
 def _write_entry(entry: DigestEntry) -> Value:
@@ -127,7 +133,7 @@ def _read_ping(fields: Fields) -> Ping:
         target=read_node_id(target),
         view_digest=read_number(digest),
         is_bare=is_bare is True,
-        log_digest=_read_log_digest(*fields[4:]),
+        log_digest=_read_log_digest(fields[4:]),
     )
 
 
@@ -136,12 +142,17 @@ def _read_ack(fields: Fields) -> Ack:
     return Ack(
         nonce=read_number(nonce),
         view_digest=read_number(digest),
-        log_digest=_read_log_digest(*fields[2:]),
+        log_digest=_read_log_digest(fields[2:]),
     )
 
 
-def _read_log_digest(value: Value = 0, *later: Value) -> int:
+def _read_log_digest(optional_fields: Fields) -> int:
+    value = optional_fields[0] if optional_fields else 0
     return value if type(value) is int and value > 0 else 0
+
+
+def _first(fields: Fields) -> Value:
+    return take(fields, 1)[0]
 
 
 def _read_ping_request(fields: Fields) -> PingRequest:
@@ -152,15 +163,15 @@ def _read_ping_request(fields: Fields) -> PingRequest:
 
 
 def _read_nack(fields: Fields) -> Nack:
-    return Nack(nonce=read_number(take(fields, 1)[0]))
+    return Nack(nonce=read_number(_first(fields)))
 
 
 def _read_relayed(fields: Fields) -> Relayed:
-    return Relayed(datagram=read_bytes(take(fields, 1)[0]))
+    return Relayed(datagram=read_bytes(_first(fields)))
 
 
 def _read_summary(fields: Fields) -> BucketSummary:
-    packed = read_bytes(take(fields, 1)[0])
+    packed = read_bytes(_first(fields))
     if len(packed) != 8 * BUCKETS:
         raise DecodeError("summary has the wrong size")
     return BucketSummary(buckets=struct.unpack(f">{BUCKETS}Q", packed))
@@ -177,12 +188,12 @@ def _read_page(fields: Fields) -> DigestPage:
 
 
 def _read_state_digest(fields: Fields) -> StateDigest:
-    entries = read_array(take(fields, 1)[0], _PAGE_ENTRIES_MAX)
+    entries = read_array(_first(fields), _PAGE_ENTRIES_MAX)
     return StateDigest(entries=tuple(_read_entry(entry) for entry in entries))
 
 
 def _read_operator_record(fields: Fields) -> OperatorBroadcast:
-    return OperatorBroadcast(record=read_bytes(take(fields, 1)[0]))
+    return OperatorBroadcast(record=read_bytes(_first(fields)))
 
 
 def _read_application(fields: Fields) -> Application:
@@ -193,7 +204,7 @@ def _read_application(fields: Fields) -> Application:
 
 
 def _read_statement(fields: Fields) -> Statement | None:
-    return read_statement(read_bytes(take(fields, 1)[0]))
+    return read_statement(read_bytes(_first(fields)))
 
 
 _READERS: dict[int, Callable[[Fields], Message | None]] = {
