@@ -10,7 +10,9 @@ from enum import Enum, auto
 from esnode.readings.snapshot import Snapshot
 
 _IDLE_RATIO_MAX = 0.05
+"""A GPU above this utilization is in use."""
 _IDLE_TICKS = 3
+"""A drained node is vacant after this many ticks without work."""
 
 
 class Stop(Enum):
@@ -58,7 +60,9 @@ class Departure:
 
 
 def _is_any_gpu_used(snapshot: Snapshot) -> bool:
-    """A GPU without a reading counts as used."""
+    """Whether any GPU has work. One without a reading counts as used, as does a node
+    without GPUs.
+    """
     for gpu in snapshot.gpus:
         reading = gpu.reading
         if reading is None or (reading.utilization_ratio is None and reading.processes is None):

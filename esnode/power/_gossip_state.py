@@ -1,4 +1,4 @@
-"""What a node tells its peers about its power: range, draw, cap, meters and ledger reports."""
+"""Adds a node's power to its gossip state: range, draw, cap, meters and ledger reports."""
 
 from cluster.base.structs import replace
 from cluster.rack.model import NodeState
@@ -47,12 +47,12 @@ def gossiped_power(
 
 
 def _with_bounds(state: NodeState, devices: PowerDevices) -> NodeState:
+    """Add the node's lowest and highest draw, unless a device is missing from them."""
     if devices.unlisted or not devices.names:
         return state
+    lowest_watts = float(devices.floor_parts["floor_watts"]) if devices.is_any_settable else None
     return replace(
         state,
-        power_lowest_watts=float(devices.floor_parts["floor_watts"])
-        if devices.is_any_settable
-        else None,
+        power_lowest_watts=lowest_watts,
         power_highest_watts=float(devices.highest_watts),
     )

@@ -23,51 +23,67 @@ class Handover:
     """Follows the other members of a node's budgets."""
 
     def __init__(self, deps: "PowerDependencies", devices: "PowerDevices") -> None:
-        self._deps, self._devices, self._started = deps, devices, deps.clock()
+        self._deps = deps
+        self._devices = devices
+        self._started_seconds = deps.clock()
         self._is_done = False
+        """Every other member was last known to enforce a cap, or to be off."""
 
     def observers(self, host: ClusterHost | OfflineHost) -> set[NodeId]:
         """Return the other members that were last seen in shadow mode."""
-        rack = self._deps.rack_state
+        rack_state = self._deps.rack_state
         now = self._deps.clock()
-        if not (candidates := rack.unreported_holders()):
+        if not (candidates := rack_state.unreported_holders()):
             return set()
-        remote = rack.remote_reports(now)
-        reports = {**remote, **rack.peer_reports(now)}
+        remote = rack_state.remote_reports(now)
+        reports = {**remote, **rack_state.peer_reports(now)}
         found = {node for node in candidates if node in reports and reports[node].is_observing}
         # A rack in which no node enforces sends only its summary.
-        unheard = set(map(rack.racks.get, candidates)) - set(map(rack.racks.get, remote))
-        if unheard - {None, host.keys.identity.rack} and not isinstance(host, OfflineHost):
-            summaries = host.peer.gossip.queries.racks(host.now).items()
-            shadows = {key for key, one in summaries if key in unheard and _observes(one.payload)}
-            found |= {node for node in candidates if rack.racks.get(node) in shadows}
+        silent_racks = set(map(rack_state.racks.get, candidates)) - set(
+            map(rack_state.racks.get, remote)
+        )
+        if silent_racks - {None, host.keys.identity.rack} and not isinstance(host, OfflineHost):
+            shadow_racks = {
+                name
+                for name, summary in host.peer.gossip.queries.racks(host.now).items()
+                if name in silent_racks and _observes(summary.payload)
+            }
+            found |= {node for node in candidates if rack_state.racks.get(node) in shadow_racks}
         return found
 
     def keeps_originals(self, observers: Collection[NodeId]) -> bool:
-        """Whether the site's limits must stay. A member that stays unheard counts as off."""
+        """Whether the site's limits must stay. A member that stays silent counts as off."""
         if not self._deps.settings.may_raise_limits:
             return False
-        rack = self._deps.rack_state
+        rack_state = self._deps.rack_state
         now = self._deps.clock()
-        configs = [one for one in rack.domain_configs.values() if rack.own_id in one.holders]
-        others = {node for one in configs for node in one.holders} - {rack.own_id}
-        reports = {**rack.remote_reports(now), **rack.peer_reports(now)}
-        heard = [reports[node] for node in others if node in reports]
-        if observers or any(one.is_observing for one in heard):
+        configs = [
+            config
+            for config in rack_state.domain_configs.values()
+            if rack_state.own_id in config.holders
+        ]
+        others = {node for config in configs for node in config.holders} - {rack_state.own_id}
+        reports = {**rack_state.remote_reports(now), **rack_state.peer_reports(now)}
+        received = [reports[node] for node in others if node in reports]
+        if observers or any(report.is_observing for report in received):
             self._is_done = False
             return True
         if not self._is_done:
-            is_known = bool(configs) and len(heard) == len(others)
-            is_capped = all(one.cap_watts is not None for one in heard)
-            self._is_done = is_capped and (is_known or now - self._started > SILENT_SECONDS)
+            have_all_reported = bool(configs) and len(received) == len(others)
+            has_waited = now - self._started_seconds > SILENT_SECONDS
+            are_capped = all(report.cap_watts is not None for report in received)
+            self._is_done = are_capped and (have_all_reported or has_waited)
+        if self._is_done:
+            return False
         # After a restart, limits that were already lifted stay so.
-        return not self._is_done and not any(
-            one.original_watts and (one.enforced_watts or 0) > one.original_watts
-            for one in self._devices.views()
+        return not any(
+            view.original_watts and (view.enforced_watts or 0) > view.original_watts
+            for view in self._devices.views()
         )
 
 
 def _observes(summary: bytes) -> bool:
+    """Whether a rack's gossiped summary shows that it is in shadow mode."""
     try:
         power = decode_rack_state(summary).power
     except Malformed:

@@ -1,4 +1,4 @@
-"""Reads the running node for what holds its work back besides a budget."""
+"""Finds what slows a node besides its budget: temporary limits, site limits, absent peers."""
 
 from collections.abc import Iterator
 from math import inf
@@ -28,27 +28,30 @@ _RECOVERY_SECONDS = 15.0
 
 def _capping_domain(power: PowerController) -> DomainConfig | None:
     """Return the domain that sets the node's cap, which by default is its rack."""
-    state = power.deps.rack_state
-    key = power.governor.power.binding_domain(power.deps.clock()) if power.governor else None
-    return state.domain_configs.get(key) if key else state.rack_config
+    rack_state = power.deps.rack_state
+    domain_id = power.governor.power.binding_domain(power.deps.clock()) if power.governor else None
+    return rack_state.domain_configs.get(domain_id) if domain_id else rack_state.rack_config
 
 
 def temporary_limit_of(power: PowerController) -> str:
     """Describe the limit on the domain that sets the node's cap; empty without one."""
     config = _capping_domain(power)
     status = power_status_of(power)
-    if config is None or (key := config.domain_id) not in status.charters:
+    if config is None or (domain_id := config.domain_id) not in status.charters:
         return ""
-    domain = describe_domain(status, key)
+    domain = describe_domain(status, domain_id)
     if not (in_force := domain.get("limit")):
         return ""
     if in_force["id"] == FALLBACK_ID and (fallback := domain.get("fallback")):
-        return f"the {FALLBACK_ID} of {key} ({fallback['reason']})"
+        return f"the {FALLBACK_ID} of {domain_id} ({fallback['reason']})"
     text = f"temporary limit {in_force['id']}"
-    for one in domain["limits"]:
-        if one["id"] == in_force["id"]:
-            text += f" ({one['reason']})" if one["reason"] else ""
-            text += f" until {utc_text(end)}" if (end := one["end_unix_seconds"]) else ""
+    for limit in domain["limits"]:
+        if limit["id"] != in_force["id"]:
+            continue
+        if limit["reason"]:
+            text += f" ({limit['reason']})"
+        if end := limit["end_unix_seconds"]:
+            text += f" until {utc_text(end)}"
     return text
 
 
@@ -75,15 +78,19 @@ def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:
     writer = power.limits.writer
     if governor is None or writer is None or governor.freeze:
         return False
-    held = {one.range.device for one in writer.devices.views() if one.held_by == "site"}
-    readings = (gpu.reading for gpu in snapshot.gpus if gpu.uuid in held and gpu.reading)
-    if not any(SW_POWER_CAP in (one.throttle_reasons or ()) for one in readings):
+    site_limited = {view.range.device for view in writer.devices.views() if view.held_by == "site"}
+    readings = (gpu.reading for gpu in snapshot.gpus if gpu.uuid in site_limited and gpu.reading)
+    if not any(SW_POWER_CAP in (reading.throttle_reasons or ()) for reading in readings):
         return False
     status = power_status_of(power)
-    for domain in (describe_domain(status, key) for key in status.charters):
-        asked = sum(slot["demand_watts"] or slot["floor_watts"] for slot in domain["slots"])
-        spare = domain["floors_watts"] + domain["shared_watts"] - asked
-        if domain["grade"] == "C" or domain.get("limit") or spare < SPARE_RATIO * asked:
+    for domain in (describe_domain(status, domain_id) for domain_id in status.charters):
+        demand_watts = sum(slot["demand_watts"] or slot["floor_watts"] for slot in domain["slots"])
+        spare_watts = domain["floors_watts"] + domain["shared_watts"] - demand_watts
+        if (
+            domain["grade"] == "C"
+            or domain.get("limit")
+            or spare_watts < SPARE_RATIO * demand_watts
+        ):
             return False
     return True
 
@@ -92,28 +99,29 @@ def withheld_power(power: PowerController) -> Iterator[Condition]:
     """Name the absent members whose shares slow the others, or put a fallback out of reach."""
     rack_state = power.deps.rack_state
     now = power.deps.clock()
-    for key, config in rack_state.domain_configs.items():
-        if power.governor is None or key not in power.governor.power.domain_ids:
+    for domain_id, config in rack_state.domain_configs.items():
+        if power.governor is None or domain_id not in power.governor.power.domain_ids:
             continue
         peers = (node_id for node_id in config.holders if node_id != rack_state.own_id)
-        ages = [power.governor.power.row_age_seconds(key, node_id, now) for node_id in peers]
-        is_uncovered = rack_state.fallbacks.is_uncovered(key, now)
+        ages = [power.governor.power.row_age_seconds(domain_id, node_id, now) for node_id in peers]
+        is_uncovered = rack_state.fallbacks.is_uncovered(domain_id, now)
         if not is_uncovered and all(age is not None and age <= ROW_ALIVE_SECONDS for age in ages):
-            continue
+            continue  # the usual case, decided without building the status
         status = power_status_of(power)
-        domain = describe_domain(status, key)
+        domain = describe_domain(status, domain_id)
         names = shortened_list(domain["absent_nodes"])
         watts = domain["stranded_watts"] or 0
         is_short = domain["is_binding"] or (status.view is not None and status.view.cover_watts)
         if is_uncovered:
             text = (
-                f"{key} cannot meet its fallback with the power held by {names or 'older agents'}"
+                f"{domain_id} cannot meet its fallback with the power held by "
+                f"{names or 'older agents'}"
             )
-            condition = Condition.of(ConditionKind.POWER_WITHHELD, text, key)
+            condition = Condition.of(ConditionKind.POWER_WITHHELD, text, domain_id)
             yield replace(condition, severity=Severity.WARNING)
         elif names and is_short and watts > DEADBAND_WATTS_MIN:
-            text = f"Busy nodes lack {watts:,} W of {key}, held by {names} (not reporting)"
-            yield Condition.of(ConditionKind.POWER_WITHHELD, text, key)
+            text = f"Busy nodes lack {watts:,} W of {domain_id}, held by {names} (not reporting)"
+            yield Condition.of(ConditionKind.POWER_WITHHELD, text, domain_id)
 
 
 class SiteLimitMonitor:
@@ -121,19 +129,21 @@ class SiteLimitMonitor:
 
     def __init__(self, power: PowerController) -> None:
         self._power = power
-        self._checked = -inf
-        self._count = 0
+        self._checked_seconds = -inf
+        self._site_limited_count = 0
         self._withheld: tuple[Condition, ...] = ()
         self._was_withheld = False
 
     def conditions(self, snapshot: Snapshot) -> Iterator[Condition]:
         """Yield the conditions while they last."""
-        if (now := self._power.deps.clock()) - self._checked >= CHECK_SECONDS:
-            self._checked = now
-            self._count = self._count + 1 if is_site_limited(self._power, snapshot) else 0
+        if (now := self._power.deps.clock()) - self._checked_seconds >= CHECK_SECONDS:
+            self._checked_seconds = now
+            self._site_limited_count = (
+                self._site_limited_count + 1 if is_site_limited(self._power, snapshot) else 0
+            )
             self._was_withheld = bool(self._withheld)
             self._withheld = tuple(withheld_power(self._power))
-        if self._count >= 3:
+        if self._site_limited_count >= 3:
             yield Condition.of(ConditionKind.SITE_LIMITED)
         if self._was_withheld:
             yield from self._withheld

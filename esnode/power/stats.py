@@ -24,10 +24,9 @@ def count_power(
     powering: PowerController, work_seconds: tuple[tuple[str, float], ...] = ()
 ) -> RackPowerStats | None:
     """Return node and rack power metrics, or None if there is no budget."""
-    controller = powering
-    if not controller.deps.rack_state.domain_configs and controller.governor is None:
+    if not powering.deps.rack_state.domain_configs and powering.governor is None:
         return None
-    status = power_status_of(controller)
+    status = power_status_of(powering)
     view = status.view
     actuator = None if view is None else view.actuator
     domains = {
@@ -35,71 +34,63 @@ def count_power(
     }
     limits = {name: limit for name, domain in domains.items() if (limit := domain.get("limit"))}
     coming = {name: due for name, domain in domains.items() if (due := _next_limit(domain))}
-    governor = controller.governor
-    lowest = governor and governor.power.binding_domain(controller.deps.clock())
+    governor = powering.governor
+    binding_domain = governor and governor.power.binding_domain(powering.deps.clock())
     shadow = status.shadow_rack()
     effects = shadow.effects() if shadow else {}
-    own_id = status.node_id and status.node_id.hex()
-    own = (slot for one in domains.values() for slot in one["slots"] if slot["node_id"] == own_id)
+    ledgers = () if view is None else view.ledgers
     return RackPowerStats(
         work_seconds=work_seconds,
-        shadows=tuple(((name,), is_only_observed(one)) for name, one in domains.items()),
-        predicted_cap_watts=next(filter(None, (s.get("predicted_cap_watts") for s in own)), None),
-        predicted_slowdowns=tuple(((name,), one[0]) for name, one in effects.items()),
-        predicted_gains=tuple(((name,), one[1]) for name, one in effects.items()),
+        shadows=tuple(((name,), is_only_observed(domain)) for name, domain in domains.items()),
+        predicted_cap_watts=_predicted_cap_watts(status, domains),
+        predicted_slowdowns=tuple(((name,), slowdown) for name, (slowdown, _) in effects.items()),
+        predicted_gains=tuple(((name,), gain) for name, (_, gain) in effects.items()),
         state=status.state,
         cap_wanted_watts=None if actuator is None else status.cap_watts(actuator.wanted_watts),
         cap_watts=None if actuator is None else status.cap_watts(actuator.in_force_watts),
         bound_watts=None if actuator is None else status.cap_watts(actuator.bound_watts),
         floor_watts=status.floor_watts,
         demand_watts=None if view is None else status.cap_watts(view.wants.demand_watts),
-        shares_watts=()
-        if view is None
-        else tuple(
-            ((ledger_view.domain_id,), status.cap_watts(ledger_view.own_watts))
-            for ledger_view in view.ledgers
+        shares_watts=tuple(
+            ((ledger.domain_id,), status.cap_watts(ledger.own_watts)) for ledger in ledgers
         ),
         is_gate_open=status.is_gate_open,
         is_refusing=None if actuator is None else actuator.is_refusing,
         throttle_watts=None if view is None else view.throttle_watts,
         has_disk_trouble=status.has_disk_trouble,
         counts=tuple(sorted(status.counts.items())),
-        budgets_watts=_each(status, lambda config: config.budget_watts),
-        peaks_watts=_each(status, lambda config: config.peak_watts),
-        limits_watts=tuple(((name,), one["watts"]) for name, one in limits.items()),
-        limits_met=tuple(((name,), one["is_met"]) for name, one in limits.items()),
+        budgets_watts=_per_domain(status, lambda config: config.budget_watts),
+        peaks_watts=_per_domain(status, lambda config: config.peak_watts),
+        limits_watts=tuple(((name,), limit["watts"]) for name, limit in limits.items()),
+        limits_met=tuple(((name,), limit["is_met"]) for name, limit in limits.items()),
         next_limits_watts=tuple(
-            ((name,), one["rack_watts"][domain_argument(name)]) for name, one in coming.items()
+            ((name,), limit["rack_watts"][domain_argument(name)]) for name, limit in coming.items()
         ),
         next_limits_start=tuple(
-            ((name,), one["start_unix_seconds"]) for name, one in coming.items()
+            ((name,), limit["start_unix_seconds"]) for name, limit in coming.items()
         ),
         guarantees=tuple(
             ((name, guarantee.value), guarantee == domain["guarantee"])
             for name, domain in domains.items()
             for guarantee in Guarantee
         ),
-        serving_reserve_watts=sum(
-            min(device.reserve.watts, device.limit_watts or device.reserve.watts)
-            for device in status.devices
-            if device.reserve
-        )
-        if status.devices
-        else None,
+        serving_reserve_watts=_serving_reserve_watts(status),
         allowance_watts=None if view is None else view.allowance_watts,
-        floors_watts=_each(status, lambda config: sum(slot.floor_watts for slot in config.slots)),
+        floors_watts=_per_domain(
+            status, lambda config: sum(slot.floor_watts for slot in config.slots)
+        ),
         grades=tuple(
-            ((domain_id, one), one == grade(status, config).grade)
+            ((domain_id, letter), letter == grade(status, config).grade)
             for domain_id, config in sorted(status.charters.items())
-            for one in GRADES
+            for letter in GRADES
         ),
-        stranded_watts=_each(status, lambda config: stranded_watts(status, config)),
+        stranded_watts=_per_domain(status, lambda config: stranded_watts(status, config)),
         epochs=tuple(
-            ((ledger_view.domain_id,), ledger_view.epoch.number)
-            for ledger_view in (() if view is None else view.ledgers)
-            if ledger_view.epoch is not None
+            ((ledger.domain_id,), ledger.epoch.number)
+            for ledger in ledgers
+            if ledger.epoch is not None
         ),
-        slots=_slots(domains),
+        slots=_slot_counts(domains),
         unmet_conditions=tuple(
             dict.fromkeys(
                 ((name, condition["kind"], condition["severity"]), 1)
@@ -110,17 +101,42 @@ def count_power(
         caps_watts=_totals(domains, "caps_watts"),
         draws_watts=_totals(domains, "draw_watts"),
         bindings=tuple(((name,), domain["is_binding"]) for name, domain in domains.items()),
-        cap_domains=tuple(((name,), name == lowest) for name in domains if lowest),
+        cap_domains=tuple(((name,), name == binding_domain) for name in domains if binding_domain),
+    )
+
+
+def _predicted_cap_watts(
+    status: PowerStatus, domains: Mapping[PowerDomainId, DomainStatus]
+) -> int | None:
+    """Return the cap that shadow mode predicts for this node's slot."""
+    own_id = status.node_id and status.node_id.hex()
+    for domain in domains.values():
+        for slot in domain["slots"]:
+            if slot["node_id"] == own_id and (watts := slot.get("predicted_cap_watts")):
+                return watts
+    return None
+
+
+def _serving_reserve_watts(status: PowerStatus) -> int | None:
+    """Return the part of the serving reserves that the limits grant; None without devices."""
+    if not status.devices:
+        return None
+    return sum(
+        min(device.reserve.watts, device.limit_watts or device.reserve.watts)
+        for device in status.devices
+        if device.reserve
     )
 
 
 def _next_limit(domain: DomainStatus) -> LimitDocument | None:
     limits = domain.get("limits", ())
-    coming = (one for one in limits if one["state"] in ("scheduled", "ramping-down"))
-    return min(coming, key=lambda one: one["start_unix_seconds"], default=None)
+    coming = (limit for limit in limits if limit["state"] in ("scheduled", "ramping-down"))
+    return min(coming, key=lambda limit: limit["start_unix_seconds"], default=None)
 
 
-def _each(status: PowerStatus, read: Callable[[DomainConfig], int | None]) -> tuple[Sample, ...]:
+def _per_domain(
+    status: PowerStatus, read: Callable[[DomainConfig], int | None]
+) -> tuple[Sample, ...]:
     return tuple(
         ((domain_id,), read(config)) for domain_id, config in sorted(status.charters.items())
     )
@@ -136,7 +152,7 @@ def _totals(
     )
 
 
-def _slots(domains: Mapping[PowerDomainId, DomainStatus]) -> tuple[Sample, ...]:
+def _slot_counts(domains: Mapping[PowerDomainId, DomainStatus]) -> tuple[Sample, ...]:
     samples: list[Sample] = []
     for domain_id, domain in domains.items():
         counts = Counter(

@@ -1,4 +1,4 @@
-"""What a node finds out about itself. It can do so before it has a budget."""
+"""Checks a node against the conditions of the guarantee. This needs no budget."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -45,8 +45,8 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
         yield Finding(UnmetKind.CANNOT_ENFORCE, static_reason)
     if node.overridden:
         yield Finding(UnmetKind.LIMITS_OVERRIDDEN, node.overridden)
-    yield from (Finding(UnmetKind.GPU_UNBOUNDED, line) for line in node.unbounded_gpus)
-    yield from (Finding(UnmetKind.PERSISTENCE_OFF, line) for line in node.persistence_warnings)
+    yield from (Finding(UnmetKind.GPU_UNBOUNDED, detail) for detail in node.unbounded_gpus)
+    yield from (Finding(UnmetKind.PERSISTENCE_OFF, detail) for detail in node.persistence_warnings)
     if node.ledger_error:
         yield Finding(UnmetKind.LEDGER_UNUSABLE, node.ledger_error)
     if node.rack not in node.budget_racks:

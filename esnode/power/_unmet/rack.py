@@ -69,8 +69,9 @@ class UnmetCondition:
         """The nodes, the problem and the remedy."""
         subject = f"{shortened_list(self.nodes)}: " if self.nodes else ""
         details = "; ".join(self.details[:_DETAILS_MAX])
-        more = f"; and {len(self.details) - _DETAILS_MAX} more" * (len(self.details) > _DETAILS_MAX)
-        evidence = f" ({details}{more})" if details else ""
+        if len(self.details) > _DETAILS_MAX:
+            details += f"; and {len(self.details) - _DETAILS_MAX} more"
+        evidence = f" ({details})" if details else ""
         return f"{subject}{self.problem}{evidence}. {self.remedy}"
 
     def describe(self) -> UnmetConditionStatus:
@@ -116,11 +117,15 @@ def unmet_conditions(rack: RackFacts) -> list[UnmetCondition]:
     """Return every condition that is known to be unmet, faults first."""
     conditions = [condition for source in _SOURCES for condition in source(rack)]
     conditions += rack.wiring
-    return sorted(conditions, key=lambda one: (not one.is_fault, list(UnmetKind).index(one.kind)))
+    return sorted(
+        conditions,
+        key=lambda condition: (not condition.is_fault, list(UnmetKind).index(condition.kind)),
+    )
 
 
 def _node_conditions(rack: RackFacts) -> Iterator[UnmetCondition]:
     """Yield one condition for all nodes with the same kind of finding."""
+    # The details of each node, by the kind of finding and by whether it is a fault.
     groups: dict[tuple[UnmetKind, bool], dict[str, list[str]]] = defaultdict(dict)
     for node in sorted(rack.nodes, key=lambda node: node.name):
         for kind, detail in _findings(node):
@@ -128,7 +133,9 @@ def _node_conditions(rack: RackFacts) -> Iterator[UnmetCondition]:
             # A silent node's fault may have ended, but its risks matter most when it boots.
             if is_risk or node.is_reporting:
                 is_fault = not is_risk and (kind is UnmetKind.NO_SLOT or not node.is_observing)
-                groups[kind, is_fault].setdefault(node.name, []).extend(filter(None, [detail]))
+                node_details = groups[kind, is_fault].setdefault(node.name, [])
+                if detail:
+                    node_details.append(detail)
     for (kind, is_fault), details in groups.items():
         yield UnmetCondition(
             kind=kind,

@@ -20,7 +20,7 @@ class DeviceDiscovery:
         hardware: MachineHardware,
         on_found: Callable[[bool, bool], None],
     ) -> None:
-        """`on_found` learns whether there are new devices, and whether the first accepts limits."""
+        """`on_found` receives whether there are new devices, and whether limits became possible."""
         self._deps = deps
         self._hardware = hardware
         self._on_found = on_found

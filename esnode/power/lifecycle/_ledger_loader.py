@@ -20,6 +20,7 @@ class LedgerLoader:
         self._deps = deps
         self._tokens = tokens
         self._founded: frozenset[PowerDomainId] = frozenset()
+        """The domains whose ledger must exist, because their genesis gave this node shares."""
 
     def expect_founded(self, host: ClusterHost) -> None:
         """Expect a ledger of each domain in which the log on disk gave this node shares."""
@@ -37,17 +38,20 @@ class LedgerLoader:
         rack_state = self._deps.rack_state
         while True:
             states, is_lost = await self._read_ledgers(host, domain_id, is_folder_intact)
+            # Load again after each replaced ledger, until nothing more changes.
             if await self._complete_resets(states):
                 continue
             rack_state.read_domain_configs(host, domain_id)
             if not await self._replace_void_ledgers(states):
                 break
         self._founded = frozenset()  # from now on, a missing log may belong to a new domain
-        return {key: one for key, one in states.items() if key not in rack_state.removed}, is_lost
+        in_use = {key: state for key, state in states.items() if key not in rack_state.removed}
+        return in_use, is_lost
 
     async def _read_ledgers(
         self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId, is_folder_intact: bool
     ) -> tuple[Mapping[PowerDomainId, LedgerState], bool]:
+        """Read the ledgers from disk. Return those that were started, and whether one was lost."""
         store = self._deps.ledger_store
         founded = self._founded
         if is_folder_intact:

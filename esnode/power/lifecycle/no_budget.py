@@ -1,4 +1,10 @@
-"""The limits of a node that knows no budget: it is missing, unreadable or removed."""
+"""Manages the limits of a node that knows no budget: it is missing, unreadable or removed.
+
+A *hold* closes the gate and keeps every device at its lowest limit. It applies while a budget may
+cover the node, according to `power_budget_racks` or to the budget marker.
+
+Invariant: limits rise again only once it is known that no budget applies.
+"""
 
 from collections.abc import Callable
 
@@ -72,7 +78,8 @@ class NoBudgetHold:
     async def hold(self, reason: str) -> None:
         """Close the gate and keep every device that accepts a limit lowest, until cancelled."""
         self._deps.record(budget=Budget.EXPECTED, hold_reason=reason)
-        self.was_held, writer = True, self._hardware
+        self.was_held = True
+        writer = self._hardware
         try:
             if isinstance(writer, NoPowerHardware) or self._deps.settings.is_observing:
                 await trio.sleep_forever()
@@ -80,6 +87,7 @@ class NoBudgetHold:
             while not self._is_settable():  # noqa: ASYNC110  # discovery is polled too
                 await trio.sleep(HOLD_SECONDS)
             store = self._deps.ledger_store
+            # The record lets a later agent undo the hold. A hung disk must not delay the hold.
             with trio.move_on_after(HOLD_SECONDS):
                 await store.in_thread(record_held_limits, store.folder, True)
             if writer.devices.cap_watts is None:
@@ -188,14 +196,14 @@ async def hold_lowest(hardware: CapWriter, floor_watts: int | None, reason: str)
         await hardware.poll()
         lowest = devices.lowest_watts
         cap_watts = lowest if floor_watts is None else min(lowest, floor_watts)
-        await hardware.set_cap(cap_watts, reason, _ignore, is_overtaken=_is_true)
+        await hardware.set_cap(cap_watts, reason, _ignore_poll, is_overtaken=_skip_confirmation)
         await trio.sleep(HOLD_SECONDS)
 
 
-def _ignore(in_force_watts: int | None, started_at: float) -> None:
+def _ignore_poll(in_force_watts: int | None, started_at: float) -> None:
     """Discard a poll result: no shares are traded and the gate is closed."""
 
 
-def _is_true() -> bool:
+def _skip_confirmation() -> bool:
     """Skip the wait for confirmation; the next iteration checks again."""
     return True

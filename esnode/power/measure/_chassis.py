@@ -1,6 +1,12 @@
-"""The draw that no device limit controls, allowing for workstations, large GPUs and superchips."""
+"""Bounds the draw that no device limit controls, allowing for workstations, large GPUs and
+superchips.
+
+That bound is the node's *reserve*. A *module* is a superchip, whose own limit covers its GPUs and
+its CPU together.
+"""
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from cluster.base.structs import replace
 from esnode.power.measure._reserve import default_reserve_watts, is_workstation
@@ -14,6 +20,11 @@ from esnode.readings.limits import EnforcedLimit, LimitRange
 Ranges = Mapping[str, LimitRange]
 
 
+class _Module(NamedTuple):
+    name: str
+    limit_watts: int | None
+
+
 class NodeChassis(UncappedLoadBound):
     """Adapts the bound on uncapped load to a node's devices."""
 
@@ -22,8 +33,8 @@ class NodeChassis(UncappedLoadBound):
     ) -> None:
         super().__init__(configured_watts, efficiency)
         self._may_be_workstation = may_be_workstation
-        self._modules: dict[str, tuple[str, int | None]] = {}
-        """Each superchip GPU's module, and the module's limit."""
+        self._modules: dict[str, _Module] = {}
+        """The module of each GPU that is part of a superchip."""
 
     def record_devices(self, ranges: Ranges) -> None:
         """Scale the default bound to the devices. Large GPUs are added by `for_devices`."""
@@ -44,24 +55,30 @@ class NodeChassis(UncappedLoadBound):
 
     def record_module(self, entry: EnforcedLimit) -> None:
         """Record the module limit in a poll, if the device is part of a superchip."""
-        if module := entry.module or self._modules.get(entry.device, ("",))[0]:
-            self._modules[entry.device] = module, entry.module_watts
+        known = self._modules.get(entry.device)
+        name = entry.module or (known.name if known else "")
+        if name:
+            self._modules[entry.device] = _Module(name, entry.module_watts)
 
     def module_watts(self, device: str) -> int | None:
         """Return the limit of a device's module, if any."""
-        return self._modules[device][1] if device in self._modules else None
+        module = self._modules.get(device)
+        return None if module is None else module.limit_watts
 
     def for_devices(self, ranges: Ranges, floor_watts: int | None) -> Chassis:
         """Return the chassis of a node with these devices, in a slot with this floor."""
         chassis = self.chassis
-        if (extra := self._extra_reserve_watts(ranges)) and not self.needed_floor_watts(
-            ranges, floor_watts
-        ):
+        extra = self._extra_reserve_watts(ranges)
+        if extra and not self.needed_floor_watts(ranges, floor_watts):
             scaled = self.figure_watts + extra + self.rest.surplus_watts
             chassis = replace(chassis, rest_watts=max(chassis.rest_watts, scaled))
         if not (modules := self._module_limits()):
             return chassis
-        outside = [e.maximum_watts for d, e in ranges.items() if d not in self._modules]
+        # The modules' limits bound the whole load. They cover the CPUs that a default reserve
+        # allows for, so that part is not counted twice.
+        outside = [
+            limits.maximum_watts for device, limits in ranges.items() if device not in self._modules
+        ]
         cpu_watts = 0 if self.is_said else MODULE_CPU_WATTS_PER_GPU * len(self._modules)
         load_watts = sum(modules.values()) + sum(outside) + chassis.rest_watts - cpu_watts
         return replace(chassis, load_watts_max=load_watts)

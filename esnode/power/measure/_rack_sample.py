@@ -69,15 +69,8 @@ def sample_rack(
     members = {
         node_id: member for node_id, node in nodes.items() if (member := _member(node)) is not None
     }
-    capped = {
-        slot.node_id: slot.name
-        for config in configs
-        for slot in config.slots
-        if slot.node_id is not None
-        and not slot.is_static
-        and slot.node_id not in config.retired_nodes
-        and (is_rack_domain(config.domain_id) or racks.get(slot.node_id) == racks.get(own_id))
-    }
+    capped = _capped_slots(configs, own_id, racks)
+    # The meter can be divided only if every capped node behind it has reported.
     missing = [
         nodes[node_id].name if node_id in nodes else capped.get(node_id, "this node")
         for node_id in {own_id, *capped} - members.keys()
@@ -97,12 +90,29 @@ def sample_rack(
     )
 
 
+def _capped_slots(
+    configs: Collection[DomainConfig], own_id: NodeId, racks: Mapping[NodeId, str]
+) -> dict[NodeId, str]:
+    """Return the slot's name for each node of this rack that a budget caps."""
+    return {
+        slot.node_id: slot.name
+        for config in configs
+        for slot in config.slots
+        if slot.node_id is not None
+        and not slot.is_static
+        and slot.node_id not in config.retired_nodes
+        and (is_rack_domain(config.domain_id) or racks.get(slot.node_id) == racks.get(own_id))
+    }
+
+
 def _member(node: RackNode) -> RackMember | None:
+    """Describe a node from its gossip; None if that is incomplete or too old."""
     state = node.state
     gpu_watts = state.gpu_draw_watts
     maximum_watts = state.gpu_limit_watts
     if not (state.gpu_count or gpu_watts):  # only its CPUs are capped
-        gpu_watts = maximum_watts = 0.0
+        gpu_watts = 0.0
+        maximum_watts = 0.0
     highest_watts = state.power_highest_watts
     if gpu_watts is None or maximum_watts is None or not highest_watts:
         return None

@@ -44,7 +44,7 @@ class RackShare:
 
     def __init__(self) -> None:
         self._check = NodeMeterCheck(subject="rack", steady_ratio=_STEADY_RATIO)
-        self._distrusted_seconds = -inf
+        self._distrusted_until_seconds = -inf
         self._fault = ""
         self.problem = _NO_METER
         """Completes "the rack meter ..."; empty while the meter can be used."""
@@ -58,14 +58,16 @@ class RackShare:
         estimate = self._estimate(sample, now)
         lowest_watts = sum(member.draw_watts(_RESERVE_RATIO_MIN) for member in members.values())
         if sample.is_implausible:
-            self._distrusted_seconds, self._fault = now + _DISTRUST_SECONDS, sample.problem
+            self._distrusted_until_seconds = now + _DISTRUST_SECONDS
+            self._fault = sample.problem
         elif estimate is not None and estimate.watts < lowest_watts:
-            self._distrusted_seconds = now + _DISTRUST_SECONDS
+            self._distrusted_until_seconds = now + _DISTRUST_SECONDS
             self._fault = _TOO_LOW
-        is_distrusted = now < self._distrusted_seconds
+        is_distrusted = now < self._distrusted_until_seconds
         self.problem = sample.problem or (self._fault if is_distrusted else self._check.problem)
         if self.problem or estimate is None:
             return None
+
         slope = self._check.estimator.fit.slope
         base_watts = _own_base_watts(members, sample.own_id, estimate.watts, slope)
         reserves_watts = sum(member.reserve_watts for member in members.values())
@@ -74,6 +76,7 @@ class RackShare:
         return NodeLine(base_watts, base_watts + error_watts, slope)
 
     def _estimate(self, sample: RackSample, now: float) -> DrawEstimate | None:
+        """Estimate the rack's draw, treating the whole rack as one node with one meter."""
         members = sample.members.values()
         maximum_watts = sum(member.gpu_maximum_watts for member in members)
         devices = DevicesDraw(
@@ -118,11 +121,14 @@ def _divide_base(
     def room_watts(member: RackMember) -> float:
         return member.draw_watts() - slope * member.gpu_watts
 
+    def room_ratio(node_id: NodeId) -> float:
+        return room_watts(members[node_id]) / members[node_id].reserve_watts
+
     base_watts = total_watts - slope * sum(member.gpu_watts for member in members.values())
     reserves_watts = sum(member.reserve_watts for member in members.values())
-    for node_id, member in sorted(
-        members.items(), key=lambda item: room_watts(item[1]) / item[1].reserve_watts
-    ):
+    # The nodes with the least room come first, so that their excess passes to the later ones.
+    for node_id in sorted(members, key=room_ratio):
+        member = members[node_id]
         part_watts = base_watts * member.reserve_watts / reserves_watts
         if node_id == own_id:
             break  # the caller applies this node's bound, to a newer reading of its GPUs

@@ -20,6 +20,7 @@ from dataclasses import field
 from itertools import pairwise, takewhile
 from math import ceil, inf, sqrt
 from statistics import median_high
+from typing import NamedTuple
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.settling import ERROR_RATIO
@@ -27,26 +28,41 @@ from esnode.power.measure.settling import ERROR_RATIO
 WAIT_SECONDS = 2.0
 """Two rounds of readings."""
 ALARM_READINGS = 2
+"""The consecutive excessive readings that raise an alarm."""
 AVERAGE_SECONDS = 1.0
+# *Ripple* is the scatter of readings that a pulsed load causes in a sampling sensor.
 _RIPPLE_READINGS_MIN = 4
 _RIPPLE_READINGS_MAX = 100
 _NEW_RIPPLE_STEPS = 5
+"""The latest changes between readings, which reveal a ripple that has just begun."""
 _STANDARD_ERRORS = 3.5
+"""An excess must be this many standard errors above the ripple to count."""
 _DEVIATION_MAX = 0.12
+"""The most scatter that is excused, as a part of the limit."""
 _BUSY_RATIO = 0.7
+"""Ripple is measured over the latest run of readings above this part of the limit."""
 _NEAR_MINIMUM_RATIO = 1.4
+"""A healthy device may draw up to this multiple of its lowest limit (rule 6)."""
 _LOWEST_DRAW_SECONDS = 60.0
 _LOWEST_DRAW_HEADROOM_RATIO = 1.02
 """Keeps sensor noise from raising the figure at every reading."""
 
 
+class _TimedWatts(NamedTuple):
+    at_seconds: float
+    watts: float
+
+
 @dataclass(slots=True, kw_only=True)
 class _DeviceState:
+    """The limits and readings of one device."""
+
     limit_watts: float = inf
     """Infinite while unknown."""
     since_seconds: float = -inf
-    earlier: list[tuple[float, float]] = field(default_factory=list)
-    """(end time, watts) of earlier limits. Strictly decreasing, which bounds the length."""
+    """When the present limit was first seen."""
+    earlier: list[_TimedWatts] = field(default_factory=list)
+    """Earlier limits, each with its end. Strictly decreasing, which bounds the length."""
     draw_watts: float | None = None
     read_seconds: float = -inf
     late_count: int = 0
@@ -55,33 +71,35 @@ class _DeviceState:
     """The limit named in the active alarm."""
     alarm_line: str = ""
     lowered_seconds: float = -inf
-    recent: list[tuple[float, float]] = field(default_factory=list)
-    """(time, watts) of the readings within `AVERAGE_SECONDS`."""
+    recent: list[_TimedWatts] = field(default_factory=list)
+    """The readings within `AVERAGE_SECONDS`."""
     ratios: deque[float] = field(default_factory=lambda: deque(maxlen=_RIPPLE_READINGS_MAX))
     """The last readings, each relative to the limit of its time; newest first."""
-    driver_mean: tuple[float, int] = (-inf, 0)
-    """(time, watts)."""
+    driver_mean_watts: int = 0
+    driver_mean_seconds: float = -inf
+    """When the driver last reported its own average."""
     minimum_watts: int = 0
     lowest_draw_watts: int | None = None
+    """What the device counts at, if it cannot reach its lowest limit."""
     lowest_draw_seconds: float = -inf
 
-    def record(self, watts: float, at: float, settle_seconds: float) -> float:
+    def record(self, watts: float, at_seconds: float, settle_seconds: float) -> float:
         """Record a reading and return the recent mean."""
         self.recent = [
-            *(entry for entry in self.recent if at - entry[0] < AVERAGE_SECONDS),
-            (at, watts),
+            reading for reading in self.recent if at_seconds - reading.at_seconds < AVERAGE_SECONDS
         ]
-        mean = sum(entry for _, entry in self.recent) / len(self.recent)
-        is_settled = self.recent[0][0] >= self.lowered_seconds + settle_seconds
+        self.recent.append(_TimedWatts(at_seconds, watts))
+        mean = sum(reading.watts for reading in self.recent) / len(self.recent)
+        is_settled = self.recent[0].at_seconds >= self.lowered_seconds + settle_seconds
         self.ratios.appendleft(watts / (self.limit_watts or inf))
         if not _allows(self.limit_watts, mean):
-            averaged_at, average = self.driver_mean
-            if at - averaged_at < AVERAGE_SECONDS:
-                mean = average if is_settled else min(mean, average)
+            # Rule 5: prefer the driver's average, and excuse an excess that ripple explains.
+            if at_seconds - self.driver_mean_seconds < AVERAGE_SECONDS:
+                mean = self.driver_mean_watts if is_settled else min(mean, self.driver_mean_watts)
             if self.alarm_watts is None and self._is_ripple():
                 mean = min(mean, self.limit_watts)
         self.draw_watts = mean if is_settled else watts
-        self.read_seconds = at
+        self.read_seconds = at_seconds
         return mean
 
     def _is_ripple(self) -> bool:
@@ -93,22 +111,24 @@ class _DeviceState:
         # The median ignores changes of load and limit. The latest steps show a new ripple.
         typical_step = max(median_high(steps), median_high(steps[:_NEW_RIPPLE_STEPS]))
         deviation = min(typical_step, _DEVIATION_MAX)
-        periods = ratios[: len(self.recent)], ratios[: _RIPPLE_READINGS_MAX // 4], ratios
-        return deviation > ERROR_RATIO / 2 and all(
-            _allows(1.0, sum(one) / len(one) - _STANDARD_ERRORS * deviation / sqrt(len(one)))
-            for one in periods
-        )
+        if deviation <= ERROR_RATIO / 2:
+            return False
+        for period in (ratios[: len(self.recent)], ratios[: _RIPPLE_READINGS_MAX // 4], ratios):
+            error = _STANDARD_ERRORS * deviation / sqrt(len(period))
+            if not _allows(1.0, sum(period) / len(period) - error):
+                return False
+        return True
 
-    def limited(self, watts: float, now: float) -> None:
+    def record_limit(self, watts: float, now: float) -> None:
         """Record a new limit."""
-        before = [*self.earlier, (now, self.limit_watts)]
-        self.earlier = [entry for entry in before if entry[1] > watts]
+        limits = [*self.earlier, _TimedWatts(now, self.limit_watts)]
+        self.earlier = [limit for limit in limits if limit.watts > watts]
         if watts < self.limit_watts:
             self.lowered_seconds = now
         self.limit_watts = watts
         self.since_seconds = now
 
-    def forbidden_seconds(self) -> float | None:
+    def excessive_since_seconds(self) -> float | None:
         """Return when the latest draw was last allowed, or None if it was allowed when read."""
         if self.draw_watts is None or _allows(self.limit_watts, self.draw_watts):
             return None
@@ -122,92 +142,108 @@ class ComplianceMonitor:
 
     def __init__(self, settle_seconds: float) -> None:
         self._settle_seconds = settle_seconds
-        self._watches: dict[str, _DeviceState] = {}
+        self._states: dict[str, _DeviceState] = {}
 
     def limited(self, device: str, watts: int | None, now: float, minimum_watts: int = 0) -> None:
         """Record the limit that a device reports; None if unknown."""
-        watch = self._watches.setdefault(device, _DeviceState())
-        watch.minimum_watts = minimum_watts or watch.minimum_watts
+        state = self._states.setdefault(device, _DeviceState())
+        state.minimum_watts = minimum_watts or state.minimum_watts
         limit_watts = inf if watts is None else watts
-        if watch.limit_watts != limit_watts:
-            watch.limited(limit_watts, now)
+        if state.limit_watts != limit_watts:
+            state.record_limit(limit_watts, now)
 
     def averaged(self, device: str, watts: int | None, now: float) -> None:
         """Record the driver's average that belongs to the next reading, after `limited`."""
         if watts:
-            self._watches[device].driver_mean = now, watts
+            state = self._states[device]
+            state.driver_mean_watts = watts
+            state.driver_mean_seconds = now
 
     def drew(self, draws: Mapping[str, tuple[float, float]], now: float) -> tuple[str, ...]:
         """Record (watts, reading age) per device and return new alarms."""
-        lines: list[str] = []
+        alarms: list[str] = []
         for device, (watts, age_seconds) in draws.items():
-            watch = self._watches.get(device)
-            at = now - age_seconds
-            if watch is None or at <= watch.read_seconds:
+            state = self._states.get(device)
+            at_seconds = now - age_seconds
+            if state is None or at_seconds <= state.read_seconds:
                 continue
-            mean = watch.record(watts, at, self._settle_seconds)
-            since = watch.forbidden_seconds()
-            lowest = watch.lowest_draw_watts
-            if lowest and lowest <= watch.limit_watts and _allows(mean, lowest):
-                watch.lowest_draw_seconds = at  # still loaded
-            elif at - watch.lowest_draw_seconds > _LOWEST_DRAW_SECONDS:
-                watch.lowest_draw_watts = None
-            if since is None or at - since < self._settle_seconds:
-                watch.late_count = 0
-                if watch.alarm_watts is not None and _allows(watch.alarm_watts, watts):
-                    watch.alarm_watts = None
-                continue
-            watch.late_count += 1
-            is_sustained = watch.late_count >= ALARM_READINGS and not _allows(
-                watch.limit_watts, mean
-            )
-            if is_sustained and _is_near_minimum(watch.minimum_watts, mean):
-                watch.alarm_watts = None
-                watch.lowest_draw_seconds = at
-                if mean > (watch.lowest_draw_watts or 0):
-                    watch.lowest_draw_watts = _counted_watts(mean)
-            elif is_sustained and watch.alarm_watts is None:
-                watch.alarm_watts = watch.limit_watts
-                watch.alarm_line = (
-                    f"{device}: draws {max(watts, mean):.0f} W, {at - since:.1f} s after its "
-                    f"limit was lowered (now {watch.limit_watts:.0f} W); the measured draw is "
-                    "counted and that power is not reallocated"
-                )
-                lines.append(watch.alarm_line)
-        return tuple(lines)
+            if alarm := self._check_reading(device, state, watts, at_seconds):
+                alarms.append(alarm)
+        return tuple(alarms)
+
+    def _check_reading(
+        self, device: str, state: _DeviceState, watts: float, at_seconds: float
+    ) -> str:
+        """Record a new reading, and return the alarm that it raises; empty if there is none."""
+        mean = state.record(watts, at_seconds, self._settle_seconds)
+        since = state.excessive_since_seconds()
+        lowest = state.lowest_draw_watts
+        if lowest and lowest <= state.limit_watts and _allows(mean, lowest):
+            state.lowest_draw_seconds = at_seconds  # still loaded
+        elif at_seconds - state.lowest_draw_seconds > _LOWEST_DRAW_SECONDS:
+            state.lowest_draw_watts = None
+
+        if since is None or at_seconds - since < self._settle_seconds:
+            # The draw is allowed, or may still be settling.
+            state.late_count = 0
+            if state.alarm_watts is not None and _allows(state.alarm_watts, watts):
+                state.alarm_watts = None
+            return ""
+
+        state.late_count += 1
+        if state.late_count < ALARM_READINGS or _allows(state.limit_watts, mean):
+            return ""
+        if _is_near_minimum(state.minimum_watts, mean):
+            # Rule 6: the device is healthy, but cannot draw less.
+            state.alarm_watts = None
+            state.lowest_draw_seconds = at_seconds
+            if mean > (state.lowest_draw_watts or 0):
+                state.lowest_draw_watts = _counted_watts(mean)
+            return ""
+        if state.alarm_watts is not None:
+            return ""
+        state.alarm_watts = state.limit_watts
+        state.alarm_line = (
+            f"{device}: draws {max(watts, mean):.0f} W, {at_seconds - since:.1f} s after its "
+            f"limit was lowered (now {state.limit_watts:.0f} W); the measured draw is "
+            "counted and that power is not reallocated"
+        )
+        return state.alarm_line
 
     @property
     def alarms(self) -> tuple[str, ...]:
         """Active alarms."""
         return tuple(
-            watch.alarm_line for watch in self._watches.values() if watch.alarm_watts is not None
+            state.alarm_line for state in self._states.values() if state.alarm_watts is not None
         )
 
     def drawn_watts(self, device: str, now: float) -> int | None:
         """Return the device's draw if it is known to exceed the limit, otherwise None."""
-        watch = self._watches.get(device)
-        since = None if watch is None else watch.forbidden_seconds()
-        if watch is None or watch.draw_watts is None or since is None:
+        state = self._states.get(device)
+        since = None if state is None else state.excessive_since_seconds()
+        if state is None or state.draw_watts is None or since is None:
             return None
         settled_seconds = since + self._settle_seconds
-        is_late = watch.read_seconds >= settled_seconds
-        if now < settled_seconds or not (is_late or now <= settled_seconds + WAIT_SECONDS):
+        if now < settled_seconds:
             return None
-        return ceil(watch.draw_watts)
+        # Rules 2 and 3: a reading from during the settle time counts only for a while.
+        is_read_after_settling = state.read_seconds >= settled_seconds
+        if not is_read_after_settling and now > settled_seconds + WAIT_SECONDS:
+            return None
+        return ceil(state.draw_watts)
 
     def lowest_draw_watts(self, device: str) -> int | None:
         """Return the draw of a device that cannot reach its lowest limit, otherwise None."""
-        watch = self._watches.get(device)
-        return None if watch is None else watch.lowest_draw_watts
+        state = self._states.get(device)
+        return None if state is None else state.lowest_draw_watts
 
     def is_measured(self, device: str) -> bool:
         """Whether a reading taken since the limit was set confirms compliance."""
-        watch = self._watches.get(device)
-        if watch is None or watch.draw_watts is None or watch.limit_watts == inf:
+        state = self._states.get(device)
+        if state is None or state.draw_watts is None or state.limit_watts == inf:
             return False
-        return watch.read_seconds > watch.since_seconds and _allows(
-            watch.limit_watts, watch.draw_watts
-        )
+        is_new = state.read_seconds > state.since_seconds
+        return is_new and _allows(state.limit_watts, state.draw_watts)
 
 
 def _allows(limit_watts: float, draw_watts: float) -> bool:

@@ -6,7 +6,7 @@ snapshots, which sample meter and devices together.
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.compliance import ComplianceMonitor
@@ -56,6 +56,11 @@ class DeviceLoad:
     """Only snapshots have it."""
 
 
+class _Poll(NamedTuple):
+    load: DeviceLoad
+    at_seconds: float
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Reserve:
     request: ReserveRequest
@@ -63,17 +68,24 @@ class _Reserve:
 
 
 class DrawTracker:
-    """Tracks each device's draw, its demand and its compliance with limits."""
+    """Tracks each device's draw, its demand and its compliance with limits.
+
+    Every reading goes to `compliance` (does the device obey its limit?), to `settling` (how fast?),
+    to the device's `DemandHold` (which limit does it need?) and, while it is throttled, to the gang
+    balance. `demand_watts` combines the held demand with any serving reserve.
+    """
 
     def __init__(self, settle_seconds: float) -> None:
         self.settling = SettleTimeTracker()
         self.compliance = ComplianceMonitor(settle_seconds)
         self.snapshot_loads: Mapping[str, DeviceLoad] = {}
         """Loads from the latest snapshot."""
-        self._polls: dict[str, list[tuple[DeviceLoad, float]]] = {}
-        self._known: dict[str, DeviceLoad] = {}
+        self._polls: dict[str, list[_Poll]] = {}
+        """Each device's polls within `PEAK_SECONDS` of its latest."""
+        self._reported_loads: dict[str, DeviceLoad] = {}
         """Loads as last reported by `has_changed`."""
-        self._lines: list[str] = []
+        self._new_alarms: list[str] = []
+        """Alarms that polls have raised since the last snapshot."""
         self._now_seconds = 0.0
         self._holds: dict[str, DemandHold] = {}
         self._limits: dict[str, int | None] = {}
@@ -108,6 +120,7 @@ class DrawTracker:
             # The caps total at most the peak, so a held cap is one that no borrower can use.
             watts = hold.recent_watts or watts
         if reserve := self.reserves.get(device):
+            # A decode worker gets only its reserve, unless that has lately slowed it notably.
             is_slowed = self._now_seconds - self._low_clock_seconds.get(device, -inf) < HOLD_SECONDS
             is_ceiling = reserve.request.is_decode_only and not is_slowed
             watts = reserve.view.watts if is_ceiling else max(watts, reserve.view.watts)
@@ -128,7 +141,7 @@ class DrawTracker:
     def set_reserves(self, requests: Mapping[str, ReserveRequest]) -> None:
         """Replace the serving reserves."""
         self.reserves = {
-            gpu: _reserve(request, self._holds[gpu].range)
+            gpu: _make_reserve(request, self._holds[gpu].range)
             for gpu, request in requests.items()
             if gpu in self._holds
         }
@@ -226,11 +239,11 @@ class DrawTracker:
                     clock_hertz=limit.clock_megahertz and limit.clock_megahertz * 1e6,
                 )
                 recent = [
-                    known
-                    for known in self._polls.get(limit.device, [])
-                    if now - known[1] < PEAK_SECONDS
+                    poll
+                    for poll in self._polls.get(limit.device, [])
+                    if now - poll.at_seconds < PEAK_SECONDS
                 ]
-                self._polls[limit.device] = [*recent, (load, now)]
+                self._polls[limit.device] = [*recent, _Poll(load, now)]
                 draws[limit.device] = (float(limit.draw_watts), 0.0)
                 self._record_demand(limit.device, load, now)
         self._check_draws(draws, now)
@@ -256,20 +269,21 @@ class DrawTracker:
                 read_seconds = now - (load.age_seconds or 0.0)
                 self._throttled_seconds = max(self._throttled_seconds, read_seconds)
         self._update_revision(now)
-        lines = tuple(self._lines)
-        self._lines = []
-        return lines
+        alarms = tuple(self._new_alarms)
+        self._new_alarms = []
+        return alarms
 
     def newest(self, device: str) -> DeviceLoad | None:
         """Return the device's current load, or None if unknown."""
         if not self._is_polled(device):
             return self.snapshot_loads.get(device)
-        loads = [load for load, _ in self._polls[device]]
+        loads = [poll.load for poll in self._polls[device]]
+        is_capped = None
+        if loads[-1].is_capped is not None:
+            is_capped = any(load.is_capped for load in loads)
         return DeviceLoad(
             draw_watts=max(load.draw_watts or 0.0 for load in loads),
-            is_capped=None
-            if loads[-1].is_capped is None
-            else any(load.is_capped for load in loads),
+            is_capped=is_capped,
             age_seconds=0.0,
         )
 
@@ -280,31 +294,34 @@ class DrawTracker:
 
     def total_watts(self, devices: Iterable[str]) -> float | None:
         """Return the total draw in the last snapshot, or None if any is unknown."""
-        return _sum([self.snapshot_loads.get(device) for device in devices])
+        return _total_draw_watts([self.snapshot_loads.get(device) for device in devices])
 
     def newest_watts(self, devices: Iterable[str]) -> float | None:
         """Return the current total draw, or None if any is unknown."""
-        return _sum([self.newest(device) for device in devices])
+        return _total_draw_watts([self.newest(device) for device in devices])
 
     def has_changed(self) -> bool:
         """Whether any device's throttle state or draw changed notably since last reported."""
         is_new = False
         for device, load in self.loads(self._polls).items():
-            known = self._known.get(device)
-            if known is None or known.is_capped != load.is_capped or _is_far(known, load):
-                self._known[device], is_new = load, True
+            known = self._reported_loads.get(device)
+            if known is None or known.is_capped != load.is_capped or _differs_notably(known, load):
+                self._reported_loads[device] = load
+                is_new = True
         return is_new
 
     def _is_polled(self, device: str) -> bool:
+        """Whether a recent poll has reported the device's draw."""
         polls = self._polls.get(device, [])
-        return bool(polls) and self._now_seconds - polls[-1][1] <= POLL_AGE_SECONDS_MAX
+        return bool(polls) and self._now_seconds - polls[-1].at_seconds <= POLL_AGE_SECONDS_MAX
 
     def _check_draws(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
         self.settling.drew(draws, now)
-        self._lines += self.compliance.drew(draws, now)
+        self._new_alarms += self.compliance.drew(draws, now)
 
 
-def _reserve(request: ReserveRequest, limits: LimitRange) -> _Reserve:
+def _make_reserve(request: ReserveRequest, limits: LimitRange) -> _Reserve:
+    """Size a reserve within the device's range."""
     highest = limits.maximum_watts
     watts = request.watts
     if watts is None and request.is_decode_only:
@@ -317,9 +334,9 @@ def _reserve(request: ReserveRequest, limits: LimitRange) -> _Reserve:
     return _Reserve(request=request, view=view)
 
 
-def _sum(loads: Sequence[DeviceLoad | None]) -> float | None:
+def _total_draw_watts(loads: Sequence[DeviceLoad | None]) -> float | None:
     return sum_if_complete(load.draw_watts if load else None for load in loads)
 
 
-def _is_far(load: DeviceLoad, other: DeviceLoad) -> bool:
+def _differs_notably(load: DeviceLoad, other: DeviceLoad) -> bool:
     return abs((load.draw_watts or 0.0) - (other.draw_watts or 0.0)) > SIGNIFICANT_CHANGE_WATTS

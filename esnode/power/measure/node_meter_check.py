@@ -14,12 +14,15 @@ from esnode.readings.power import METER_AGE_SECONDS_MAX
 from esnode.readings.snapshot import NodePower, PowerState
 
 _HIGHEST_RATIO = 1.5
+"""A reading above this multiple of the highest possible draw is a fault."""
 _STUCK_RATIO = 0.1
 """A meter that ignores a change of this part of its reading is stuck."""
 _FAULT_SECONDS = 3.0
+"""A fault counts once no reading has been plausible for this long."""
 _DISTRUST_SECONDS = 60.0
 """A faulty meter looks plausible again as soon as the cap is lowered."""
 _RESERVE_RATE = 0.1
+"""The weight of each reading in the mean of the unused reserve."""
 _RESERVE_STEP_RATIO = 0.025
 """Each change of the reserve moves shares, so small ones are ignored."""
 _BELOW_DEVICES = "shows less than the devices alone draw"
@@ -27,7 +30,11 @@ _STUCK = "does not follow the devices' draw"
 
 
 class NodeMeterCheck:
-    """Yields an estimate of the draw only while the meter is fresh and plausible."""
+    """Gives an estimate of the draw only while the meter is fresh and plausible.
+
+    A meter is faulty if it shows more than the node can draw, less than its devices alone, or
+    ignores their changes. It is then distrusted for a minute, and `problem` says why.
+    """
 
     def __init__(self, *, subject: str = "node", steady_ratio: float = _STEADY_RATIO) -> None:
         """`subject` is what the meter measures. `DrawEstimator` explains `steady_ratio`."""
@@ -42,7 +49,8 @@ class NodeMeterCheck:
         self._plausible_seconds: float | None = None
         self._mean_reserve = 0.0
         self._reserve = 0
-        self._distrusted = (-inf, "")
+        self._distrusted_until_seconds = -inf
+        self._fault = ""
         self.problem = ""
         """Completes "the node meter ..."; empty while the meter can be used."""
 
@@ -83,6 +91,7 @@ class NodeMeterCheck:
         source = self.source if meter is None else meter.source
         if devices is not None:
             if (source, names) != (self.source, self._devices):
+                # The devices' history stays valid under another meter, but not for other devices.
                 history = self.estimator.history if names == self._devices else None
                 self.estimator = self._new_estimator(history)
                 self.source = source
@@ -98,9 +107,10 @@ class NodeMeterCheck:
             fault = self._record(meter, devices.watts, highest_watts, now)
             if not fault:
                 self._plausible_seconds = now
-            elif self._is_lasting(now):
-                self._distrusted = (now + _DISTRUST_SECONDS, fault)
-            self.problem = self._distrusted[1] if now < self._distrusted[0] else ""
+            elif self._is_fault_lasting(now):
+                self._distrusted_until_seconds = now + _DISTRUST_SECONDS
+                self._fault = fault
+            self.problem = self._fault if now < self._distrusted_until_seconds else ""
         return None if self.problem else self.estimator.estimate(now)
 
     def reserve_watts(
@@ -114,7 +124,7 @@ class NodeMeterCheck:
                 self._reserve = round(self._mean_reserve)
         return self._reserve
 
-    def _is_lasting(self, now: float) -> bool:
+    def _is_fault_lasting(self, now: float) -> bool:
         return self._plausible_seconds is None or now - self._plausible_seconds >= _FAULT_SECONDS
 
     def _record(
@@ -127,7 +137,7 @@ class NodeMeterCheck:
         estimator.record_meter(meter, now)
         estimate = estimator.estimate(now)
         if estimate is not None and max(estimate.watts, meter.power_watts) < devices_watts:
-            if estimate.high_watts < devices_watts and self._is_lasting(now):
+            if estimate.high_watts < devices_watts and self._is_fault_lasting(now):
                 self._partial_source = meter.source
             return _BELOW_DEVICES
         if meter.source == self._partial_source and meter.power_watts < devices_watts:

@@ -37,11 +37,11 @@ def was_lowered_unconfirmed(before: EnforcedLimit | None, seen: EnforcedLimit) -
 
     Such a limit may have taken effect only just now.
     """
-    shows = seen.shows_watts
-    if before is None or shows is None:
+    upper_watts = seen.shows_watts
+    if before is None or upper_watts is None:
         return False
-    is_lower = before.shows_watts is None or shows < before.shows_watts
-    return is_lower and (before.requested_watts is None or before.requested_watts > shows)
+    is_lower = before.shows_watts is None or upper_watts < before.shows_watts
+    return is_lower and (before.requested_watts is None or before.requested_watts > upper_watts)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -56,39 +56,42 @@ class SettleTimeTracker:
     """Collects settle time samples for this node."""
 
     def __init__(self) -> None:
-        self._open: dict[str, _PendingReduction] = {}
-        self._seen: deque[tuple[float, float]] = deque(maxlen=SEEN_MAX)
+        self._pending: dict[str, _PendingReduction] = {}
+        self._samples: deque[tuple[float, float]] = deque(maxlen=SEEN_MAX)
+        """A lower and an upper bound on the settle time of each recent reduction."""
 
     def limited(self, device: str, watts: int, *, is_lowering: bool, now: float) -> None:
         """Record that a device accepted a limit."""
         if is_lowering:
-            self._open[device] = _PendingReduction(watts=watts, since_seconds=now)
+            self._pending[device] = _PendingReduction(watts=watts, since_seconds=now)
         else:
-            self._open.pop(device, None)
+            self._pending.pop(device, None)
 
     def drew(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
         """Record (watts, reading age) per device."""
         for device, (watts, age_seconds) in draws.items():
-            lowered = self._open.get(device)
-            at = now - age_seconds
-            if lowered is None or at <= lowered.since_seconds:
+            reduction = self._pending.get(device)
+            at_seconds = now - age_seconds
+            if reduction is None or at_seconds <= reduction.since_seconds:
                 continue
-            if watts > lowered.watts * (1.0 + ERROR_RATIO):
-                lowered.above_seconds = at
-                if at - lowered.since_seconds <= WATCH_SECONDS:
+            if watts > reduction.watts * (1.0 + ERROR_RATIO):
+                reduction.above_seconds = at_seconds
+                if at_seconds - reduction.since_seconds <= WATCH_SECONDS:
                     continue
-            if lowered.above_seconds is not None:
-                since = lowered.since_seconds
-                self._seen.append((lowered.above_seconds - since, at - since))
-            del self._open[device]
+            if reduction.above_seconds is not None:
+                since = reduction.since_seconds
+                self._samples.append((reduction.above_seconds - since, at_seconds - since))
+            del self._pending[device]
 
     @property
     def seen(self) -> ObservedSettleTime | None:
         """Observed settle times; None before the first sample."""
-        if not self._seen:
+        if not self._samples:
             return None
-        index = ceil(PERCENTILE * len(self._seen)) - 1
-        least, most = (sorted(values)[index] for values in zip(*self._seen, strict=True))
+        index = ceil(PERCENTILE * len(self._samples)) - 1
+        lower_bounds, upper_bounds = zip(*self._samples, strict=True)
         return ObservedSettleTime(
-            at_least_seconds=least, at_most_seconds=most, lowerings_count=len(self._seen)
+            at_least_seconds=sorted(lower_bounds)[index],
+            at_most_seconds=sorted(upper_bounds)[index],
+            lowerings_count=len(self._samples),
         )

@@ -6,6 +6,7 @@ a falling efficiency is extrapolated. The result is an upper bound, monotonic in
 
 import math
 from bisect import bisect_right
+from itertools import pairwise
 
 from cluster.base.structs import dataclass
 
@@ -30,9 +31,7 @@ class Efficiency:
         for load, ratio in self.points:
             if load < 0 or not 0.0 < ratio <= 1.0:
                 raise BadCurve(f"an efficiency of {ratio:g} at {load} W is impossible")
-        for (load, ratio), (next_load, next_ratio) in zip(
-            self.points, self.points[1:], strict=False
-        ):
+        for (load, ratio), (next_load, next_ratio) in pairwise(self.points):
             if next_load <= load:
                 raise BadCurve(f"loads must increase, but {next_load} W follows {load} W")
             if next_ratio * load > ratio * next_load:
@@ -42,14 +41,16 @@ class Efficiency:
 
     def wall_watts(self, load_watts: float) -> float:
         """Return the maximum inlet draw for this load."""
-        load_watts = max(load_watts, float(self.points[0][0]))
+        first_load_watts, _ = self.points[0]
+        load_watts = max(load_watts, float(first_load_watts))
         return load_watts / self._ratio(load_watts)
 
     def load_watts(self, wall_watts: float) -> int:
         """Return the largest whole-watt load within this inlet draw, or -1 if none fits."""
         if self.wall_watts(0) > wall_watts:
             return -1
-        low, high = 0, int(min(wall_watts, _LOAD_WATTS_MAX))  # efficiency is at most 1
+        low = 0
+        high = int(min(wall_watts, _LOAD_WATTS_MAX))  # efficiency is at most 1
         while low < high:
             middle = (low + high + 1) // 2
             if self.wall_watts(middle) <= wall_watts:
@@ -59,20 +60,25 @@ class Efficiency:
         return low
 
     def _ratio(self, load_watts: float) -> float:
+        """Return the efficiency at a load that is at least the first point's."""
         index = bisect_right(self.points, load_watts, key=lambda point: point[0])
         if index < len(self.points):
-            return _between(self.points[index - 1], self.points[index], load_watts)
+            return _interpolate(self.points[index - 1], self.points[index], load_watts)
         load, ratio = self.points[-1]
         if len(self.points) == 1:
             return ratio
+        # Beyond the last point, efficiency never rises, nor falls below the curve's lowest.
         lowest = min(ratio for _, ratio in self.points)
-        beyond = _between(self.points[-2], (load, ratio), load_watts)
+        beyond = _interpolate(self.points[-2], (load, ratio), load_watts)
         return max(lowest, min(ratio, beyond))
 
 
-def _between(first: tuple[int, float], other: tuple[int, float], load_watts: float) -> float:
-    share = (load_watts - first[0]) / (other[0] - first[0])
-    return first[1] + share * (other[1] - first[1])
+def _interpolate(first: tuple[int, float], second: tuple[int, float], load_watts: float) -> float:
+    """Return the efficiency at a load, on the straight line through two points."""
+    first_load, first_ratio = first
+    second_load, second_ratio = second
+    share = (load_watts - first_load) / (second_load - first_load)
+    return first_ratio + share * (second_ratio - first_ratio)
 
 
 def round_up(watts: float) -> int:

@@ -38,17 +38,17 @@ class UncappedLoadBound:
     def __init__(self, said_watts: int | None, efficiency: Efficiency) -> None:
         """`said_watts` is the configured `power_rest_watts`, if any."""
         self._efficiency = efficiency
-        self._figure_watts = REST_BASE_WATTS if said_watts is None else said_watts
+        self._nominal_watts = REST_BASE_WATTS if said_watts is None else said_watts
         self._has_devices = False
         self.is_said = said_watts is not None
         """Whether an operator configured the bound."""
-        self.rest = _begin_rest(self._figure_watts)
+        self.rest = _initial_estimator(self._nominal_watts)
         """The meter-based estimate, which can also fall."""
 
     @property
     def figure_watts(self) -> int:
         """The configured or default bound, whatever the meter shows."""
-        return self._figure_watts
+        return self._nominal_watts
 
     def count_gpus(self, count: int) -> None:
         """Scale the default bound to the number of GPUs."""
@@ -57,9 +57,9 @@ class UncappedLoadBound:
     def _set_default(self, watts: int) -> None:
         if self.is_said:
             return
-        self._figure_watts = watts
+        self._nominal_watts = watts
         if not self._has_devices:
-            self.rest = _begin_rest(self._figure_watts)
+            self.rest = _initial_estimator(self._nominal_watts)
         self._has_devices = True
 
     def uncounted(self, gpus: Mapping[str, bool], limited: Container[str]) -> tuple[str, ...]:
@@ -68,18 +68,18 @@ class UncappedLoadBound:
         `gpus` maps each GPU to whether it reports that limits are unsupported. An unresponsive GPU
         is never covered, because its range is unknown.
         """
-        lines: list[str] = []
-        for gpu, takes_none in gpus.items():
-            if gpu in limited or (takes_none and self.is_said):
+        messages: list[str] = []
+        for gpu, is_unsupported in gpus.items():
+            if gpu in limited or (is_unsupported and self.is_said):
                 continue
             reason = "power limit range not reported yet"
-            if takes_none:
+            if is_unsupported:
                 reason = (
                     "power limits are not supported; include this GPU's maximum draw in "
                     "power_rest_watts"
                 )
-            lines.append(f"{gpu}: {reason}")
-        return tuple(lines)
+            messages.append(f"{gpu}: {reason}")
+        return tuple(messages)
 
     @property
     def chassis(self) -> Chassis:
@@ -87,14 +87,14 @@ class UncappedLoadBound:
 
         The bound has its own margin, so the estimate's margin applies only above it.
         """
-        rest_watts = self._figure_watts + self.rest.surplus_watts
-        if self.rest.seen_watts > self._figure_watts:
+        rest_watts = self._nominal_watts + self.rest.surplus_watts
+        if self.rest.seen_watts > self._nominal_watts:
             rest_watts = max(self.rest.watts, rest_watts)
         return Chassis(rest_watts=rest_watts, efficiency=self._efficiency)
 
 
-def _begin_rest(figure_watts: int) -> UncappedLoadEstimator:
-    """Return an estimator whose initial value, including its margin, is `figure_watts`."""
-    rest = UncappedLoadEstimator(int(figure_watts / (1.0 + MARGIN_RATIO)))
+def _initial_estimator(nominal_watts: int) -> UncappedLoadEstimator:
+    """Return an estimator whose initial value, including its margin, is `nominal_watts`."""
+    rest = UncappedLoadEstimator(int(nominal_watts / (1.0 + MARGIN_RATIO)))
     rest.observe(draw_watts=0.0, devices_watts=0.0, cap_watts=None, efficiency=EFFICIENCY, now=0.0)
     return rest

@@ -67,19 +67,22 @@ class UncappedLoadEstimator:
         elapsed = 0.0 if before is None else min(max(0.0, now - before), _STEP_SECONDS_MAX)
         self._last_seconds = now
         if devices_watts is not None:
+            # `load_watts` rounds down, so one watt is added to keep an upper bound.
             self._learn(efficiency.load_watts(draw_watts) + 1 - devices_watts, elapsed)
         if cap_watts is not None:
             self._integrate(draw_watts - cap_watts, cap_watts, elapsed)
 
-    def _learn(self, seen: float, elapsed: float) -> None:
-        seen = max(0.0, seen)
-        if seen >= self._learned:
-            self._learned = seen
+    def _learn(self, load_watts: float, elapsed: float) -> None:
+        """Follow a higher uncapped load at once, and a lower one slowly."""
+        load_watts = max(0.0, load_watts)
+        if load_watts >= self._learned:
+            self._learned = load_watts
         else:
-            self._learned += (seen - self._learned) * -math.expm1(-elapsed / FALL_SECONDS)
+            self._learned += (load_watts - self._learned) * -math.expm1(-elapsed / FALL_SECONDS)
         self._margin = MARGIN_RATIO * self._learned
 
     def _integrate(self, excess: float, cap_watts: int, elapsed: float) -> None:
+        """Accumulate an excess over the cap, or let the surplus decay."""
         if excess > 0:
             self._surplus = min(float(cap_watts), self._surplus + excess * elapsed)
         else:

@@ -37,77 +37,69 @@ def rack_reading(
 
     A domain above the rack also uses its racks' meters; `metered` is this rack's.
     """
-    domain_id = currency
-    rack_state = heard
-    config = rack_state.domain_configs.get(domain_id)
-    if config is None or own not in _readers(rack_state, domain_id, now):
+    config = heard.domain_configs.get(currency)
+    if config is None or own not in _readers(heard, currency, now):
         return None
     meters = {}
-    if not is_rack_domain(domain_id):
-        meters = rack_state.remote_meters(now)
+    if not is_rack_domain(currency):
+        meters = heard.remote_meters(now)
         if metered is not None and metered.age_seconds <= AGE_SECONDS_MAX:
-            meters[rack_state.racks.get(own, "")] = metered
-        meters = {
-            rack: meters[rack] for rack in contained_racks(config, rack_state.racks) & set(meters)
-        }
-    reading = _sum(rack_state, config, meters, now)
+            meters[heard.racks.get(own, "")] = metered
+        meters = {rack: meters[rack] for rack in contained_racks(config, heard.racks) & set(meters)}
+    reading = _sum_draws(heard, config, meters, now)
     return reading if reading.is_usable else None
 
 
 def _readers(rack_state: RackStateCache, domain_id: PowerDomainId, now: float) -> list[NodeId]:
+    """Return the live members that compute the domain's draw."""
     live = (
         node_id
-        for (value, node_id), fact in rack_state.rows(now).items()
-        if value == domain_id and fact.age_seconds <= ROW_ALIVE_SECONDS
+        for (row_domain_id, node_id), fact in rack_state.rows(now).items()
+        if row_domain_id == domain_id and fact.age_seconds <= ROW_ALIVE_SECONDS
     )
     return sorted(live)[:READERS]
 
 
-def _sum(
+def _sum_draws(
     rack_state: RackStateCache, config: DomainConfig, meters: Mapping[str, MeteredDraw], now: float
 ) -> MeterReading:
+    """Sum the nodes' reports and the static loads, plus what the racks' meters show beyond them."""
     reports = rack_state.peer_reports(now)
     rows = rack_state.rows(now)
     if not is_rack_domain(config.domain_id):
         reports = {**rack_state.remote_reports(now), **reports}
     draws: dict[str, list[NodeDraw]] = defaultdict(list)
     static_watts: dict[str, int] = defaultdict(int)
-    most_watts = 0
+    highest_watts = 0
     for slot in config.slots:
         report = None if slot.node_id is None else reports.get(slot.node_id)
         rack = (slot.node_id and rack_state.racks.get(slot.node_id)) or rack_of_slot(slot.name)
-        most_watts += slot.floor_watts
+        highest_watts += slot.floor_watts
         if report is None:
             static_watts[rack] += slot.floor_watts if slot.is_static else 0
             continue
         row = rows.get((config.domain_id, slot.node_id)) if slot.node_id is not None else None
-        most_watts += 0 if row is None else row.row.demand.maximum_watts
+        highest_watts += 0 if row is None else row.row.demand.maximum_watts
+        age_seconds = report.age_seconds
+        if age_seconds is not None:
+            age_seconds += report.reading_age_seconds
         draws[rack].append(
             NodeDraw(
                 watts=report.draw_watts,
-                age_seconds=None
-                if report.age_seconds is None
-                else report.age_seconds + report.reading_age_seconds,
+                age_seconds=age_seconds,
                 is_estimated=report.is_draw_estimated,
             )
         )
-    total = sum_of_nodes(
-        (one for some in draws.values() for one in some), sum(static_watts.values())
-    )
-    total = check_plausible(total, most_watts=most_watts)
+    all_draws = (draw for rack_draws in draws.values() for draw in rack_draws)
+    total = sum_of_nodes(all_draws, sum(static_watts.values()))
+    total = check_plausible(total, most_watts=highest_watts)
+
+    def undeclared_watts(rack: str) -> float:
+        nodes_watts = sum_of_nodes(draws[rack], 0).watts or 0.0
+        return max(0.0, (meters[rack].watts or 0.0) - nodes_watts - static_watts[rack])
+
     # A rack's meter also sees undeclared loads, and may include the static loads of no known rack.
-    unseen_watts = (
-        sum(
-            max(
-                0.0,
-                (meter.watts or 0.0)
-                - (sum_of_nodes(draws[rack], 0).watts or 0.0)
-                - static_watts[rack],
-            )
-            for rack, meter in meters.items()
-        )
-        - static_watts[""]
-    )
+    unseen_watts = sum(map(undeclared_watts, meters)) - static_watts[""]
     if unseen_watts <= 0 or total.watts is None:
         return total
     age_seconds = max(total.age_seconds, *(meter.age_seconds for meter in meters.values()))

@@ -86,28 +86,34 @@ class _Log:
 
 
 class LedgerStore:
-    """Loads and persists this node's ledgers."""
+    """Loads and persists this node's ledgers.
+
+    Each governor loads the logs and then runs `run`, which writes the queued entries and reports
+    each one that has become durable. Disk calls run in threads, which outlive a cancelled task. So
+    every load starts a new *generation*, and a write from an earlier generation is discarded: it
+    cannot change a log that the next governor has already read.
+    """
 
     def __init__(self, state_folder: Path, complain: Callable[[str], None]) -> None:
         """`complain` is called once when writes start to fail."""
         self.state_folder = state_folder
         self.folder = state_folder / FOLDER
-        self._complain = complain
+        self._on_error = complain
         self._logs: dict[PowerDomainId, _Log] = {}
         self._queues: dict[PowerDomainId, deque[tuple[int, LedgerEntry]]] = {}
         self._has_work = trio.Event()
-        self._in_use = threading.Lock()
+        self._lock = threading.Lock()
         """Makes readers wait for a write that outlived its cancelled task."""
-        self._reads = count(1)
-        self._last_read = 0
+        self._load_numbers = count(1)
+        self._latest_load = 0
         """Number of the latest `begin`; earlier calls that are still waiting abort."""
-        self._incarnation = 0
+        self._generation = 0
         """Load generation. Writes from earlier generations are discarded."""
         self.error: str | None = None
         """The current write error, if any."""
         self.written_total = 0
         self._rack_domain_id = PowerDomainId("")
-        self._cuts: list[str] = []
+        self._truncation_notes: list[str] = []
         """Truncation warnings for the next `begin`; any reader may truncate a torn tail."""
         self._limiter = trio.CapacityLimiter(THREADS_MAX)
 
@@ -130,12 +136,12 @@ class LedgerStore:
         Raises:
             LedgerUnusable: no shares may be used.
         """
-        rack_domain_id = rack_currency
-        number = self._last_read = next(self._reads)
-        with self._in_use:
-            if number != self._last_read:
+        number = next(self._load_numbers)
+        self._latest_load = number
+        with self._lock:
+            if number != self._latest_load:
                 raise LedgerUnusable(f"{self.folder}: load superseded by a newer one")
-            self._incarnation += 1
+            self._generation += 1
             self._queues.clear()
             self._logs.clear()
             notes: list[str] = []
@@ -147,21 +153,22 @@ class LedgerStore:
             for path in paths:
                 self._read(path, own, notes)
             try:
-                self._rack_domain_id = rack_domain_id
+                self._rack_domain_id = rack_currency
                 is_lost = self._is_any_lost(named)
-                if rack_domain_id not in self._logs and not is_lost:
-                    self._found(own, rack_domain_id)
-                for domain_id in (rack_domain_id, *sorted(self._logs)):
-                    _touch(self._mark(domain_id))
+                # A new, empty ledger must not hide the loss of one that held shares.
+                if rack_currency not in self._logs and not is_lost:
+                    self._create_log(own, rack_currency)
+                for domain_id in (rack_currency, *sorted(self._logs)):
+                    _touch(self._marker_path(domain_id))
             except (StorageError, OSError) as error:
                 raise LedgerUnusable(f"{self.folder}: cannot create a ledger: {error}") from None
             ledger_states = {domain_id: log.state for domain_id, log in self._logs.items()}
-            notes += self._cuts
-            self._cuts = []
+            notes += self._truncation_notes
+            self._truncation_notes = []
             return LoadedLedgers(books=ledger_states, is_lost=is_lost, notes=tuple(notes))
 
-    def _is_any_lost(self, named: frozenset[PowerDomainId]) -> bool:
-        """Whether a log implied by a marker file or by `named` is missing."""
+    def _is_any_lost(self, expected: frozenset[PowerDomainId]) -> bool:
+        """Whether a log implied by a marker file or by `expected` is missing."""
         folder = node_folder(self.state_folder)
         prefix = f"{MARK}-"
         marked = [
@@ -170,9 +177,9 @@ class LedgerStore:
         ]
         if (folder / MARK).exists():
             marked.append(self._rack_domain_id)
-        return any(domain_id not in self._logs for domain_id in (*sorted(named), *marked))
+        return any(domain_id not in self._logs for domain_id in (*sorted(expected), *marked))
 
-    def _mark(self, domain_id: PowerDomainId) -> Path:
+    def _marker_path(self, domain_id: PowerDomainId) -> Path:
         is_rack = domain_id == self._rack_domain_id
         name = MARK if is_rack else f"{MARK}-{quote(domain_id, safe=':')}"
         return node_folder(self.state_folder) / name
@@ -182,17 +189,17 @@ class LedgerStore:
 
         A ledger does not count if its last budget precedes its domain's entry in `removals`.
         """
-        with self._in_use:
+        with self._lock:
             try:
                 for folder in (self.folder, node_folder(self.state_folder)):
                     with contextlib.suppress(FileNotFoundError, NotADirectoryError):
                         os.scandir(folder).close()  # glob hides permission errors
                 paths = sorted(self.folder.glob(f"{_PREFIX}*{_SUFFIX}"))
                 if len(paths) < len(list(node_folder(self.state_folder).glob(f"{MARK}*"))):
-                    return True
+                    return True  # a marker without its log: a ledger was lost
                 for path in paths:
                     stored = RecordLog(path, KIND, _ADVICE).load(may_lose_records=False)
-                    self._note_cut(path, stored.cut_bytes)
+                    self._note_truncation(path, stored.cut_bytes)
                     entries = [decode_entry(record) for record in stored.records if record]
                     removal = (removals or {}).get(_domain_of(path))
                     if removal and all(_budget_sequence(entry) <= removal for entry in entries):
@@ -200,10 +207,11 @@ class LedgerStore:
                     if not all(_is_unopened(entry) for entry in entries):
                         return True
             except (StorageError, Malformed, OSError):
-                return True
+                return True  # fail closed
             return False
 
     def _read(self, path: Path, local_id: NodeId, notes: list[str]) -> None:
+        """Replay one log into `_logs`. Raises `LedgerUnusable` if it cannot be trusted."""
         domain_id = _domain_of(path)
         file = RecordLog(path, KIND, _ADVICE)
         try:
@@ -221,19 +229,20 @@ class LedgerStore:
             raise LedgerUnusable(str(error)) from None
         except Malformed as error:
             raise LedgerUnusable(f"{path}: is inconsistent ({error}): {_ADVICE}") from None
-        self._note_cut(path, stored.cut_bytes)
+        self._note_truncation(path, stored.cut_bytes)
         log = _Log(file=file, state=state, entries_count=len(entries))
         self._logs[domain_id] = log
         if log.entries_count > COMPACT_ENTRIES:
             _compact(log)
 
-    def _note_cut(self, path: Path, cut_bytes: int) -> None:
+    def _note_truncation(self, path: Path, cut_bytes: int) -> None:
         if cut_bytes:
-            self._cuts.append(
+            self._truncation_notes.append(
                 f"{path}: truncated a damaged tail of {cut_bytes} bytes, saved as .cut"
             )
 
-    def _found(self, local_id: NodeId, domain_id: PowerDomainId) -> None:
+    def _create_log(self, local_id: NodeId, domain_id: PowerDomainId) -> None:
+        """Create a domain's log, with an empty state."""
         path = self.folder / f"{_PREFIX}{quote(domain_id, safe=':')}{_SUFFIX}"
         state = LedgerState(node_id=local_id, currency=domain_id)
         file = RecordLog(path, KIND, _ADVICE)
@@ -245,7 +254,7 @@ class LedgerStore:
         """Make this the state of a loaded ledger, or raise `LedgerUnusable`. Blocks."""
         entries: list[LedgerEntry] = [LedgerSnapshot(book=state)]
         try:
-            self._write(self._incarnation, state.node_id, state.domain_id, entries)
+            self._write(self._generation, state.node_id, state.domain_id, entries)
         except StorageError as error:
             raise LedgerUnusable(str(error)) from None
 
@@ -268,7 +277,7 @@ class LedgerStore:
                 wait_seconds = RETRY_SECONDS
                 continue
             if self.error is None:
-                self._complain(f"{error}: retrying the power ledger write")
+                self._on_error(f"{error}: retrying the power ledger write")
             self.error = error
             await trio.sleep(wait_seconds)
             wait_seconds = min(RETRY_SECONDS_MAX, 2 * wait_seconds)
@@ -281,12 +290,12 @@ class LedgerStore:
         queue = self._queues[domain_id]
         batch = list(queue)
         entries = [entry for _, entry in batch]
-        write = partial(self._write, self._incarnation, local_id, domain_id, entries)
+        write = partial(self._write, self._generation, local_id, domain_id, entries)
         try:
-            is_ours = await self.in_thread(write)
+            is_current = await self.in_thread(write)
         except (StorageError, Malformed) as error:
             return str(error)
-        if not is_ours:
+        if not is_current:
             return None  # the logs were reloaded, so this batch is obsolete
         for number, _ in batch:
             queue.popleft()
@@ -296,7 +305,7 @@ class LedgerStore:
 
     def _write(
         self,
-        incarnation: int,
+        generation: int,
         local_id: NodeId,
         domain_id: PowerDomainId,
         entries: list[LedgerEntry],
@@ -307,13 +316,13 @@ class LedgerStore:
             StorageError: the write failed.
             Malformed: the entries conflict with the log; nothing was written.
         """
-        with self._in_use:
-            if incarnation != self._incarnation:
+        with self._lock:
+            if generation != self._generation:
                 return False
             if domain_id not in self._logs:
-                self._found(local_id, domain_id)
+                self._create_log(local_id, domain_id)
                 with contextlib.suppress(OSError):  # the next load creates missing markers
-                    _touch(self._mark(domain_id))
+                    _touch(self._marker_path(domain_id))
             log = self._logs[domain_id]
             state = replay(log.state, entries)
             log.file.append(map(encode_entry, entries))
@@ -349,10 +358,10 @@ def _compact(log: _Log) -> None:
         log.entries_count = 1
 
 
-def _touch(mark: Path) -> None:
-    if not mark.exists():
-        mark.touch(mode=0o600)
-        sync_folder(mark.parent)
+def _touch(marker: Path) -> None:
+    if not marker.exists():
+        marker.touch(mode=0o600)
+        sync_folder(marker.parent)
 
 
 def _move_aside(path: Path, owner: NodeId) -> None:

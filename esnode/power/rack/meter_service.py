@@ -45,7 +45,11 @@ NO_NODE_ID = NodeId(bytes(16))
 
 
 class MeterService:
-    """Runs the poller, and derives the rack total and PUE at each tick."""
+    """Runs the poller, and derives the rack total and PUE at each tick.
+
+    `local` has the meters that this node reads, and `reports` their readings for gossip. `rack` and
+    `domains` are totals over the readings of all members.
+    """
 
     def __init__(self) -> None:
         self.local: tuple[MeterStatus, ...] = ()
@@ -59,12 +63,14 @@ class MeterService:
         self._domain_trackers: dict[tuple[PowerDomainId, tuple[str, ...]], RackTotalTracker] = {}
         self.pue: Pue | None = None
         self._tables: Sequence[Mapping[str, object]] = ()
-        self._place = socket.gethostname().lower(), ""
-        """This node's name and rack, which select its tables."""
+        self._node_name = socket.gethostname().lower()
+        self._rack_name = ""
+        """The node's name and rack select its tables."""
         self._poller: MeterPoller | None = None
         self._scope = trio.CancelScope()
         self._tracker = RackTotalTracker(is_continuous=True)
         self._lower_peers: list[RackNode] = []
+        """The peers with lower IDs, which have precedence in reading a shared meter."""
 
     def configure(self, tables: Sequence[Mapping[str, object]]) -> None:
         """Start over with these tables, which also rereads secret files and certificates."""
@@ -73,8 +79,9 @@ class MeterService:
         if tables:
             from esnode.power.measure.external_meters.poller import MeterPoller
 
-            node, rack = self._place
-            self._poller = MeterPoller(tables, node=node, rack=rack, is_covered=self._is_covered)
+            self._poller = MeterPoller(
+                tables, node=self._node_name, rack=self._rack_name, is_covered=self._is_covered
+            )
         self._scope.cancel()
 
     async def run(self) -> None:
@@ -109,10 +116,8 @@ class MeterService:
         try:
             self._update(snapshot, host, heard, now)
         except Exception:
-            self.reports, self.domain_reports = (
-                tuple(replace(report, state=MeterState.STALE, watts=None) for report in reports)
-                for reports in (self.reports, self.domain_reports)
-            )
+            self.reports = _as_stale(self.reports)
+            self.domain_reports = _as_stale(self.domain_reports)
             self.rack = self.rack and _unknown(self.rack)
             self.pue = None
             self.domains = {key: _unknown(total) for key, total in self.domains.items()}
@@ -122,8 +127,10 @@ class MeterService:
         self, snapshot: Snapshot, host: ClusterHost | None, rack_state: RackStateCache, now: float
     ) -> None:
         identity = None if host is None else host.keys.identity
-        if identity is not None and self._place != (identity.name, identity.rack):
-            self._place = identity.name, identity.rack
+        place = (self._node_name, self._rack_name)
+        if identity is not None and place != (identity.name, identity.rack):
+            self._node_name = identity.name
+            self._rack_name = identity.rack
             self.configure(self._tables)
         self.reports = self._poller.reports() if self._poller else ()
         self.domain_reports = self._poller.reports("domain") if self._poller else ()
@@ -133,23 +140,24 @@ class MeterService:
             self.pue = None
             return
         self._mark_ignored_node_meters(snapshot)
-        name, rack = self._place
+
         own_id = rack_state.own_id or NO_NODE_ID
         nodes = rack_state.nodes(now)
-        own = self._own_state(snapshot, nodes.get(own_id))
-        nodes[own_id] = RackNode(name=name, state=own, age_seconds=0.0)
+        own_state = self._own_state(snapshot, nodes.get(own_id))
+        nodes[own_id] = RackNode(name=self._node_name, state=own_state, age_seconds=0.0)
         self._lower_peers = [node for node_id, node in nodes.items() if node_id < own_id]
-        config = rack_state.domain_configs.get(rack_domain_id(rack))
-        self.rack = self._tracker.update(nodes, config, now, name)
+        config = rack_state.domain_configs.get(rack_domain_id(self._rack_name))
+        self.rack = self._tracker.update(nodes, config, now, self._node_name)
         configs = rack_state.domain_configs.values()
         self.rack_sample = sample_rack(self.rack, nodes, own_id, configs, rack_state.racks)
         self.pue = compute_pue(self.local, lambda: cluster_watts(host, nodes.values(), self.rack))
 
     def _update_domains(self, rack_state: RackStateCache, now: float) -> None:
+        """Update the totals of the domains that name their own meters."""
         configs = [config for config in rack_state.domain_configs.values() if config.meters]
-        reports = (
-            rack_state.remote_reports(now) | {**rack_state.peer_reports(now)} if configs else {}
-        )
+        reports = {}
+        if configs:
+            reports = {**rack_state.remote_reports(now), **rack_state.peer_reports(now)}
         before = self._domain_trackers
         self._domain_trackers = {}
         totals = {}
@@ -164,7 +172,7 @@ class MeterService:
     @property
     def frozen_domains(self) -> set[str]:
         """The domains whose metered total does not follow their nodes' draw."""
-        totals = {rack_domain_id(self._place[1]): self.rack, **self.domains}
+        totals = {rack_domain_id(self._rack_name): self.rack, **self.domains}
         return {key for key, total in totals.items() if total and total.state is MeterState.FROZEN}
 
     def alarms(self, *, is_throttled: bool) -> Iterator[str]:
@@ -183,14 +191,15 @@ class MeterService:
     def stats(self) -> MeterStats | None:
         """Return the figures for `/metrics`, or None without meters."""
         domains = tuple(_total_stats(key, total) for key, total in self.domains.items())
-        stats = (
-            _total_stats(rack_domain_id(self._place[1]), self.rack) if self.rack else MeterStats()
-        )
+        stats = MeterStats()
+        if self.rack:
+            stats = _total_stats(rack_domain_id(self._rack_name), self.rack)
         if not (self.rack or self.local or domains):
             return None
         return replace(stats, meters=self.local, pue=self.pue, domains=domains)
 
     def _mark_ignored_node_meters(self, snapshot: Snapshot) -> None:
+        """Say on each node meter why telemetry does not use its reading."""
         source = snapshot.power.node and snapshot.power.node.source
         if source != "meter" and sum_of_role(self.local, "node") is not None:
             reason = _SIMULATED if source == "simulated" else IGNORED
@@ -200,6 +209,7 @@ class MeterService:
             )
 
     def _own_state(self, snapshot: Snapshot, gossiped: RackNode | None) -> NodeState:
+        """Return this node's gossip state, with its newest draw and meter readings."""
         if gossiped and gossiped.state.power_draw_source == RACK_METER:
             return replace(gossiped.state, meters=self.reports)
         draw = snapshot.power.node
@@ -220,11 +230,20 @@ class MeterService:
         return readers >= READERS
 
 
+def _as_stale(reports: tuple[MeterReport, ...]) -> tuple[MeterReport, ...]:
+    return tuple(replace(report, state=MeterState.STALE, watts=None) for report in reports)
+
+
 def _unknown(total: RackTotal) -> RackTotal:
     return replace(
-        total, state=MeterState.STALE, reason="internal error; see the agent's log",
-        watts=None, unaccounted_watts=None, lower_bound_watts=None, assumed_watts=None,
-    )  # fmt: skip
+        total,
+        state=MeterState.STALE,
+        reason="internal error; see the agent's log",
+        watts=None,
+        unaccounted_watts=None,
+        lower_bound_watts=None,
+        assumed_watts=None,
+    )
 
 
 def _total_stats(domain_id: str, total: RackTotal) -> MeterStats:

@@ -30,22 +30,22 @@ def file_system_of(path: str, lines: list[str]) -> str | None:
 
     Source: proc_pid_mountinfo(5): fields 5 (mount point) and the first one after the hyphen.
     """
-    best = -1
+    longest = -1
     file_system = None
     for line in lines:
         fields = line.split(" ")
         if "-" not in fields[6:] or len(fields) < 10:
             continue
-        point = _unescape(fields[4])
+        mount_point = _unescape(fields[4])
         kind = fields[fields.index("-", 6) + 1]
-        is_above = path == point or path.startswith(point.rstrip("/") + "/")
-        if is_above and len(point) >= best:  # a later mount hides an earlier one
-            best = len(point)
+        is_above = path == mount_point or path.startswith(mount_point.rstrip("/") + "/")
+        if is_above and len(mount_point) >= longest:  # a later mount hides an earlier one
+            longest = len(mount_point)
             file_system = kind
     return file_system
 
 
 def _unescape(text: str) -> str:
-    for escape, meant in (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")):
-        text = text.replace(escape, meant)
+    for escape, character in (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")):
+        text = text.replace(escape, character)
     return text

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Container, Iterable, Mapping
 from math import inf
+from typing import NamedTuple
 
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
@@ -39,12 +40,41 @@ _REMOVED_WATTS_MIN = WATTS_MAX // 3
 """A removed budget shares more than this, whatever its margin and floors."""
 
 
+class _StoredRow(NamedTuple):
+    row: AccountReport
+    at_seconds: float
+
+
+class _RackPeer(NamedTuple):
+    name: str
+    state: NodeState
+    at_seconds: float
+
+
+class _RemoteNode(NamedTuple):
+    name: str
+    load: NodeLoad
+    at_seconds: float
+
+
 class RackStateCache:
-    """Cache of the latest domain configurations, ledger rows and peer states."""
+    """Cache of the latest domain configurations, ledger rows and peer states.
+
+    It has three sources:
+
+    - The operator log gives the budgets and temporary limits (`read_domain_configs`).
+    - Gossip gives the rack peers' states (`record_peer_states`). Each includes that peer's *rows*:
+      its reports of its account in each ledger.
+    - Rack reports give the nodes of other racks that share a domain (`record_remote`).
+
+    Everything is stored with its time, and returned with its age.
+    """
 
     charters = FieldAlias[Mapping[PowerDomainId, DomainConfig]]("domain_configs")
 
-    def __init__(self) -> None:
+    def __init__(
+        self, *, release_of: Callable[[NodeId], Release | None] = lambda node_id: None
+    ) -> None:
         self.domain_configs: Mapping[PowerDomainId, DomainConfig] = {}
         """The rack's domain and any others that include this node or its rack."""
         self.rack_config: DomainConfig | None = None
@@ -55,20 +85,23 @@ class RackStateCache:
         self._signed_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = {}
         self.fallbacks = Fallbacks()
         self._last_watch: tuple[float, Container[str]] | None = None
-        self.release_of: Callable[[NodeId], Release | None] = lambda node_id: None
+        self.release_of = release_of
         """The last known agent version of a member, also of another rack."""
         self.racks: Mapping[NodeId, str] = {}
         """Each node's rack; empty while the cluster has only rack budgets."""
-        self._remote: dict[NodeId, tuple[str, NodeLoad, float]] = {}
-        """Name, load and its time, of the nodes that other racks have reported."""
+        self._remote: dict[NodeId, _RemoteNode] = {}
+        """The nodes that other racks have reported."""
         self._remote_meters: dict[str, tuple[float, float]] = {}
+        """The metered watts of other racks, and the time of each reading."""
         self.removed: frozenset[PowerDomainId] = frozenset()
-        """The node's domains whose budget was removed, and those that
-        have released this node. Their ledgers are not used."""
+        """The node's domains whose budget was removed, and those that have released this node.
+        Their ledgers are not used.
+        """
         self.readmitted: Mapping[PowerDomainId, Epoch] = {}
         """The domains that this node has left and joined again, with the epoch of the join."""
-        self._rows: dict[tuple[PowerDomainId, NodeId], tuple[AccountReport, float]] = {}
-        self._rack_peers: dict[NodeId, tuple[str, NodeState, float]] = {}
+        self._rows: dict[tuple[PowerDomainId, NodeId], _StoredRow] = {}
+        self._rack_peers: dict[NodeId, _RackPeer] = {}
+        """The members of this rack, including this node."""
         self._states: dict[NodeId, bytes] = {}
         """Raw peer states, to skip decoding unchanged ones."""
         self._departed: set[NodeId] = set()
@@ -85,28 +118,35 @@ class RackStateCache:
         configs = domain_configs_of(roster.log, include_removed=True)
         is_flat = all(map(is_rack_domain, configs))
         self.racks = {} if is_flat else NodeRacks(roster, configs.values())
-        own = {
+        own_configs = {
             domain_id: config
             for domain_id, config in configs.items()
             if domain_id == rack_currency
             or identity.node_id in nodes_of(config)
             or identity.rack in contained_racks(config, self.racks)
         }
-        left = {key for key, config in own.items() if identity.node_id in config.released}
+        released_from = {
+            key for key, config in own_configs.items() if identity.node_id in config.released
+        }
+        # A node that was released from a domain still follows it while its rack is inside.
         self.domain_configs = {
             key: config
-            for key, config in own.items()
+            for key, config in own_configs.items()
             if not config.is_removed
-            and (key not in left or identity.rack in contained_racks(config, self.racks))
+            and (key not in released_from or identity.rack in contained_racks(config, self.racks))
         }
-        self.removed = frozenset(own.keys() - self.domain_configs.keys() | left)
+        self.removed = frozenset((own_configs.keys() - self.domain_configs.keys()) | released_from)
         self.readmitted = {
             key: epoch
             for key, config in self.domain_configs.items()
             if (epoch := config.readmitted.get(identity.node_id))
         }
         # A row from before the removal would show an uncapped node as capped.
-        self._rows = {key: row for key, row in self._rows.items() if key[0] not in self.removed}
+        self._rows = {
+            (domain_id, node_id): row
+            for (domain_id, node_id), row in self._rows.items()
+            if domain_id not in self.removed
+        }
         self.rack_config = self.domain_configs.get(rack_currency)
         self.limits = rack_limits(roster.limit_log.limits, identity.rack)
         self._signed_limits = {
@@ -145,6 +185,7 @@ class RackStateCache:
             self._merge_limits()
 
     def _merge_limits(self) -> None:
+        """Add the fallbacks in force to the signed limits."""
         self.domain_limits = {
             key: limits + fallback_limits(self.domain_configs[key], self.fallbacks.active)
             for key, limits in self._signed_limits.items()
@@ -157,14 +198,17 @@ class RackStateCache:
     ) -> dict[str, FeedReading]:
         """Return the meters of a role that this rack reads, or these members of other racks."""
         reports = [
-            (meter, max(0.0, now - at))
-            for node_id, (_, state, at) in self._rack_peers.items()
+            (meter, max(0.0, now - peer.at_seconds))
+            for node_id, peer in self._rack_peers.items()
             if node_id not in self._departed
-            for meter in (state.meters if role == "rack" else state.domain_meters)
+            for meter in (peer.state.meters if role == "rack" else peer.state.domain_meters)
         ]
-        for _, load, at in filter(None, map(self._remote.get, members if role != "rack" else ())):
-            age = max(min(now - at, RELAY_SECONDS), now - at - RELAY_SECONDS)  # allow for the relay
-            reports += ((meter, age) for meter in decode_meters(load.domain_meters))
+        if role != "rack":
+            for node in filter(None, map(self._remote.get, members)):
+                # Allow for the relay: a report stops ageing for a while once it is that old.
+                elapsed = now - node.at_seconds
+                age = max(min(elapsed, RELAY_SECONDS), elapsed - RELAY_SECONDS)
+                reports += ((meter, age) for meter in decode_meters(node.load.domain_meters))
         return newest_readings(reports)
 
     def record_peer_states(self, host: ClusterHost, now: float) -> Rows:
@@ -178,8 +222,8 @@ class RackStateCache:
             if member.state == self._states.get(member.node_id):
                 # A steady node repeats its state, which is then as fresh as its last report.
                 if member.state and (last := self._rack_peers.get(member.node_id)):
-                    reported = max(last[2], _reported_seconds(member, now))
-                    self._rack_peers[member.node_id] = (*last[:2], reported)
+                    reported = max(last.at_seconds, _reported_seconds(member, now))
+                    self._rack_peers[member.node_id] = _RackPeer(last.name, last.state, reported)
                 continue
             state = state_of(member)
             if state is None:
@@ -187,7 +231,8 @@ class RackStateCache:
             assert member.state is not None
             self._states[member.node_id] = member.state
             self._closed_gates.pop(member.node_id, None)
-            self._rack_peers[member.node_id] = (member.name, state, _reported_seconds(member, now))
+            reported = _reported_seconds(member, now)
+            self._rack_peers[member.node_id] = _RackPeer(member.name, state, reported)
             for domain_id, row in state.power_rows:
                 if row.node_id == member.node_id:
                     self.handle_report(domain_id, row, now)
@@ -196,23 +241,22 @@ class RackStateCache:
 
     def handle_report(self, currency: PowerDomainId, row: AccountReport, now: float) -> bool:
         """Store an authenticated row if it is newer; return whether it was stored."""
-        domain_id = currency
-        if domain_id not in self.domain_configs:
+        if currency not in self.domain_configs:
             return False
-        previous = self._rows.get((domain_id, row.node_id))
-        if previous is not None and previous[0].stamp >= row.stamp:
+        previous = self._rows.get((currency, row.node_id))
+        if previous is not None and previous.row.stamp >= row.stamp:
             return False
-        self._rows[(domain_id, row.node_id)] = (row, now)
+        self._rows[currency, row.node_id] = _StoredRow(row, now)
         return True
 
     def record_remote(
         self, node_id: NodeId, name: str, load: NodeLoad, rows: Rows, row_seconds: float, now: float
     ) -> None:
         """Record a node of another rack, with its ledger row as of `row_seconds`."""
-        self._remote[node_id] = name, load, now - load.age_seconds
+        self._remote[node_id] = _RemoteNode(name, load, now - load.age_seconds)
         for domain_id, row in rows:
             if domain_id in self.domain_configs:
-                self._rows[domain_id, node_id] = row, row_seconds
+                self._rows[domain_id, node_id] = _StoredRow(row, row_seconds)
 
     def record_remote_meter(self, rack: str, report: RackReport, now: float) -> None:
         """Record the total of another rack's meters."""
@@ -279,9 +323,9 @@ class RackStateCache:
     def record_local_state(self, name: str, own: NodeId, state: NodeState, now: float) -> None:
         """Record this node's own state."""
         self.own_id = own
-        self._rack_peers[own] = (name, state, now)
+        self._rack_peers[own] = _RackPeer(name, state, now)
         for domain_id, row in state.power_rows:
-            self._rows[(domain_id, own)] = (row, now)
+            self._rows[domain_id, own] = _StoredRow(row, now)
 
     def rows(self, now: float) -> Mapping[tuple[PowerDomainId, NodeId], RowFact]:
         """Return members' ledger rows with their ages."""
@@ -315,33 +359,38 @@ class RackStateCache:
                 needed_floor_watts=state.power_lowest_watts,
                 highest_watts=state.power_highest_watts,
                 has_left=node_id in self._departed,
-                reading_age_seconds=0.0
-                if state.is_power_draw_estimated
-                else state.power_draw_age_seconds or 0.0,
+                reading_age_seconds=_reading_age_seconds(state),
             )
             for node_id, (name, state, at) in self._rack_peers.items()
         }
         for node_id, (name, reason) in self._closed_gates.items():
             unknown = PeerPowerReport(
-                name=name, draw_watts=None, is_draw_estimated=True, cap_watts=None,
-                age_seconds=None, supports_layout_changes=True,
-            )  # fmt: skip
+                name=name,
+                draw_watts=None,
+                is_draw_estimated=True,
+                cap_watts=None,
+                age_seconds=None,
+                supports_layout_changes=True,
+            )
             last = reports.get(node_id, unknown)
             reports[node_id] = replace(last, cap_watts=None, is_unset=True, gate_reason=reason)
         return reports
 
     def reported_draw_watts(self, since_seconds: float) -> float:
         """Return the sum of the draws reported since then: a lower bound of the rack's draw."""
-        reports = self._rack_peers.values()
-        return sum(state.power_draw_watts or 0.0 for _, state, at in reports if at >= since_seconds)
+        return sum(
+            peer.state.power_draw_watts or 0.0
+            for peer in self._rack_peers.values()
+            if peer.at_seconds >= since_seconds
+        )
 
     def older_peers(self) -> frozenset[NodeId]:
         """Return the budget's members whose agents know neither peaks nor demand forecasts."""
         holders = {node_id for config in self.domain_configs.values() for node_id in config.holders}
         return frozenset(
             node_id
-            for node_id, (_, state, _) in self._rack_peers.items()
-            if state.budget_control is None and node_id in holders
+            for node_id, peer in self._rack_peers.items()
+            if peer.state.budget_control is None and node_id in holders
         )
 
     def unreported_holders(self) -> set[NodeId]:
@@ -356,7 +405,7 @@ class RackStateCache:
     @property
     def has_meters(self) -> bool:
         """Whether any member has reported a rack meter."""
-        return any(state.meters for _, state, _ in self._rack_peers.values())
+        return any(peer.state.meters for peer in self._rack_peers.values())
 
     def nodes(self, now: float) -> dict[NodeId, RackNode]:
         """Return the last state of each member that has not left the cluster."""
@@ -387,12 +436,11 @@ class RackStateCache:
 
 def nodes_of(charter: DomainConfig) -> tuple[NodeId, ...]:
     """Return the domain's past, present and pending members and slot occupants."""
-    config = charter
     return (
-        *(node_id for node_id, _ in config.genesis.shares),
-        *(join.node_id for join in config.joined),
-        *(node_id for record in config.retired for node_id, _ in record.added),
-        *(slot.node_id for slot in config.slots if slot.node_id is not None),
+        *(node_id for node_id, _ in charter.genesis.shares),
+        *(join.node_id for join in charter.joined),
+        *(node_id for record in charter.retired for node_id, _ in record.added),
+        *(slot.node_id for slot in charter.slots if slot.node_id is not None),
     )
 
 
@@ -404,8 +452,18 @@ def floor_of(charters: Iterable[DomainConfig], own: NodeId) -> int | None:
     return min(floors, default=None)
 
 
+def _reading_age_seconds(state: NodeState) -> float:
+    if state.is_power_draw_estimated:
+        return 0.0
+    return state.power_draw_age_seconds or 0.0
+
+
 def _gate_reason(state: NodeState) -> str:
-    closed = (c.text for c in state.conditions if c.kind == ConditionKind.POWER_GATE_CLOSED)
+    closed = (
+        condition.text
+        for condition in state.conditions
+        if condition.kind == ConditionKind.POWER_GATE_CLOSED
+    )
     return next(closed, "").removeprefix(GATE_CLOSED_PREFIX)
 
 

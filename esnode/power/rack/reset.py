@@ -34,19 +34,22 @@ class ResetTokens:
         for ledger in view.ledgers if view else ():
             config = configs.get(ledger.domain_id)
             reset = config and config.last_reset
-            if reset and not reset.reset_tokens and ledger.quarantine and ledger.bound_watts == 0:
-                prefix = f"{reset.epoch.number}-"
-                if not self._issued.get(ledger.domain_id, "").startswith(prefix):
-                    self._issued[ledger.domain_id] = f"{prefix}{self._rng.getrandbits(64):016x}"
-                tokens[ledger.domain_id] = self._issued[ledger.domain_id]
+            if not reset or reset.reset_tokens:
+                continue  # no reset awaits tokens
+            if not ledger.quarantine or ledger.bound_watts != 0:
+                continue  # rule 2: the node may still use its old shares
+            prefix = f"{reset.epoch.number}-"
+            if not self._issued.get(ledger.domain_id, "").startswith(prefix):
+                self._issued[ledger.domain_id] = f"{prefix}{self._rng.getrandbits(64):016x}"
+            tokens[ledger.domain_id] = self._issued[ledger.domain_id]
         return tokens
 
     def is_due(self, config: DomainConfig) -> bool:
         """Whether the domain's latest reset lists this node's token."""
         reset = config.last_reset
-        return reset is not None and self._issued.get(config.domain_id) in (
-            reset.reset_tokens or ()
-        )
+        if reset is None or not reset.reset_tokens:
+            return False
+        return self._issued.get(config.domain_id) in reset.reset_tokens
 
     def redeem(self, config: DomainConfig, old: LedgerState | None) -> LedgerState | None:
         """Use up the token of a due reset, and return the ledger that replaces `old`."""
@@ -56,14 +59,14 @@ class ResetTokens:
         if old is None or old.node_id not in reset.signers:
             return None
         epoch = Epoch(reset.epoch.number + 1, reset.rank)
-        each, rest = divmod(SHARES_TOTAL, len(reset.signers))
+        equal_shares, remainder = divmod(SHARES_TOTAL, len(reset.signers))
         return LedgerState(
             node_id=old.node_id,
             currency=old.domain_id,
             incarnation=max(old.incarnation, epoch.number * _INCARNATIONS_PER_EPOCH),
             epoch=epoch,
             members=reset.signers,
-            own_shares=each + (rest if old.node_id == reset.signers[0] else 0),
+            own_shares=equal_shares + (remainder if old.node_id == reset.signers[0] else 0),
             version=config.version,
             founded=config.genesis.digest,
         )

@@ -18,13 +18,13 @@ from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
 from cluster.rack.wire import STATE_BYTES_MAX, encode_node_state
 
-_LINES = (24, 12, 6, 3, 1, 0)
+_ENTRY_COUNTS = (24, 12, 6, 3, 1, 0)
 """Successive limits on the number of promises and credits."""
 
 
 def fit_message(currency: PowerDomainId, message: Message) -> bytes | None:
     """Encode a message to fit a datagram, or return None if impossible."""
-    for count in _LINES:
+    for count in _ENTRY_COUNTS:
         if isinstance(message, AccountUpdate | Grant | Receipt):
             message = replace(message, row=cut_row(message.row, count))
         data = encode_message(currency, message)
@@ -35,13 +35,13 @@ def fit_message(currency: PowerDomainId, message: Message) -> bytes | None:
 
 def fit_state(state: NodeState, rows: tuple[tuple[PowerDomainId, AccountReport], ...]) -> NodeState:
     """Add the rows to the state, truncated to fit."""
-    for count in _LINES:
+    for count in _ENTRY_COUNTS:
         cut = tuple((domain_id, cut_row(row, count)) for domain_id, row in rows)
         reported = replace(state, power_rows=cut)
         if len(encode_node_state(reported)) <= STATE_BYTES_MAX:
             return reported
     if (rows or state.meters or state.domain_meters) and (state.gpus or state.flags):
-        # Accounts and meters protect the budget; details can go.
+        # Accounts and meters protect the budget, so drop the GPUs' details, and then the flags.
         flags = state.flags if state.gpus else state.flags[:-1]
         return fit_state(replace(state, gpus=(), flags=flags), rows)
     return state

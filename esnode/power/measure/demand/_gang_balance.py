@@ -1,7 +1,9 @@
 """Gives a gang's watts to its slowest GPUs. No I/O.
 
-In synchronous training every rank waits for the slowest. Where a scheduler has declared the job a
-gang, the limits move until the SM clocks are equal, which needs no speed curve.
+A *gang* is a job that a scheduler has declared synchronous: every rank waits for the slowest. The
+limits of its GPUs move until their SM clocks are equal, which needs no speed curve. A GPU's *need*
+measures the watts that it takes to reach a given clock, and its *shift* is its limit relative to
+the mean.
 """
 
 from collections.abc import Mapping
@@ -19,11 +21,14 @@ CLOCK_EXPONENT = 2.0
 _NEED_SECONDS = 25.0
 """A need is a mean over this period, and expires after as long without throttling."""
 _NEED_SECONDS_MIN = 6.0
+"""A need counts once the GPU has been throttled for this long."""
 _BALANCE_SECONDS = 5.0
 _NEAR_LOWEST_RATIO = 1.05
+"""Clocks are ignored at limits below this multiple of the lowest."""
 _CHANGE_RATIO = 0.01
 """Smaller changes are the clock's noise."""
 _SCALE = 1000
+"""Shifts are computed in thousandths, because `water_fill` divides integers."""
 
 
 class _Rank:
@@ -37,6 +42,7 @@ class _Rank:
         self._need_seconds = 0.0
 
     def observe(self, limit_watts: float, clock_ratio: float, now: float) -> None:
+        """Average a clock reading into the need. `clock_ratio` is relative to the highest clock."""
         elapsed = min(now - self._clock_seconds, 1.0)
         self._clock_seconds = now
         self.limit_watts = limit_watts
@@ -73,9 +79,9 @@ class GangBalance:
             gpu: rank for gpu, rank in self._ranks.items() if gangs.get(gpu) == self._gangs[gpu]
         }
         self._gangs = gangs
-        self._has_other_work = (
-            len({use.gang for use in uses.values() if use.gang or use.is_open}) > 1
-        )
+        # Work outside any gang counts under the empty name.
+        jobs = {use.gang for use in uses.values() if use.gang or use.is_open}
+        self._has_other_work = len(jobs) > 1
 
     def observe(
         self, limits: LimitRange, limit_watts: float, clock_ratio: float, now: float
@@ -117,7 +123,8 @@ class GangBalance:
         ranks = [self._ranks[gpu] for gpu in needs]
         lowest = fmean(rank.range.minimum_watts for rank in ranks)
         per_need = (fmean(rank.limit_watts for rank in ranks) - lowest) / fmean(needs.values())
-        low, high = (round(_SCALE * (1 + sign * SHIFT_RATIO_MAX)) for sign in (-1, 1))
+        low = round(_SCALE * (1 - SHIFT_RATIO_MAX))
+        high = round(_SCALE * (1 + SHIFT_RATIO_MAX))
         claims = [
             ShareClaim(max(1, round(_SCALE * (lowest + per_need * need))), low, high)
             for need in needs.values()

@@ -51,7 +51,8 @@ def gpu_uses(snapshot: Snapshot, gangs: Mapping[str, str]) -> dict[str, GpuUse]:
 
 def model_digest(snapshot: Snapshot) -> str:
     """Return a short text that is equal on nodes whose clocks can be compared."""
-    return f"{zlib.crc32(ascii((len(snapshot.gpus), _models(snapshot))).encode()) & 0xFFFF:04x}"
+    checksum = zlib.crc32(ascii((len(snapshot.gpus), _models(snapshot))).encode())
+    return f"{checksum & 0xFFFF:04x}"
 
 
 def _models(snapshot: Snapshot) -> list[str]:

@@ -6,6 +6,7 @@ Max-min fairness then gives every device its demand, or at least an equal limit.
 
 from collections import deque
 from math import ceil, inf
+from typing import NamedTuple
 
 from esnode.power.measure.demand._gpu_uses import GpuUse
 from esnode.readings.limits import LimitRange
@@ -18,7 +19,14 @@ RECENT_SECONDS = 10.0
 START_SECONDS = 45.0
 """A new process counts as the maximum for this long, because its draw is still unknown."""
 HEADROOM_RATIO = 1.04
+"""A demand is this much above the draw, so that a limit at the demand does not throttle."""
 STEP_WATTS = 10
+"""Demands are rounded up to a multiple of this."""
+
+
+class _Peak(NamedTuple):
+    at_seconds: float
+    watts: int
 
 
 class DemandHold:
@@ -29,8 +37,8 @@ class DemandHold:
         self.is_short = False
         """The work prefers total throughput to its own speed after a pause."""
         self._use = GpuUse()
-        self._peaks: deque[tuple[float, int]] = deque()
-        """(time, watts) with falling watts, so that the first is the highest."""
+        self._peaks: deque[_Peak] = deque()
+        """The readings that no later one has reached, so the first is the highest."""
         self._read_seconds = -inf
         self._started_seconds = -inf
         self._is_starting = False
@@ -47,7 +55,7 @@ class DemandHold:
             return None
         if self.is_holding and self._read_seconds - self._started_seconds < START_SECONDS:
             return self.range.maximum_watts
-        return self._peaks[0][1]
+        return self._peaks[0].watts
 
     @property
     def recent_watts(self) -> int | None:
@@ -55,7 +63,7 @@ class DemandHold:
         if not self._peaks or self._read_seconds - self._started_seconds < RECENT_SECONDS:
             return self.watts
         since_seconds = self._read_seconds - RECENT_SECONDS
-        return next(watts for seconds, watts in self._peaks if seconds >= since_seconds)
+        return next(peak.watts for peak in self._peaks if peak.at_seconds >= since_seconds)
 
     def set_use(self, use: GpuUse) -> None:
         """Follow the device's processes. Ended work leaves no demand behind."""
@@ -64,7 +72,7 @@ class DemandHold:
         is_replaced = bool(before.pids and use.pids) and before.pids.isdisjoint(use.pids)
         if before.is_open and (is_replaced or not use.is_open):
             self._peaks.clear()
-            self._peaks.append((self._read_seconds, self.range.minimum_watts))
+            self._peaks.append(_Peak(self._read_seconds, self.range.minimum_watts))
         if self.range.kind == "gpu" and use.is_open:
             self._is_starting |= not before.is_open or bool(use.pids - before.pids)
 
@@ -78,9 +86,9 @@ class DemandHold:
         if not is_throttled:
             wanted_watts = STEP_WATTS * ceil(HEADROOM_RATIO * draw_watts / STEP_WATTS)
             watts = min(watts, max(wanted_watts, self.range.minimum_watts))
-        while self._peaks and self._peaks[-1][1] <= watts:
+        while self._peaks and self._peaks[-1].watts <= watts:
             self._peaks.pop()
-        self._peaks.append((now, watts))
+        self._peaks.append(_Peak(now, watts))
         hold_seconds = HOLD_SECONDS if self.is_holding else SHORT_HOLD_SECONDS
-        while now - self._peaks[0][0] > hold_seconds:
+        while now - self._peaks[0].at_seconds > hold_seconds:
             self._peaks.popleft()

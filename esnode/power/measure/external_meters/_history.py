@@ -1,4 +1,9 @@
-"""What the earlier readings of a power domain's meters prove about its present draw. No I/O."""
+"""Derives what the earlier readings of a power domain's meters prove about its present draw. No
+I/O.
+
+A domain may have several *feeds*, each with its own meter. The meters refresh at different times,
+so adding their latest values would count a load twice while it moves between feeds.
+"""
 
 from collections import deque
 from collections.abc import Collection, Mapping
@@ -13,9 +18,11 @@ _GOSSIP_SECONDS = 1.0
 _SPLIT_TOLERANCE = 0.015
 """A feed's part of the total varies this much without any load moving between feeds."""
 _TAKEOVER_TOLERANCE = 0.2
+"""A feed was taken over if the others have risen by its value, within this part of it."""
 _LOAD_SECONDS = 60.0
 """Longer than any meter trails the nodes."""
 _LOAD_SECONDS_MIN = 20.0
+"""An extra load counts once it has been seen for this long."""
 
 
 class Poll(NamedTuple):
@@ -36,9 +43,10 @@ class _Meter:
         self.is_stuck = False
         self._values = deque([poll], maxlen=_VALUES_MAX)
         if was_lost:
-            self._values.appendleft(poll._replace(watts=0.0))
+            self._values.appendleft(Poll(0.0, poll.at_seconds))
 
     def record(self, poll: Poll, now: float) -> None:
+        """Record a poll, which may repeat the previous value."""
         if poll.watts != self.last.watts:
             self.refresh.note_change(now)
             self.renewed_seconds = self.last.at_seconds - _GOSSIP_SECONDS
@@ -54,9 +62,11 @@ class _Meter:
 
     @property
     def repeated_seconds(self) -> float:
+        """How long the present value has been repeated, up to one refresh period."""
         return min(self.refresh.seconds, self.last.at_seconds - self._values[-1].at_seconds)
 
     def lowest_watts(self, since_seconds: float) -> float:
+        """Return the lowest value that the meter has shown since a time."""
         lowest = self.last.watts
         for poll in reversed(self._values):
             lowest = min(lowest, poll.watts)
@@ -91,6 +101,7 @@ class SamePeriodSum:
             meter.is_stuck = meter.is_stuck or self._is_taken_over(meter)
         meters = [meter for meter in self._meters.values() if not meter.is_stuck]
         meters.sort(key=lambda meter: meter.valid_seconds)
+        # Leave out the meters with the oldest values, one by one, and take the highest proof.
         sums = (_proven_watts(meters[first:]) for first in range(len(meters)))
         return max((0.0, *sums, *(poll.watts for poll in polls.values())))
 
@@ -141,11 +152,11 @@ class OtherLoad:
             return None
         if self._samples[-1].at_seconds - self._samples[0].at_seconds < _LOAD_SECONDS_MIN:
             return None
-        load_watts = min(self._samples).watts
+        load_watts = min(sample.watts for sample in self._samples)
         return nodes.watts + load_watts if load_watts > nodes.accuracy_ratio * nodes.watts else None
 
     def highest_total_watts(self, nodes: MeterReading, reporters: object) -> float | None:
         """Return the nodes' draw plus the highest recent load; None if that is unknown."""
         if nodes.watts is None or reporters != self._reporters:
             return None
-        return nodes.watts + max(0.0, max(self._samples).watts)
+        return nodes.watts + max(0.0, *(sample.watts for sample in self._samples))

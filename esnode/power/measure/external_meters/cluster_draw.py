@@ -23,9 +23,10 @@ def cluster_watts(
         queries = host.peer.gossip.queries
         members = queries.statuses(host.now)
         views = queries.racks(host.now)
-        racks = {one.identity.rack for one, status in members if status not in DEPARTED}
+        racks = {member.identity.rack for member, status in members if status not in DEPARTED}
         age_max = max(SUMMARY_AGE_SECONDS_MAX, summary_age_seconds_max(len(racks)))
-        parts += [_rack_watts(views.get(one), age_max) for one in racks - {host.keys.identity.rack}]
+        for name in racks - {host.keys.identity.rack}:
+            parts.append(_rack_watts(views.get(name), age_max))
     return None if None in parts else sum(watts or 0.0 for watts in parts)
 
 
@@ -34,6 +35,7 @@ def _node_watts(node: RackNode) -> float | None:
 
 
 def _rack_watts(view: RackView | None, age_seconds_max: float) -> float | None:
+    """Return another rack's draw from its summary; None unless that is recent and complete."""
     if view is None or view.age_seconds > age_seconds_max:
         return None
     try:

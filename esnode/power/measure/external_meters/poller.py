@@ -15,6 +15,7 @@ log = structlog.get_logger("esnode.meters")
 DENIED_RETRY_SECONDS = 60.0
 """BMCs lock an account after a few failed logins."""
 STANDBY_SECONDS = 1.0
+"""How often a node in standby checks whether it must read the meter itself."""
 SKIPPED = "the rack or nodes key of these [[drivers]] tables does not match this node"
 
 
@@ -29,7 +30,7 @@ class MeterPoller:
         rack: str,
         is_covered: Callable[[str], bool],
     ) -> None:
-        """`is_covered` tells whether enough other nodes read the rack meter with that ID."""
+        """`is_covered` returns whether enough other nodes read the rack meter with that ID."""
         specs, self._invalid = parse_meters(tables)
         self._meters = [NetworkMeter(spec) for spec in specs if spec.applies_to(node, rack)]
         if skipped := len(specs) - len(self._meters):
@@ -81,17 +82,23 @@ class MeterPoller:
         return meter.status()
 
     async def _poll(self, meter: NetworkMeter) -> None:
-        logged = MeterState.PENDING
+        """Read one meter at its interval, and log each change of its state."""
+        logged_state = MeterState.PENDING
         try:
             while True:
                 await self._wait_while_covered(meter)
                 started_at = trio.current_time()
                 await meter.read()
                 status = meter.status()
-                if status.state is not logged:
-                    logged = status.state
-                    emit = log.warning if logged.is_fault else log.info
-                    emit("meter_state", meter=meter.name, state=str(logged), detail=status.reason)
+                if status.state is not logged_state:
+                    logged_state = status.state
+                    emit = log.warning if logged_state.is_fault else log.info
+                    emit(
+                        "meter_state",
+                        meter=meter.name,
+                        state=str(logged_state),
+                        detail=status.reason,
+                    )
                 if status.state is MeterState.DENIED:
                     await trio.sleep(DENIED_RETRY_SECONDS)
                 await trio.sleep_until(started_at + meter.spec.interval_seconds)
@@ -99,6 +106,7 @@ class MeterPoller:
             meter.close()
 
     async def _wait_while_covered(self, meter: NetworkMeter) -> None:
+        """Stand by, with the connection closed, while enough other nodes read the meter."""
         while meter.spec.role in GOSSIPED_ROLES and self._is_covered(meter.name):
             if meter.name not in self._standby:
                 self._standby.add(meter.name)

@@ -22,18 +22,22 @@ def compute_pue(
     roles = {meter.role for meter in meters}
     if "facility" not in roles:
         return None
-    facility = sum_of_role(meters, "facility")
-    it = sum_of_role(meters, "it") if "it" in roles else cluster_watts()
+    facility_watts = sum_of_role(meters, "facility")
+    has_it_meters = "it" in roles
+    it_watts = sum_of_role(meters, "it") if has_it_meters else cluster_watts()
     pue = Pue(
-        facility_watts=facility, it_watts=it, it_source="meters" if "it" in roles else "cluster"
+        facility_watts=facility_watts,
+        it_watts=it_watts,
+        it_source="meters" if has_it_meters else "cluster",
     )
-    if facility is None:
+    if facility_watts is None:
         return replace(pue, reason="a facility meter has no reading")
-    if not it:
-        return replace(pue, reason=f"{'an IT meter' if 'it' in roles else 'a node'} has no reading")
-    if facility < it:
+    if not it_watts:
+        source = "an IT meter" if has_it_meters else "a node"
+        return replace(pue, reason=f"{source} has no reading")
+    if facility_watts < it_watts:
         return replace(pue, reason="facility power is below IT power; check the scales and roles")
-    if facility > RATIO_MAX * it:
+    if facility_watts > RATIO_MAX * it_watts:
         reason = f'the ratio is above {RATIO_MAX:g}; meter all IT equipment with role = "it"'
         return replace(pue, reason=reason)
-    return replace(pue, ratio=facility / it, overhead_watts=facility - it)
+    return replace(pue, ratio=facility_watts / it_watts, overhead_watts=facility_watts - it_watts)

@@ -1,8 +1,15 @@
-"""Combines the gossiped readings of a rack's meters, and checks the total against the nodes."""
+"""Combines the gossiped readings of a rack's meters, and checks the total against the nodes.
+
+The *total* is the sum of the meters, and the *nodes' sum* that of the draws that the nodes report.
+A total is used only if it is plausible: not far above the rack's maximum, not below the nodes' sum,
+and not frozen while that sum changes. A failed meter gives a lower bound or an unknown total, never
+zero.
+"""
 
 import math
 from collections import deque
 from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
@@ -28,6 +35,7 @@ TOLERANCE_RATIO = 0.10
 HIGH_RATIO = 2.0
 """A total above this multiple of the rack's maximum draw is a fault, not an undeclared load."""
 FROZEN_SECONDS = 30.0
+"""A total is frozen once it has ignored a change of the nodes' sum for this long."""
 FROZEN_CHANGE_RATIO = 0.10
 FROZEN_CHANGE_WATTS = 200.0
 """A change of the nodes' sum that every meter must notice."""
@@ -91,8 +99,9 @@ class RackTotal:
     lower_bound_watts: float | None = None
     """What the working meters prove, or the nodes with a load that a failed meter measured."""
     repeated_seconds: float = 0.0
+    """See `MeteredDraw.repeated_seconds`."""
     assumed_watts: float | None = None
-    """These two are described in `MeteredDraw`."""
+    """See `MeteredDraw.assumed_watts`."""
 
     def draw(self) -> MeteredDraw:
         """Return the input of emergency throttling."""
@@ -117,23 +126,32 @@ def aged(report: MeterReport, node: RackNode) -> MeterReport:
     return replace(report, age_seconds=age)
 
 
+class _MeterGroup(NamedTuple):
+    """The reports that describe one meter."""
+
+    keys: set[object]
+    """Their IDs and fingerprints."""
+    reports: dict[str, MeterReport]
+    """By the reader's name."""
+
+
 def merge_reports(nodes: Iterable[RackNode], own_name: str = "") -> tuple[RackMeter, ...]:
     """Return each meter once. Reports that share an ID or a fingerprint describe one meter."""
-    groups: list[tuple[set[object], dict[str, MeterReport]]] = []
+    groups: list[_MeterGroup] = []
     for node in nodes:
         for report in node.state.meters:
             keys: set[object] = {report.id, report.fingerprint}
             reports = {node.name: aged(report, node)}
-            for group in [group for group in groups if group[0] & keys]:
+            for group in [group for group in groups if group.keys & keys]:
                 groups.remove(group)
-                keys = keys | group[0]
-                reports = reports | group[1]
-            groups.append((keys, reports))
-    meters = (_best(reports, own_name) for _, reports in groups)
+                keys = keys | group.keys
+                reports = reports | group.reports
+            groups.append(_MeterGroup(keys, reports))
+    meters = (_choose_reading(group.reports, own_name) for group in groups)
     return tuple(sorted(meters, key=lambda meter: meter.id))
 
 
-def _best(reports: Mapping[str, MeterReport], own_name: str) -> RackMeter:
+def _choose_reading(reports: Mapping[str, MeterReport], own_name: str) -> RackMeter:
     """Prefer the local value, then the lower median, which one faulty reader cannot inflate."""
     state = min((report.state for report in reports.values()), key=list(MeterState).index)
     agreeing = {name: report for name, report in reports.items() if report.state is state}
@@ -148,18 +166,30 @@ def _best(reports: Mapping[str, MeterReport], own_name: str) -> RackMeter:
     )
 
 
+class _Minimum(NamedTuple):
+    at_seconds: float
+    watts: float
+
+
+class _Baseline(NamedTuple):
+    """The total, and the nodes' sum when the total last changed."""
+
+    total_watts: float
+    nodes: MeterReading
+
+
 class RackTotalTracker:
     """Computes the total, with the history that tells a slow meter from a wrong or frozen one."""
 
     def __init__(self, *, is_continuous: bool = False) -> None:
         """A continuous tracker is updated every tick, so it can wait for a lagging meter."""
         self._first_update_seconds = math.inf if is_continuous else -math.inf
-        self._minimums: deque[tuple[float, float]] = deque()
-        """The time and the lowest believable total of each recent update."""
-        self._baseline: tuple[float, MeterReading] | None = None
-        """The total, and the nodes' sum when the total last changed."""
+        self._minimums: deque[_Minimum] = deque()
+        """The lowest believable total of each recent update."""
+        self._baseline: _Baseline | None = None
         self._reporters: set[NodeId] = set()
         self._agreed_at = 0.0
+        """When the nodes' sum was last close to the baseline's."""
         self._is_frozen = False
         self._sum = SamePeriodSum()
         self._other_load = OtherLoad()
@@ -172,23 +202,23 @@ class RackTotalTracker:
         own_name: str = "",
     ) -> RackTotal | None:
         """Return the total, or None if no member has a meter and the domain names none."""
-        config = charter
-        retired = config.retired_nodes if config else frozenset()
+        retired = charter.retired_nodes if charter else frozenset()
         nodes = {
             node_id: node
             for node_id, node in nodes.items()
             if node_id not in retired or node.age_seconds <= ROW_ALIVE_SECONDS
         }
         meters = merge_reports(nodes.values(), own_name)
-        read = {report.id for node in nodes.values() for report in node.state.meters}
+        reported_ids = {report.id for node in nodes.values() for report in node.state.meters}
         meters += tuple(
             RackMeter(id=name, state=MeterState.NO_READER, watts=None, age_seconds=None, readers=())
-            for name in (config.meters if config else ())
-            if name not in read
+            for name in (charter.meters if charter else ())
+            if name not in reported_ids
         )
         if not meters:
             return None
-        summed = sum_of_nodes(map(_node_draw, nodes.values()), 0)
+
+        nodes_sum = sum_of_nodes(map(_node_draw, nodes.values()), 0)
         reporters = {
             node_id
             for node_id, node in nodes.items()
@@ -196,51 +226,56 @@ class RackTotalTracker:
         }
         if self._baseline and reporters != self._reporters:
             # A node that starts or stops reporting changes the sum, but not the rack's draw.
-            self._baseline = self._baseline[0], summed
+            self._baseline = _Baseline(self._baseline.total_watts, nodes_sum)
         self._reporters = reporters
-        slots = config.slots if config else ()
+
+        slots = charter.slots if charter else ()
         absent = [
             slot for slot in slots if slot.node_id not in nodes and slot.node_id not in retired
         ]
-        unheard = [slot for slot in absent if slot.node_id is not None and not slot.is_static]
+        silent = [slot for slot in absent if slot.node_id is not None and not slot.is_static]
         total = RackTotal(
             state=MeterState.OK,
             meters=meters,
-            nodes_watts=summed.watts,
-            nodes_missing_count=summed.missing_count + len(unheard),
+            nodes_watts=nodes_sum.watts,
+            nodes_missing_count=nodes_sum.missing_count + len(silent),
             static_watts=sum(slot.floor_watts for slot in absent if slot.is_static),
         )
         maximum = sum(node.state.power_highest_watts or 0.0 for node in nodes.values())
-        most_watts = max(maximum + total.static_watts, config.budget_watts) if config else None
-        total = self._validate(total, summed, most_watts, now)
+        highest_watts = max(maximum + total.static_watts, charter.budget_watts) if charter else None
+        total = self._validate(total, nodes_sum, highest_watts, now)
+        # Nodes that derive their draw from this meter absorb a small extra load, so a small
+        # remainder proves nothing.
         is_divided = any(node.state.power_draw_source == RACK_METER for node in nodes.values())
         if is_divided and (total.unaccounted_watts or 0.0) < TOLERANCE_RATIO * (total.watts or 0.0):
             total = replace(total, unaccounted_watts=None)
-        if total.watts is not None and summed.watts is not None:
-            self._other_load.record(total.watts - summed.watts, reporters, now)
+
+        if total.watts is not None and nodes_sum.watts is not None:
+            self._other_load.record(total.watts - nodes_sum.watts, reporters, now)
         elif total.state is MeterState.DISABLED:
             self._other_load = OtherLoad()
         elif any(meter.watts is None for meter in meters):
-            return self._with_other_load(total, summed, reporters)
+            return self._with_other_load(total, nodes_sum, reporters)
         return total
 
     def _with_other_load(
-        self, total: RackTotal, summed: MeterReading, reporters: set[NodeId]
+        self, total: RackTotal, nodes_sum: MeterReading, reporters: set[NodeId]
     ) -> RackTotal:
         """Keep counting what a failed meter had measured beyond the nodes' sum."""
         metered = total.lower_bound_watts or 0.0
-        lowest = self._other_load.lowest_total_watts(summed, reporters)
+        lowest = self._other_load.lowest_total_watts(nodes_sum, reporters)
         if lowest is not None and lowest > metered:
-            age = max(total.age_seconds or 0.0, summed.age_seconds)
+            age = max(total.age_seconds or 0.0, nodes_sum.age_seconds)
             total = replace(total, lower_bound_watts=lowest, age_seconds=age)
-        highest = self._other_load.highest_total_watts(summed, reporters)
+        highest = self._other_load.highest_total_watts(nodes_sum, reporters)
         if highest is None or metered > (1 + TOLERANCE_RATIO) * highest:
             return total  # a new load may also be on the feed without a meter
         return replace(total, assumed_watts=highest)
 
     def _validate(
-        self, total: RackTotal, summed: MeterReading, most_watts: float | None, now: float
+        self, total: RackTotal, nodes_sum: MeterReading, highest_watts: float | None, now: float
     ) -> RackTotal:
+        """Fill in the total's watts if the meters are plausible, or else its state and reason."""
         failed = [meter for meter in total.meters if meter.watts is None]
         watts = sum(meter.watts or 0.0 for meter in total.meters)
         age = max(meter.age_seconds or 0.0 for meter in total.meters)
@@ -250,18 +285,21 @@ class RackTotalTracker:
             for meter in total.meters
             if meter.watts is not None
         }
-        proven = self._sum.update(polls, now)
+        proven_watts = self._sum.update(polls, now)
         total = replace(total, repeated_seconds=self._sum.repeated_seconds)
-        minimum = self._minimum(summed, now, max(LAG_SECONDS, total.repeated_seconds) + age)
-        if most_watts is not None and watts > HIGH_RATIO * most_watts:
+        minimum = self._lowest_believable_watts(
+            nodes_sum, now, max(LAG_SECONDS, total.repeated_seconds) + age
+        )
+
+        if highest_watts is not None and watts > HIGH_RATIO * highest_watts:
             reason = "the total is over twice the rack's maximum draw; check the scale and role"
             return replace(total, state=MeterState.IMPLAUSIBLE, reason=reason)
         if len(failed) < len(total.meters):
-            total = replace(total, lower_bound_watts=proven, age_seconds=age)
+            total = replace(total, lower_bound_watts=proven_watts, age_seconds=age)
         if failed:
             worst = max(failed, key=lambda meter: _severity(meter.state))
             return replace(total, state=worst.state, reason=worst.reason)
-        if self._check_frozen(watts, summed, now, age):
+        if self._check_frozen(watts, nodes_sum, now, age):
             reason = "the total stayed the same while the nodes' draw changed; restart the meter"
             return replace(total, state=MeterState.FROZEN, reason=reason, lower_bound_watts=None)
         if watts < minimum and now - self._first_update_seconds < LAG_SECONDS + age:
@@ -270,22 +308,28 @@ class RackTotalTracker:
         if watts < minimum:
             reason = "the total is below the nodes' sum; check for a missing feed or a wrong scale"
             return replace(total, state=MeterState.IMPLAUSIBLE, reason=reason)
-        rest = None if summed.watts is None else proven - summed.watts - total.static_watts
-        return replace(total, watts=proven, unaccounted_watts=rest)
+        unaccounted_watts = (
+            None if nodes_sum.watts is None else proven_watts - nodes_sum.watts - total.static_watts
+        )
+        return replace(total, watts=proven_watts, unaccounted_watts=unaccounted_watts)
 
-    def _minimum(self, summed: MeterReading, now: float, window_seconds: float) -> float:
-        ratio = 1 - TOLERANCE_RATIO - summed.accuracy_ratio
-        self._minimums.append((now, (summed.watts or 0.0) * ratio))
-        while self._minimums[0][0] < now - window_seconds:
+    def _lowest_believable_watts(
+        self, nodes_sum: MeterReading, now: float, window_seconds: float
+    ) -> float:
+        """Return the lowest total that a meter which trails by this window may truthfully show."""
+        ratio = 1 - TOLERANCE_RATIO - nodes_sum.accuracy_ratio
+        self._minimums.append(_Minimum(now, (nodes_sum.watts or 0.0) * ratio))
+        while self._minimums[0].at_seconds < now - window_seconds:
             self._minimums.popleft()
-        return min(watts for _, watts in self._minimums)
+        return min(minimum.watts for minimum in self._minimums)
 
-    def _check_frozen(self, watts: float, summed: MeterReading, now: float, age: float) -> bool:
-        if self._baseline is None or self._baseline[0] != watts:
-            self._baseline = (watts, summed)
+    def _check_frozen(self, watts: float, nodes_sum: MeterReading, now: float, age: float) -> bool:
+        """Whether the total ignores a change of the nodes' sum. Only a new value ends that."""
+        if self._baseline is None or self._baseline.total_watts != watts:
+            self._baseline = _Baseline(watts, nodes_sum)
             self._is_frozen = False
-        before = self._baseline[1].watts or 0.0
-        change = abs((summed.watts or 0.0) - before)
+        before = self._baseline.nodes.watts or 0.0
+        change = abs((nodes_sum.watts or 0.0) - before)
         if change <= max(FROZEN_CHANGE_WATTS, FROZEN_CHANGE_RATIO * before):
             self._agreed_at = now
         self._is_frozen |= now - age - self._agreed_at > FROZEN_SECONDS

@@ -10,24 +10,32 @@ _NOISE_RATIOS = (0.01, 0.02, 0.04, 0.08, 0.16)
 
 
 def log_likelihood(meter_watts: Sequence[float], devices_watts: Sequence[float]) -> float:
-    """Return the marginal likelihood of a straight line through the pairs, up to a constant."""
+    """Return the log marginal likelihood of a straight line through the pairs, up to a constant.
+
+    The slope has a normal prior around `SLOPE`. The noise is unknown, so the likelihood is summed
+    over `_NOISE_RATIOS`.
+    """
+    # Weighted sums of x, the devices' draw, and y, the reading less the usual slope. Noise is
+    # proportional to the reading, so the weight is its inverse square.
     total = x = y = xx = xy = yy = 0.0
     for meter, devices in zip(meter_watts, devices_watts, strict=True):
         weight = max(1.0, meter) ** -2
-        rest = meter - SLOPE * devices
-        total = total + weight
-        x = x + weight * devices
-        y = y + weight * rest
-        xx = xx + weight * devices**2
-        xy = xy + weight * devices * rest
-        yy = yy + weight * rest**2
+        residual = meter - SLOPE * devices
+        total += weight
+        x += weight * devices
+        y += weight * residual
+        xx += weight * devices**2
+        xy += weight * devices * residual
+        yy += weight * residual**2
+    # Centre the sums on the means.
     xx = max(0.0, xx - x * x / total)
-    xy = xy - x * y / total
-    yy = yy - y * y / total
+    xy -= x * y / total
+    yy -= y * y / total
     scores = []
     for noise in _NOISE_RATIOS:
         prior = (noise / SLOPE_ERROR) ** 2
         misfit = (yy - xy**2 / (xx + prior)) / noise**2
         scores.append((1 - len(meter_watts)) * log(noise) - (misfit + log1p(xx / prior)) / 2)
+    # Subtracting the best score keeps the exponentials from underflowing.
     best = max(scores)
     return best + log(sum(exp(score - best) for score in scores))

@@ -1,6 +1,14 @@
 """The estimate of a node's draw: the devices give the fast part, and the meter corrects it.
 
-Each reading counts once, against the devices' draw over the period that it describes.
+Terms:
+
+- A *reading* is a new value of the meter. A *repeat* is an unchanged value that is counted again.
+- A meter lags and averages, so a reading is *matched* with the devices' draw over the period that
+  it describes. The *implied* draw is the devices' draw that would explain the reading.
+- The *fit* is the straight line from the devices' draw to the meter's reading.
+
+Each reading counts once, against its matched draw. The estimate is the fit at_seconds the devices' present
+draw.
 """
 
 from bisect import bisect_right
@@ -8,6 +16,7 @@ from collections import deque
 from collections.abc import Iterable
 from itertools import groupby, pairwise
 from math import inf
+from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
 from esnode.power.measure.node_estimate._earlier_load import EarlierLoad
@@ -19,6 +28,7 @@ from esnode.readings.snapshot import NodePower
 
 _HIGH_DEVIATIONS = 2.0
 _LOW_DEVIATIONS = 3.0
+"""How many standard deviations the high and the low estimate lie from the fit."""
 _COVERED_RATIO = 0.02
 """The budget's margin covers this much of the estimate's error."""
 _UNTESTED_RATIO = 0.08
@@ -26,9 +36,13 @@ _UNTESTED_RATIO = 0.08
 _FANS_SLOPE = 1.25
 """Inlet watts per device watt once the fans of an air-cooled node have followed."""
 _POINTS_MAX = 150
+"""The readings that are retained, to fit again when the noise turns out to be different."""
 _EARLY_POINTS = 12
+"""Up to this many first readings are matched again after each new one."""
 _NOISE_CHANGE_RATIO = 1.5
+"""The line is fitted again when the noise has changed by this factor."""
 _STEADY_RATIO = 0.05
+"""The devices are steady while they move by less than this part of the meter's value."""
 _IDLE_RATIO = 0.75
 """Devices below this part of their lowest limits are idle, so their load has not just risen."""
 _ANSWER_SECONDS = 12.0
@@ -62,8 +76,12 @@ class DrawEstimate:
 
     def within(self, bound_watts: float) -> "DrawEstimate":
         """Apply the bound that a strict budget relies on, unless the meter clearly disproves it."""
-        most = max(bound_watts, self.low_watts)
-        return replace(self, watts=min(self.watts, most), high_watts=min(self.high_watts, most))
+        ceiling_watts = max(bound_watts, self.low_watts)
+        return replace(
+            self,
+            watts=min(self.watts, ceiling_watts),
+            high_watts=min(self.high_watts, ceiling_watts),
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,8 +95,19 @@ class LoadEvidence:
     """The most that the devices drew at any time that the reading may describe."""
 
 
+class _Reading(NamedTuple):
+    watts: float
+    at_seconds: float
+    is_repeat: bool
+
+
 class DrawEstimator:
-    """Estimates one node's draw from one meter and one set of devices."""
+    """Estimates one node's draw from one meter and one set of devices.
+
+    `history` records the devices' draw. `timing` learns the meter's lag and window, and matches
+    each reading. `_noise` learns the meter's scatter, which `fit` needs to weigh a reading. In the
+    first minutes, `_earlier_load` covers a change of load from before the history began.
+    """
 
     def __init__(
         self, history: DrawHistory | None = None, *, steady_ratio: float = _STEADY_RATIO
@@ -97,14 +126,19 @@ class DrawEstimator:
         self._points: deque[MeterPoint] = deque(maxlen=_POINTS_MAX)
         self._devices = DevicesDraw(watts=0.0)
         self._is_early = True
+        """The timing is still unknown, so every new reading makes the earlier ones match again."""
         self._rose_seconds = -inf
         """When the devices first drew notably more than when the meter's value appeared."""
-        self._earlier: EarlierLoad | None = None
-        self._declared_seconds = self._meter_watts = 0.0
+        self._earlier_load: EarlierLoad | None = None
+        self._declared_seconds = 0.0
+        """The refresh interval that the meter declares; 0 if it declares none."""
+        self._meter_watts = 0.0
         self.evidence: LoadEvidence | None = None
         """None before the first reading."""
-        self._pending: deque[tuple[float, float, bool]] = deque()
-        self._changed_watts = (0.0, 0.0)
+        self._pending: deque[_Reading] = deque()
+        """Readings that wait for the devices' next sample."""
+        self._matched_watts = 0.0
+        self._implied_watts = 0.0
         """The devices' draw that the meter's present value was matched with, and implied."""
         self._changed_error_watts = 0.0
         """How far off that match may be if the draw was changing; 0 while the delay is unknown."""
@@ -113,73 +147,70 @@ class DrawEstimator:
         """Record the devices' draw. Call this first, about once a second."""
         self._devices = devices
         self.history.add(devices.watts, now - devices.age_seconds, devices.limit_watts)
-        if self._earlier and self._earlier.is_over(now):
-            self._earlier = None
-        if self._earlier and self._rose_seconds < self.timing.changed_seconds:
-            rise_watts = devices.watts - self.history.mean_watts(
-                self.timing.changed_seconds + _SKEW_SECONDS, 0
-            )
+        if self._earlier_load and self._earlier_load.is_over(now):
+            self._earlier_load = None
+        if self._earlier_load and self._rose_seconds < self.timing.changed_seconds:
+            before_watts = self.history.mean_watts(self.timing.changed_seconds + _SKEW_SECONDS, 0)
+            rise_watts = devices.watts - before_watts
             if rise_watts > _STEADY_RATIO * self._meter_watts:
                 self._rose_seconds = now
 
     def record_meter(self, meter: NodePower, now: float) -> None:
         """Record the meter's latest value, which may repeat an earlier one."""
-        at = now - meter.age_seconds
+        at_seconds = now - meter.age_seconds
         watts = meter.power_watts
         self._declared_seconds = meter.interval_seconds or 0.0
         self._meter_watts = watts
         was_slow = self.timing.is_slow
-        if self.timing.is_new(watts, at):
+        if self.timing.is_new(watts, at_seconds):
             if self.timing.is_slow and not was_slow:
                 self._forget_repeats()
-            is_repeat = self.timing.changed_seconds < at
+            is_repeat = self.timing.changed_seconds < at_seconds
+            # A repeat counts only under a steady load. Otherwise the meter is late or stuck, or the
+            # main fit has the wrong timing, which the hypotheses about the earlier load can show.
             if (
                 not is_repeat
-                or self._moved_watts(self._devices.watts) <= self._steady_ratio * watts
+                or self._distance_watts(self._devices.watts) <= self._steady_ratio * watts
             ):
-                self._pending.append((watts, at, is_repeat))  # otherwise it is late or stuck
-            elif self._earlier and not self.timing.is_period_assumed:
-                self._earlier.add(watts, at)  # or the main fit has the wrong timing
+                self._pending.append(_Reading(watts, at_seconds, is_repeat))
+            elif self._earlier_load and not self.timing.is_period_assumed:
+                self._earlier_load.add(watts, at_seconds)
         # Wait for the devices' next sample, in case the meter is ahead of them.
         latest = now - self._devices.age_seconds - 0.8 * LEAD_SECONDS
-        while self._pending and (self.fit.last is None or self._pending[0][1] <= latest):
-            self._count(*self._pending.popleft())
+        while self._pending and (self.fit.last is None or self._pending[0].at_seconds <= latest):
+            self._add_reading(*self._pending.popleft())
 
-    def _moved_watts(self, devices_watts: float) -> float:
+    def _distance_watts(self, devices_watts: float) -> float:
         """Return how far a draw is from any that the meter's present value may describe."""
-        changed, (matched, implied) = self.timing.changed_seconds, self._changed_watts
-        later = (self.history.mean_watts(changed + seconds, 0) for seconds in (0, 2, 5))
-        ahead = (
-            watts
-            for watts in later
-            if abs(watts - implied) < abs(matched - implied)
-            or abs(watts - matched) < self._changed_error_watts
-        )
-        return min(abs(devices_watts - watts) for watts in (matched, *ahead))
+        matched = self._matched_watts
+        implied = self._implied_watts
+        candidates = [matched]
+        for seconds in (0, 2, 5):
+            # The meter may have been ahead of the devices' readings.
+            watts = self.history.mean_watts(self.timing.changed_seconds + seconds, 0)
+            explains_better = abs(watts - implied) < abs(matched - implied)
+            if explains_better or abs(watts - matched) < self._changed_error_watts:
+                candidates.append(watts)
+        return min(abs(devices_watts - watts) for watts in candidates)
 
-    def _count(self, watts: float, at: float, is_repeat: bool) -> None:
-        limits = self._devices.range_watts
-        if not self._points and limits and self.history.first_watts > _IDLE_RATIO * limits[0]:
-            self._earlier = EarlierLoad(self.history)
-        if self._earlier and not (is_repeat and self.timing.is_period_assumed):
-            self._earlier.add(watts, at)
-        implied = self.fit.implied_devices(watts, at)
-        matched = self.timing.match(self.history, at, implied)
-        point = MeterPoint(at, watts, matched)
+    def _add_reading(self, watts: float, at_seconds: float, is_repeat: bool) -> None:
+        """Match a reading, and update the noise, the fit and the evidence with it."""
+        if not self._points and self._was_loaded_at_start():
+            self._earlier_load = EarlierLoad(self.history)
+        if self._earlier_load and not (is_repeat and self.timing.is_period_assumed):
+            self._earlier_load.add(watts, at_seconds)
+        implied = self.fit.implied_devices(watts, at_seconds)
+        matched = self.timing.match(self.history, at_seconds, implied)
+        point = MeterPoint(at_seconds, watts, matched)
         if self._points:
             self._noise.add(*self.fit.unexplained_change(self._points[-1], point))
         self._points.append(point)
-        change = self._noise.ratio / self.fit.noise_ratio
-        if self._is_early:
-            self._rematch()
-        elif 1 / _NOISE_CHANGE_RATIO < change < _NOISE_CHANGE_RATIO:
-            self.fit.noise_ratio = max(self.fit.noise_ratio, self._noise.ratio)
-            self.fit.add(point)
-        else:
-            self.fit = _fit_of(self._points, self._noise)
+        self._update_fit(point)
+
         if not is_repeat:
             matched = self._points[-1].devices  # an early reading has been matched again
-            self._changed_watts = matched.watts, implied[0] if implied else matched.watts
+            self._matched_watts = matched.watts
+            self._implied_watts = matched.watts if implied is None else implied[0]
             is_timed = self.timing.delay_seconds is not None
             self._changed_error_watts = _HIGH_DEVIATIONS * matched.error_watts if is_timed else 0.0
         if self.timing.is_period_assumed:
@@ -187,12 +218,30 @@ class DrawEstimator:
             self._distinct_fit = _fit_of(distinct, _noise_of(distinct))
         is_unknown = self.timing.delay_seconds is None or self.timing.is_period_assumed
         self._is_early &= len(self._points) < _EARLY_POINTS and is_unknown
-        level, error = self.fit.predict(self._points[-1].devices.watts, at)
+
+        level, error = self.fit.predict(self._points[-1].devices.watts, at_seconds)
         self.evidence = LoadEvidence(
             low_watts=min(watts, level - _LOW_DEVIATIONS * error),
             likely_watts=min(watts, level - error),
-            devices_watts=self._most_devices_watts(at),
+            devices_watts=self._peak_devices_watts(at_seconds),
         )
+
+    def _was_loaded_at_start(self) -> bool:
+        if not self._devices.range_watts:
+            return False
+        lowest_watts, _ = self._devices.range_watts
+        return self.history.first_watts > _IDLE_RATIO * lowest_watts
+
+    def _update_fit(self, point: MeterPoint) -> None:
+        """Add the newest point to the fit, or fit again if the timing or the noise has changed."""
+        noise_change = self._noise.ratio / self.fit.noise_ratio
+        if self._is_early:
+            self._rematch()
+        elif 1 / _NOISE_CHANGE_RATIO < noise_change < _NOISE_CHANGE_RATIO:
+            self.fit.noise_ratio = max(self.fit.noise_ratio, self._noise.ratio)
+            self.fit.add(point)
+        else:
+            self.fit = _fit_of(self._points, self._noise)
 
     def _rematch(self) -> None:
         """Start over with the first few readings.
@@ -202,10 +251,12 @@ class DrawEstimator:
         """
         points = _without_repeats(self._points) if self.timing.is_period_assumed else self._points
         times = [point.at_seconds for point in points]
-        matches = self.timing.rescore(self.history, [(at, watts) for at, watts, _ in points])
+        matches = self.timing.rescore(
+            self.history, [(at_seconds, watts) for at_seconds, watts, _ in points]
+        )
         self._start_over(
-            MeterPoint(at, watts, matches[bisect_right(times, at) - 1])
-            for at, watts, _ in self._points
+            MeterPoint(at_seconds, watts, matches[bisect_right(times, at_seconds) - 1])
+            for at_seconds, watts, _ in self._points
         )
 
     def _forget_repeats(self) -> None:
@@ -217,7 +268,7 @@ class DrawEstimator:
         self._noise = _noise_of(self._points)
         self.fit = _fit_of(self._points, self._noise)
 
-    def _most_devices_watts(self, at_seconds: float) -> float:
+    def _peak_devices_watts(self, at_seconds: float) -> float:
         """Return the most that the devices drew while the meter may have measured."""
         timing = self.timing
         history = self.history
@@ -229,7 +280,8 @@ class DrawEstimator:
             - _SKEW_SECONDS
         )
         if since < history.start_seconds and self._devices.range_watts is not None:
-            return max(self._devices.range_watts[1], history.peak_watts(since))
+            _, highest_watts = self._devices.range_watts
+            return max(highest_watts, history.peak_watts(since))
         return history.peak_watts(since)
 
     def unanswered_watts(self, now: float) -> float:
@@ -239,7 +291,7 @@ class DrawEstimator:
         wait = max(10.0, reach + 2 * (timing.period_seconds or reach) + _SKEW_SECONDS)
         if now - timing.changed_seconds <= wait:
             return 0.0
-        return min(map(self._moved_watts, self.history.since(now - wait)))
+        return min(map(self._distance_watts, self.history.since(now - wait)))
 
     def estimate(self, now: float) -> DrawEstimate | None:
         """Return the present draw; None before the first reading."""
@@ -255,19 +307,23 @@ class DrawEstimator:
             uncertainty = max(
                 uncertainty, min(untested, _HIGH_DEVIATIONS * _UNTESTED_RATIO * watts)
             )
-        fans = max(0.0, _FANS_SLOPE - slope) * max(0.0, devices.watts - matched.watts)
-        high = watts + max(fans, uncertainty - _COVERED_RATIO * watts)
+        # After a rise of the load, the fans may still speed up beyond the fitted slope.
+        fans_watts = max(0.0, _FANS_SLOPE - slope) * max(0.0, devices.watts - matched.watts)
+        high = watts + max(fans_watts, uncertainty - _COVERED_RATIO * watts)
         low = watts - _LOW_DEVIATIONS * error
         if devices.range_watts is not None:
+            # Part of the last reading may describe a time before the history, in which the devices
+            # may have drawn anything within their range.
+            lowest_watts, highest_watts = devices.range_watts
             unknown = slope * matched.unknown_ratio
             first = self.history.first_watts
-            high += unknown * max(0.0, first - devices.range_watts[0])
-            low -= unknown * max(0.0, devices.range_watts[1] - first)
+            high += unknown * max(0.0, first - lowest_watts)
+            low -= unknown * max(0.0, highest_watts - first)
         watts = self._prefer_steady_meter(watts, now)
-        if self._earlier:
-            least, least_high = self._earlier.least_watts(devices.watts)
-            watts = max(watts, least)
-            high = max(high, least_high)
+        if self._earlier_load:
+            least_watts, least_high_watts = self._earlier_load.least_watts(devices.watts)
+            watts = max(watts, least_watts)
+            high = max(high, least_high_watts)
             if self._may_predate_start(now):
                 high = max(high, _UNKNOWN_RATIO * watts)
         return DrawEstimate(watts=watts, high_watts=max(high, watts), low_watts=min(low, watts))
@@ -288,21 +344,28 @@ class DrawEstimator:
         meter_watts = self._meter_watts
         assert last is not None
         since = timing.changed_seconds + _SKEW_SECONDS
-        steady = self._steady_ratio * meter_watts
+        tolerance_watts = self._steady_ratio * meter_watts
         if now <= since:
             return fitted_watts
-        moved = self._devices.watts - self.history.mean_watts(since, 0)
-        if moved < -steady and len(self._points) == 1 and now - since > _ANSWER_SECONDS:
+        moved_watts = self._devices.watts - self.history.mean_watts(since, 0)
+        if (
+            moved_watts < -tolerance_watts
+            and len(self._points) == 1
+            and now - since > _ANSWER_SECONDS
+        ):
             # The only value outlasts a fall, so it may describe an idle time before the history.
             return max(fitted_watts, meter_watts)
-        if abs(moved) > steady:
+        if abs(moved_watts) > tolerance_watts:
             return fitted_watts
         # A known period shows whether the value was measured again, or is one noisy sample.
-        measured = since + _SKEW_SECONDS if timing.is_period_assumed else last.at_seconds
-        is_current = self._moved_watts(self._devices.watts) <= steady
-        if is_current and measured - timing.longest_seconds >= since:
+        measured_seconds = since + _SKEW_SECONDS if timing.is_period_assumed else last.at_seconds
+        is_current = self._distance_watts(self._devices.watts) <= tolerance_watts
+        if is_current and measured_seconds - timing.longest_seconds >= since:
             return meter_watts
-        if timing.delay_seconds is None and last.devices.watts - self._devices.watts > steady:
+        if (
+            timing.delay_seconds is None
+            and last.devices.watts - self._devices.watts > tolerance_watts
+        ):
             return max(fitted_watts, meter_watts)
         return fitted_watts
 

@@ -20,7 +20,9 @@ _LEVEL_DRIFT_RATIO = 0.0012
 _CORRELATION_SECONDS = 10.0
 """Readings this close in time share much of their error of timing."""
 _OUTLIER = 3.0
+"""A reading that is off by more standard deviations gets less weight."""
 _CLIP = 4.0
+"""The most standard deviations that one reading adds to the detection of a jump."""
 _ERROR_RATE = 0.15
 """The size of a jump is taken from several readings, not from the noisiest."""
 _JUMP_SLACK = 0.75
@@ -37,19 +39,28 @@ class MeterPoint(NamedTuple):
 
 
 class MeterFit:
-    """The line through one meter's readings."""
+    """The line through one meter's readings.
+
+    The filter's state is the `slope`, and the *level*: the node's draw at the last reading's point.
+    `_project` moves that state along the line to another draw of the devices and another time.
+    """
 
     def __init__(self, noise_ratio: float) -> None:
         self.noise_ratio = noise_ratio
         self.last: MeterPoint | None = None
         self.slope = SLOPE
         self._slope_variance = SLOPE_ERROR**2
-        self._level = self._level_variance = self._covariance = 0.0
-        self._rise = self._fall = self._mean_error = 0.0
+        self._level = 0.0
+        self._level_variance = 0.0
+        self._covariance = 0.0
+        self._rise_sum = 0.0
+        self._fall_sum = 0.0
+        """The cumulative sums of the errors above and below the line."""
+        self._mean_error = 0.0
 
     def predict(self, devices_watts: float, now: float) -> tuple[float, float]:
         """Return the node's draw and its standard deviation. Needs at least one reading."""
-        level, variance, _ = self._moved(devices_watts, now)
+        level, variance, _ = self._project(devices_watts, now)
         return level, sqrt(variance)
 
     def upward_error(self, devices_watts: float, now: float, deviations: float) -> float:
@@ -57,18 +68,20 @@ class MeterFit:
 
         A long mean shows the slope only after a whole window, so this dominates until then.
         """
-        _, variance, covariance = self._moved(devices_watts, now)
+        _, variance, covariance = self._project(devices_watts, now)
         slope_error = sqrt(self._slope_variance)
-        steeper = min(deviations, max(1.0, (_SLOPE_HIGH - self.slope) / slope_error))
-        from_slope = min(variance, (max(0.0, covariance) / slope_error) ** 2)
-        return sqrt(deviations**2 * (variance - from_slope) + steeper**2 * from_slope)
+        slope_deviations = min(deviations, max(1.0, (_SLOPE_HIGH - self.slope) / slope_error))
+        slope_variance = min(variance, (max(0.0, covariance) / slope_error) ** 2)
+        return sqrt(
+            deviations**2 * (variance - slope_variance) + slope_deviations**2 * slope_variance
+        )
 
     def implied_devices(self, meter_watts: float, now: float) -> tuple[float, float] | None:
         """Return the devices' draw that would explain a reading, and its variance."""
         if self.last is None:
             return None
         devices_watts = self.last.devices.watts + (meter_watts - self._level) / self.slope
-        _, variance, _ = self._moved(devices_watts, now)
+        _, variance, _ = self._project(devices_watts, now)
         noise_watts = self.noise_ratio * max(1.0, (self._level + meter_watts) / 2)
         return devices_watts, (variance + noise_watts**2) / self.slope**2
 
@@ -79,13 +92,15 @@ class MeterFit:
         """
         step = point.devices.watts - before.devices.watts
         scale = max(1.0, (point.meter_watts + before.meter_watts) / 2)
-        first = before.devices.error_watts
-        second = point.devices.error_watts
-        shared = exp((before.at_seconds - point.at_seconds) / _CORRELATION_SECONDS)
-        timing = self.slope**2 * (first**2 + second**2 - 2 * shared * first * second)
+        error_before = before.devices.error_watts
+        error_after = point.devices.error_watts
+        correlation = exp((before.at_seconds - point.at_seconds) / _CORRELATION_SECONDS)
+        timing_variance = self.slope**2 * (
+            error_before**2 + error_after**2 - 2 * correlation * error_before * error_after
+        )
         return (
             (point.meter_watts - before.meter_watts - self.slope * step) / scale,
-            (timing + step**2 * self._slope_variance) / scale**2,
+            (timing_variance + step**2 * self._slope_variance) / scale**2,
         )
 
     def add(self, point: MeterPoint) -> None:
@@ -101,15 +116,19 @@ class MeterFit:
         timing_variance *= 1 + point.devices.reach_seconds / max(1.0, elapsed)
         drift = _SLOPE_DRIFT**2 * elapsed
         self._slope_variance = min(SLOPE_ERROR**2, self._slope_variance + drift)
-        level, variance, covariance = self._moved(point.devices.watts, point.at_seconds)
+
+        # Predict the reading, and compare.
+        level, variance, covariance = self._project(point.devices.watts, point.at_seconds)
         error = point.meter_watts - level
         noise = (self.noise_ratio * max(1.0, level)) ** 2 + timing_variance
         score = error / sqrt(variance + noise)
         self._mean_error += _ERROR_RATE * (error - self._mean_error)
         if self._has_jumped(max(-_CLIP, min(_CLIP, score))):
-            variance += min(error**2, self._mean_error**2)
+            variance += min(error**2, self._mean_error**2)  # let the level follow the jump
         elif abs(score) > _OUTLIER:
-            noise = (error / _OUTLIER) ** 2 - variance
+            noise = (error / _OUTLIER) ** 2 - variance  # treat the reading as noisier
+
+        # The Kalman update.
         total = variance + noise
         self._level = level + variance / total * error
         self.slope = min(_SLOPE_MAX, max(_SLOPE_MIN, self.slope + covariance / total * error))
@@ -118,7 +137,7 @@ class MeterFit:
         self._slope_variance -= covariance**2 / total
         self.last = point
 
-    def _moved(self, devices_watts: float, now: float) -> tuple[float, float, float]:
+    def _project(self, devices_watts: float, now: float) -> tuple[float, float, float]:
         """Return the level, its variance and its covariance with the slope, at another point."""
         assert self.last is not None
         step = devices_watts - self.last.devices.watts
@@ -128,9 +147,11 @@ class MeterFit:
         return self._level + self.slope * step, max(0.0, variance), covariance
 
     def _has_jumped(self, score: float) -> bool:
-        self._rise = max(0.0, self._rise + score - _JUMP_SLACK)
-        self._fall = max(0.0, self._fall - score - _JUMP_SLACK)
-        if max(self._rise, self._fall) < _JUMP:
+        """Add an error, in standard deviations, and return whether the level has jumped."""
+        self._rise_sum = max(0.0, self._rise_sum + score - _JUMP_SLACK)
+        self._fall_sum = max(0.0, self._fall_sum - score - _JUMP_SLACK)
+        if max(self._rise_sum, self._fall_sum) < _JUMP:
             return False
-        self._rise = self._fall = 0.0
+        self._rise_sum = 0.0
+        self._fall_sum = 0.0
         return True

@@ -3,7 +3,7 @@
 from bisect import bisect_right
 from math import inf
 
-_KEPT_SECONDS = 720.0
+_RETAINED_SECONDS = 720.0
 """Longer than the slowest meter's period, window and lag together."""
 _SAMPLE_SECONDS_MIN = 0.2
 """A snapshot can repeat the previous one's readings."""
@@ -17,6 +17,8 @@ class DrawHistory:
     """Samples of the draw, joined by straight lines and continued flat at both ends."""
 
     def __init__(self) -> None:
+        # One entry per sample in each list: its time, its draw, the energy up to it, and the most
+        # that the devices may have drawn around it.
         self._seconds: list[float] = []
         self._watts: list[float] = []
         self._joules: list[float] = []
@@ -45,6 +47,7 @@ class DrawHistory:
             if elapsed < _SAMPLE_SECONDS_MIN:
                 return
             joules = self._joules[-1] + elapsed * (self._watts[-1] + watts) / 2
+            # `peak_watts` explains why a peak can be above the sample.
             rise = watts - self._watts[-1]
             peak = max(watts, min(watts + rise, max(limit_watts, self._limit_watts)))
             if limit_watts < inf and self._watts[-1] >= _THROTTLED_RATIO * self._limit_watts:
@@ -54,10 +57,11 @@ class DrawHistory:
         self._watts.append(watts)
         self._joules.append(joules)
         self._peaks.append(peak)
-        self._drop(max(0, bisect_right(seconds, at_seconds - _KEPT_SECONDS) - 1))
+        self._drop(max(0, bisect_right(seconds, at_seconds - _RETAINED_SECONDS) - 1))
 
     def _drop(self, count: int) -> None:
-        del self._seconds[:count], self._watts[:count], self._joules[:count], self._peaks[:count]
+        for column in (self._seconds, self._watts, self._joules, self._peaks):
+            del column[:count]
 
     def at(self, seconds: float) -> tuple[float, float]:
         """Return the draw at a time, and the energy up to it from an arbitrary origin."""
@@ -76,7 +80,8 @@ class DrawHistory:
         watts, joules = self.at(end_seconds)
         if not window_seconds:
             return watts
-        return (joules - self.at(end_seconds - window_seconds)[1]) / window_seconds
+        _, start_joules = self.at(end_seconds - window_seconds)
+        return (joules - start_joules) / window_seconds
 
     def since(self, seconds: float) -> list[float]:
         """Return the samples since a time, and the one before."""

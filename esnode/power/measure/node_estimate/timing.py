@@ -27,6 +27,7 @@ _OFFSETS = sorted({offset for lag, window in _CANDIDATES for offset in (lag, lag
 _SCORE_MIN = -25.0
 """The lowest log odds against the best candidate, so that a mistake can be undone."""
 _PLAUSIBLE_SCORE = -7.0
+"""Candidates with lower log odds against the best one are ruled out."""
 _DEGREES_OF_FREEDOM = 4
 """Errors follow Student's t distribution, so that one outlier decides little."""
 _GRID_RATIO = 0.1
@@ -50,14 +51,21 @@ class MatchedDraw:
 
 
 class MeterTiming:
-    """The refresh period, lag and averaging window of one meter."""
+    """The refresh period, lag and averaging window of one meter.
+
+    `is_new` learns the period from the times at which the value changes. `match` learns the lag and
+    the window: it keeps a score, the log odds against the best, for each of `_CANDIDATES`.
+    """
 
     def __init__(self) -> None:
         self._scores = [0.0] * len(_CANDIDATES)
         self._intervals: deque[float] = deque(maxlen=9)
+        """The latest times between two changes of the value."""
         self._watts: float | None = None
         self._is_steady = False
-        self._first_seconds = self._counted_seconds = -inf
+        """A value has outlasted the longest period, so the meter really repeats values."""
+        self._first_seconds = -inf
+        self._counted_seconds = -inf
         self.changed_seconds = -inf
         """When the present value first appeared."""
         self.longest_seconds = float(_OFFSETS[-1])
@@ -68,7 +76,10 @@ class MeterTiming:
     @property
     def period_seconds(self) -> float | None:
         """The time between new values; None until it has been seen."""
-        return median_low(sorted(self._intervals)[:3]) if len(self._intervals) > 2 else None
+        if len(self._intervals) < 3:
+            return None
+        # A value can be measured twice in a row, so only the shortest intervals show the period.
+        return median_low(sorted(self._intervals)[:3])
 
     @property
     def is_period_assumed(self) -> bool:
@@ -93,11 +104,12 @@ class MeterTiming:
         if watts != self._watts:
             if self._watts is None:
                 self._first_seconds = at_seconds
-            elif self.changed_seconds > self._first_seconds:
+            elif self.changed_seconds > self._first_seconds:  # the first value's age is unknown
                 self._intervals.append(at_seconds - self.changed_seconds)
             self._watts = watts
             self.changed_seconds = at_seconds
         else:
+            # An unchanged value counts again once the meter must have refreshed.
             shortest = min(self._intervals, default=inf)
             is_bounded = shortest <= _USUAL_PERIOD_SECONDS or self.period_seconds is not None
             wait = 1.5 * shortest + 1 if is_bounded else _USUAL_PERIOD_SECONDS
@@ -123,18 +135,24 @@ class MeterTiming:
         A shared line would take a wrong timing for noise, and the noise would then hide the timing.
         """
         meter_watts = [watts for _, watts in readings]
-        ranges = [(*_instant_range(history, at), at, watts) for at, watts in readings]
-        _, _, steadiest_at, steadiest = min(ranges, key=lambda one: one[1] - one[0])
+
+        def uncertainty_watts(reading: tuple[float, float]) -> float:
+            at, _ = reading
+            low, high = _instant_range(history, at)
+            return high - low
+
+        steadiest_at, steadiest = min(readings, key=uncertainty_watts)
         # A measured draw anchors the line: a range's ends are extrapolated, and may never occur.
         anchor = history.mean_watts(steadiest_at + LEAD_SECONDS, 0)
         rows = {
             at: _candidate_means(history, at, anchor + (watts - steadiest) / SLOPE)
             for at, watts in readings
         }
+        # One series per candidate. Many are equal, so each distinct one is scored once.
         series = list(zip(*rows.values(), strict=True))
-        scores = {deps: log_likelihood(meter_watts, deps) for deps in set(series)}
-        self._set_scores([scores[deps] for deps in series])
-        return [self._weigh(history, at, deps) for at, deps in rows.items()]
+        scores = {means: log_likelihood(meter_watts, means) for means in set(series)}
+        self._set_scores([scores[means] for means in series])
+        return [self._weighted_match(history, at, means) for at, means in rows.items()]
 
     def match(
         self, history: DrawHistory, at_seconds: float, implied: tuple[float, float] | None
@@ -143,52 +161,63 @@ class MeterTiming:
 
         `implied` is the devices' draw that would explain the reading, and its variance.
         """
-        deps = _candidate_means(history, at_seconds, implied[0] if implied else None)
+        means = _candidate_means(history, at_seconds, implied[0] if implied else None)
         if implied is not None:
-            self._score(deps, *implied)
-        return self._weigh(history, at_seconds, deps)
+            self._score_candidates(means, *implied)
+        return self._weighted_match(history, at_seconds, means)
 
-    def _weigh(self, history: DrawHistory, at_seconds: float, deps: list[float]) -> MatchedDraw:
+    def _weighted_match(
+        self, history: DrawHistory, at_seconds: float, means: list[float]
+    ) -> MatchedDraw:
         """Average the candidates' draws by their scores."""
         known_seconds = at_seconds - history.start_seconds
-        total = first = second = reach = unknown = 0.0
-        for score, mean, (lag, window) in zip(self._scores, deps, _CANDIDATES, strict=True):
+        total = 0.0
+        watts_sum = 0.0
+        squares_sum = 0.0
+        reach = 0.0
+        unknown = 0.0
+        for score, mean, (lag, window) in zip(self._scores, means, _CANDIDATES, strict=True):
             if score > 2 * _PLAUSIBLE_SCORE:
                 weight = exp(score)
-                total = total + weight
-                first = first + weight * mean
-                second = second + weight * mean**2
-                reach = reach + weight * max(0, lag + window)
+                total += weight
+                watts_sum += weight * mean
+                squares_sum += weight * mean**2
+                reach += weight * max(0, lag + window)
                 if lag + window > known_seconds:
                     unknown += weight * min(1.0, (lag + window - known_seconds) / (window or 1))
+
+        # The true timing lies between the candidates, which adds an error of its own.
         best = self._scores.index(0.0)
-        longer_lag, longer_window = (seconds * (1 + _GRID_RATIO) for seconds in _CANDIDATES[best])
-        off_grid = history.mean_watts(at_seconds - longer_lag, longer_window) - deps[best]
         lag, window = _CANDIDATES[best]
-        later, earlier = (
-            history.mean_watts(at_seconds - lag + shift, window)
-            for shift in (LEAD_SECONDS, -LEAD_SECONDS)
-        )
+        stretch = 1 + _GRID_RATIO
+        off_grid = history.mean_watts(at_seconds - lag * stretch, window * stretch) - means[best]
+        later = history.mean_watts(at_seconds - lag + LEAD_SECONDS, window)
+        earlier = history.mean_watts(at_seconds - lag - LEAD_SECONDS, window)
         # Candidates are whole seconds apart, which matters while the devices' draw is changing.
         off_grid = max(abs(off_grid), abs(later - earlier) / 2)
-        variance = max(0.0, second / total - (first / total) ** 2) + off_grid**2
+        mean_watts = watts_sum / total
+        variance = max(0.0, squares_sum / total - mean_watts**2) + off_grid**2
         return MatchedDraw(
-            watts=first / total,
+            watts=mean_watts,
             error_watts=variance**0.5,
             reach_seconds=reach / total,
             unknown_ratio=unknown / total,
         )
 
-    def _score(self, deps: list[float], implied_watts: float, variance: float) -> None:
+    def _score_candidates(self, means: list[float], implied_watts: float, variance: float) -> None:
+        """Lower each candidate's score by how badly its draw explains a reading."""
         scale = _DEGREES_OF_FREEDOM * variance
         exponent = (_DEGREES_OF_FREEDOM + 1) / 2
         scores = [
             score - exponent * log1p((mean - implied_watts) ** 2 / scale)
-            for score, mean in zip(self._scores, deps, strict=True)
+            for score, mean in zip(self._scores, means, strict=True)
         ]
         self._set_scores(scores)
 
     def _set_scores(self, scores: list[float]) -> None:
+        """Store the scores relative to the best, and derive what the plausible candidates
+        agree on.
+        """
         best = max(scores)
         self._scores = [max(_SCORE_MIN, score - best) for score in scores]
         plausible = [
@@ -207,19 +236,25 @@ def _candidate_means(
     history: DrawHistory, at_seconds: float, implied_watts: float | None
 ) -> list[float]:
     """Return the devices' draw over each candidate's period."""
-    points = {offset: history.at(at_seconds - offset) for offset in _OFFSETS}
-    deps = [
-        (points[lag][1] - points[lag + window][1]) / window if window else points[lag][0]
+    draws = {}
+    joules = {}
+    for offset in _OFFSETS:
+        draws[offset], joules[offset] = history.at(at_seconds - offset)
+    means = [
+        (joules[lag] - joules[lag + window]) / window if window else draws[lag]
         for lag, window in _CANDIDATES
     ]
     if implied_watts is not None:
+        # The first candidate is an instantaneous meter, which may have seen any draw in this range.
         low, high = _instant_range(history, at_seconds)
-        deps[0] = min(high, max(low, implied_watts))
-    return deps
+        means[0] = min(high, max(low, implied_watts))
+    return means
 
 
 def _instant_range(history: DrawHistory, at_seconds: float) -> tuple[float, float]:
     """Bound the draw at an instant. The GPUs' averages may show only half of a change."""
-    before, at, after = (history.at(at_seconds + n * LEAD_SECONDS)[0] for n in (-1, 0, 1))
+    before, _ = history.at(at_seconds - LEAD_SECONDS)
+    at, _ = history.at(at_seconds)
+    after, _ = history.at(at_seconds + LEAD_SECONDS)
     draws = (after, 2 * at - before, 2 * after - at)
     return min(draws), max(draws)

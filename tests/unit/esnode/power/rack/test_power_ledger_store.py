@@ -73,7 +73,7 @@ async def test_abandoned_load_does_not_take_the_ledger_from_the_next_load(
             found[name] = unusable
 
     async with trio.open_nursery() as nursery:
-        with disk.logs._in_use:  # as a write that hangs
+        with disk.logs._lock:  # as a write that hangs
             for name in ("late", "next"):
                 nursery.start_soon(trio.to_thread.run_sync, begin, name)
                 await trio.sleep(0.05)
@@ -160,7 +160,7 @@ async def test_a_lost_ledger_of_a_feed_that_the_node_joined_is_noticed(disk: Dis
 async def test_abandoned_write_does_not_reach_the_next_incarnation(disk: Disk) -> None:
     disk.begin()
     await disk.write(Started(incarnation=1), OPENED)
-    late, life_number = disk.logs._write, disk.logs._incarnation  # as a thread that hangs has them
+    late, life_number = disk.logs._write, disk.logs._generation  # as a thread that hangs has them
 
     again = disk.begin()
     before = disk.path.read_bytes()
