@@ -4,6 +4,7 @@ import pytest
 
 from cluster.rack.actuator import (
     RAISE_WATTS_MIN,
+    RETRY_SECONDS,
     TRIES_MAX,
     Actuator,
     Effect,
@@ -325,3 +326,41 @@ def test_unexpected_cap_read_during_a_write_closes_the_gate(
 def look_while_writing(actuator: Actuator, watts: int | None) -> list[Effect]:
     """From 10.0 to 12.0, as often as an agent does."""
     return [one for tick in range(1, 11) for one in actuator.observed(watts, 10.0 + 0.2 * tick)]
+
+
+def test_lowered_cap_must_settle_however_long_the_machine_has_run() -> None:
+    actuator = made(is_gate_open=True, now=1e6)
+
+    actuator.observed(500, 1e6)
+
+    assert actuator.bound_watts(1e6) == MAXIMUM
+
+
+@pytest.mark.parametrize("step_watts", [RAISE_WATTS_MIN - 1, RAISE_WATTS_MIN])
+def test_smallest_increase_that_is_written(step_watts: int) -> None:
+    effects = settled(500).want(500 + step_watts, 10.0)
+
+    assert bool(writes(effects)) is (step_watts == RAISE_WATTS_MIN)
+
+
+def test_successful_increase_does_not_delay_the_next() -> None:
+    actuator = settled(500)
+    actuator.want(700, 10.0)
+    actuator.written(700, 10.0)
+
+    assert writes(actuator.want(900, 10.0)) == [900]
+
+
+def test_superseded_write_resets_the_backoff() -> None:
+    actuator = settled(900)
+    actuator.want(500, 10.0)
+    for _ in range(TRIES_MAX):
+        actuator.written(900, 10.0)
+    now = 10.0 + RETRY_SECONDS
+    assert writes(look(actuator, 900, now)) == [500]
+
+    actuator.want(400, now)
+    assert writes(actuator.written(900, now)) == [400]
+    actuator.written(900, now)
+
+    assert writes(look(actuator, 900, now + RETRY_SECONDS)) == [400]

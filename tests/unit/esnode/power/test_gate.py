@@ -1,5 +1,6 @@
 """The gate of work, in the agent and in the file that shells read."""
 
+import json
 from pathlib import Path
 
 import pytest
@@ -108,3 +109,34 @@ def test_unreadable_gate_file_counts_as_closed(tmp_path: Path, content: str) -> 
     file.write_bytes(content.encode("latin-1"))
 
     assert closed_line(file, boot_id="boot-1") == f"{file} cannot be read"
+
+
+async def test_fault_keeps_the_gate_closed_and_its_end_wakes_the_waiters() -> None:
+    gate = PowerGate()
+    gate.set_fault("the disk is full")
+    gate.open()
+    assert gate.reason == "the disk is full"
+
+    with trio.fail_after(5):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(gate.wait_open)
+            await trio.testing.wait_all_tasks_blocked()
+            gate.set_fault("")
+
+    assert gate.is_open
+
+
+def test_gate_stays_governed_until_the_budget_is_removed() -> None:
+    gate = PowerGate()
+    gate.open(is_governed=True)
+
+    gate.close("the cap is not set")
+    assert gate.is_governed
+    gate.open_ungoverned()
+
+    assert gate.is_open
+    assert not gate.is_governed
+
+
+def test_gate_file_says_that_its_agent_records_original_limits() -> None:
+    assert json.loads(gate_document(PowerGate(), boot_id="b"))["has_originals"] is True

@@ -4,8 +4,17 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.base.signatures import Purpose
 from cluster.rack.ledger.commands import RetireCommand
-from cluster.rack.ledger.messages import ClosingMessage, Grant, Receipt, read_statement
+from cluster.rack.ledger.messages import (
+    AccountUpdate,
+    ClosingMessage,
+    Grant,
+    Receipt,
+    SwitchMessage,
+    encode_statement,
+    read_statement,
+)
 from cluster.rack.ledger.state import Froze, Switched
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
 from simulations.power.operator import CURRENCY
@@ -335,4 +344,71 @@ def test_a_statement_that_its_node_did_not_sign_is_ignored(which: str) -> None:
     first.receive(second, ClosingMessage(signed=word))
 
     assert first.view.absent == (second.id,)
+    assert first.written == []
+
+
+def test_ledger_without_an_epoch_does_not_trade() -> None:
+    node = Bench().nodes[0]
+
+    node.start()
+
+    assert not node.ledger.may_trade
+
+
+def test_new_closing_statement_is_relayed_to_the_other_signers() -> None:
+    bench = Bench(4)
+    first, second, third, fourth = bench.begin()
+    bench.desk.retire(FIRST_EPOCH, fourth.id, None)
+    for node in (first, second):
+        node.hear_decrees()
+        node.keep_all()
+    first.said.clear()
+    statement = second.messages(ClosingMessage)[0]
+
+    first.receive(second, statement)
+
+    assert {to for to, message in first.said if message == statement} == {second.id, third.id}
+
+
+def test_retirement_of_the_next_epoch_begins_as_soon_as_that_epoch_does() -> None:
+    bench = Bench(4)
+    first, second, third, fourth = bench.begin()
+    bench.desk.retire(FIRST_EPOCH, fourth.id, None)
+    bench.desk.retire(Epoch(2, 0), third.id, None)
+    del fourth.ledger
+    for node in (first, second, third):
+        node.hear_decrees()
+
+    bench.settle()
+
+    assert first.ledger.state.epoch == Epoch(3, 0)
+
+
+def test_node_that_closed_no_epoch_sends_no_switch_to_a_peer_that_is_behind() -> None:
+    bench = Bench()
+    _, second, _ = bench.begin()
+    old_row = second.ledger.row(0.0)
+    first, _ = retire_third(bench)
+    bench.settle()
+    first.start(book=replace(first.ledger.state, last_statement=None))
+    first.keep_all()
+
+    first.receive(second, AccountUpdate(row=old_row))
+
+    assert first.messages(SwitchMessage) == []
+
+
+def test_statement_that_names_no_member_as_a_recipient_closes_no_epoch() -> None:
+    bench = Bench()
+    bench.begin()
+    first, second = retire_third(bench)
+    first.keep_all()
+    second.keep_all()
+    statement = second.messages(ClosingMessage)[0].signed.statement
+    payload = encode_statement(CURRENCY, replace(statement, outbox=((len(bench.nodes), 1, 1),)))
+    signed = read_statement(payload, second.signer.sign(Purpose.POWER_STATEMENT.wrap(payload)))
+
+    first.receive(second, ClosingMessage(signed=signed))
+
+    assert first.view.absent == ()
     assert first.written == []

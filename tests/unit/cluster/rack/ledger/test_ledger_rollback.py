@@ -297,3 +297,51 @@ def test_peer_in_the_next_epoch_is_no_evidence_while_the_switch_is_being_written
 
     assert not detector.claims
     assert account.is_believed
+
+
+def test_response_is_evidence_of_a_rollback_even_without_a_credit_in_its_row() -> None:
+    bench = Bench()
+    node, other, _ = bench.begin()
+    begin_again(bench, node)
+    other.receive(node, node.messages(RollbackQuery)[0])
+    response = other.messages(RollbackResponse)[0]
+
+    node.receive(other, replace(response, sequence=5, row=replace(response.row, credits=())))
+
+    assert node.ledger.allowance_watts == 0
+
+
+def test_peer_that_appears_after_the_rollback_check_is_still_queried() -> None:
+    bench = Bench()
+    node, other, third = bench.begin()
+    begin_again(bench, node)
+    other.receive(node, node.messages(RollbackQuery)[0])
+    node.receive(other, other.messages(RollbackResponse)[0])
+    node.wait(1.1)
+    assert not node.ledger.is_asking
+
+    def queried_within(seconds: float) -> set[NodeId]:
+        node.said.clear()
+        node.wait(seconds)
+        return {to for to, message in node.said if isinstance(message, RollbackQuery)}
+
+    assert queried_within(2.0) == set()
+    node.receive(third, AccountUpdate(row=row_of(third)))
+    assert queried_within(2.0) == {third.id}
+
+
+def test_claim_about_an_epoch_that_this_incarnation_began_lowers_no_cap() -> None:
+    bench = Bench()
+    node, other, third = bench.begin()
+    bench.desk.retire(FIRST_EPOCH, third.id, None)
+    del third.ledger
+    node.hear_decrees()
+    other.hear_decrees()
+    bench.settle()
+    allowance_watts = node.ledger.allowance_watts
+
+    claim = replace(row_of(other), credits=(Credit(giver=node.id, sequence=5),))
+    node.receive(other, AccountUpdate(row=claim))
+
+    assert node.ledger.allowance_watts == allowance_watts > 0
+    assert "impossible in this incarnation" in node.alarms[-1]

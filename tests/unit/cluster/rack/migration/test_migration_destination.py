@@ -2,15 +2,28 @@
 
 from dataclasses import dataclass, field, replace
 
+import pytest
+
 from cluster.base.ids import NodeId
 from cluster.identity.keyring import Ed25519Signer
 from cluster.rack.migration.destination import (
+    TTL_SECONDS,
     JobOwnership,
     MigrationDestination,
     OwnershipStatus,
     Progress,
 )
-from cluster.rack.migration.messages import Accepted, Commit, Refused, Reserve, Reserved, Superseded
+from cluster.rack.migration.messages import (
+    Accepted,
+    Cancel,
+    Commit,
+    Refused,
+    Reserve,
+    Reserved,
+    Settle,
+    Stage,
+    Superseded,
+)
 from cluster.rack.migration.ownership import OwnershipToken, digest_of, sign_ownership_token
 
 JOB = "01mcc5rm00g6n22ryyq5bwwpnd"
@@ -123,3 +136,84 @@ def test_unrenewed_reservation_expires() -> None:
     assert list(kept) == [JOB]
     assert taker.places == {}
     assert node.dropped == [JOB]
+
+
+def reserved(node: Node) -> MigrationDestination:
+    destination = arrivals(node)
+    destination.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), GIVER, 0.0)
+    return destination
+
+
+@pytest.mark.parametrize(
+    ("source", "epoch", "is_released"), [(GIVER, 4, True), (GIVER, 3, False), (OTHER, 4, False)]
+)
+def test_only_its_own_migration_cancels_a_reservation(source, epoch, is_released) -> None:
+    node = Node()
+
+    reserved(node).receive(Cancel(job=JOB, epoch=epoch), source, 1.0)
+
+    assert node.dropped == ([JOB] if is_released else [])
+
+
+def test_checkpoint_transfer_renews_the_reservation_until_the_deadline() -> None:
+    node = Node()
+    destination = reserved(node)
+    stage = Stage(
+        job=JOB,
+        epoch=4,
+        digest=bytes(32),
+        manifest_bytes=1,
+        data_bytes=1,
+        entries_count=1,
+        token=b"",
+    )
+
+    destination.receive(stage, GIVER, 100.0)
+    assert destination.deadline() == 100.0 + TTL_SECONDS
+    destination.advance(100.0 + TTL_SECONDS)
+
+    assert node.dropped == [JOB]
+
+
+def test_reservation_lasts_until_the_acceptance_is_durable() -> None:
+    node = Node()
+    destination = reserved(node)
+
+    record = destination.receive(commit(4), GIVER, 1.0).record
+    assert node.dropped == []
+    destination.kept(record)
+
+    assert node.dropped == [JOB]
+
+
+@pytest.mark.parametrize(("epoch", "reply"), [(4, Refused), (5, Reserved)])
+def test_job_can_return_from_the_epoch_in_which_it_left(epoch, reply) -> None:
+    left = JobOwnership(standing=OwnershipStatus.PASSED, epoch=5, came_epoch=1)
+    request = Reserve(job=JOB, epoch=epoch, decision="d", work=b"work")
+
+    assert isinstance(arrivals(Node(on_disk=left)).receive(request, GIVER, 0.0).reply, reply)
+
+
+def test_operator_reassignment_wins_over_a_token_of_the_same_epoch() -> None:
+    response = arrivals(Node(decreed=5)).receive(commit(4), GIVER, 0.0)
+
+    assert response.record is None
+    assert isinstance(response.reply, Superseded)
+
+
+@pytest.mark.parametrize(("epoch", "reply"), [(5, Refused), (6, Superseded)])
+def test_second_token_for_an_epoch_conflicts_until_the_job_has_advanced(epoch, reply) -> None:
+    held = JobOwnership(standing=OwnershipStatus.HELD, epoch=epoch, came_epoch=5, giver=OTHER)
+
+    assert isinstance(arrivals(Node(on_disk=held)).receive(commit(4), GIVER, 0.0).reply, reply)
+
+
+@pytest.mark.parametrize(
+    ("source", "epoch", "is_recorded"), [(GIVER, 4, True), (GIVER, 6, False), (OTHER, 4, False)]
+)
+def test_only_the_migration_that_brought_a_job_settles_it(source, epoch, is_recorded) -> None:
+    held = JobOwnership(standing=OwnershipStatus.HELD, epoch=5, came_epoch=5, giver=GIVER)
+
+    response = arrivals(Node(on_disk=held)).receive(Settle(job=JOB, epoch=epoch), source, 0.0)
+
+    assert (response.record is not None) is is_recorded

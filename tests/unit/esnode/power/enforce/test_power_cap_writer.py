@@ -7,7 +7,9 @@ import trio
 
 from cluster.rack.actuator import HardwareRefused
 from esnode.power.enforce.cap_writer import APPLY_SECONDS_MIN, RECENT_NOTICES_MAX, CapWriter
+from esnode.power.enforce.original_store import OriginalStore
 from esnode.power.enforce.setter import Journal, PowerSetter
+from esnode.power.enforce.setter.remote import SetterUnavailable
 from esnode.power.measure.supply import Efficiency
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.runtime.clock import boottime_seconds
@@ -82,3 +84,32 @@ async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
 
     assert len(reported) == RECENT_NOTICES_MAX + 20
     assert len(hardware._recent_notices) == RECENT_NOTICES_MAX
+
+
+def writer_of(setter) -> CapWriter:
+    devices = PowerDevices(
+        settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
+    )
+    return CapWriter(setter, devices, clock=boottime_seconds, tell=lambda notice: None)
+
+
+async def test_unreachable_setter_is_not_taken_for_a_busy_driver() -> None:
+    class UnreachableSetter:
+        def ask(self, request):
+            raise SetterUnavailable("the helper is not running")
+
+    writer = writer_of(UnreachableSetter())
+
+    assert await writer.poll() is None
+    assert writer.standing == ("the helper is not running",)
+
+
+async def test_limit_that_a_cap_replaces_is_persisted(tmp_path: Path) -> None:
+    setter = PowerSetter([MemoryDevices({"gpu": MemoryDevice()})], Journal(tmp_path))
+    writer = writer_of(setter)
+    writer.track_originals(OriginalStore(tmp_path, "boot"))
+    await writer.discover()
+
+    await writer.set_cap(500, "a test", lambda watts, started_at: None)
+
+    assert list(OriginalStore(tmp_path, "boot").originals.records) == ["gpu"]

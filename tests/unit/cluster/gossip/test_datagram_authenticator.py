@@ -1,0 +1,88 @@
+"""Authentication of single datagrams: sizes, replays, relayed acks and the quota for forgeries."""
+
+import random
+
+import pytest
+
+from cluster.base.codec import encode_document
+from cluster.base.fields import DecodeError
+from cluster.base.ids import ClusterId, NodeId
+from cluster.base.signatures import KeyedHashKeyring
+from cluster.gossip.envelope import (
+    PAYLOAD_BYTES_MAX,
+    DatagramAuthenticator,
+    DropReason,
+    Envelope,
+    seal,
+)
+from cluster.gossip.messages import Address, Version
+from cluster.gossip.settings import GossipSettings
+from cluster.gossip.statements import read_member
+
+CLUSTER = ClusterId(bytes(16))
+SETTINGS = GossipSettings()
+KEYRING = KeyedHashKeyring()
+SIGNER = KEYRING.new_signer(random.Random(1).randbytes)
+SENDER = NodeId.of_public_key(SIGNER.public_key)
+SOURCE = Address("10.0.0.1:7947")
+
+
+@pytest.fixture
+def authenticator() -> DatagramAuthenticator:
+    return DatagramAuthenticator(
+        cluster_id=CLUSTER,
+        own_id=NodeId(bytes(16)),
+        verifier=KEYRING,
+        settings=SETTINGS,
+        public_key_of=lambda node_id: SIGNER.public_key,
+    )
+
+
+def datagram(*, payload=b"payload", sequence=1, signer=SIGNER) -> bytes:
+    version = Version(epoch=1, sequence=sequence)
+    return seal(payload, cluster_id=CLUSTER, sender=SENDER, version=version, signer=signer)
+
+
+def test_largest_payload_is_accepted_and_no_larger(authenticator):
+    largest = datagram(payload=bytes(PAYLOAD_BYTES_MAX))
+    too_large = datagram(payload=bytes(PAYLOAD_BYTES_MAX + 1), sequence=2)
+
+    assert isinstance(authenticator.open(largest, SOURCE, 0.0), Envelope)
+    assert authenticator.open(too_large, SOURCE, 0.0) is DropReason.LENGTH
+
+
+def test_learning_the_current_incarnation_again_admits_no_replay(authenticator):
+    authenticator.open(datagram(), SOURCE, 0.0)
+
+    authenticator.floor(SENDER, 1)
+
+    assert authenticator.open(datagram(), SOURCE, 0.0) is DropReason.REPLAYED
+
+
+def test_relayed_ack_must_be_signed_by_the_probed_node(authenticator):
+    other = NodeId(b"\x01" * 16)
+    unsigned = datagram(signer=None)
+
+    assert isinstance(authenticator.open_relayed(datagram(), SENDER, SOURCE, 0.0), Envelope)
+    assert authenticator.open_relayed(datagram(), other, SOURCE, 0.0) is DropReason.NOT_ALLOWED
+    assert authenticator.open_relayed(unsigned, SENDER, SOURCE, 0.0) is DropReason.NOT_ALLOWED
+
+
+def test_source_gets_exactly_its_quota_of_failed_checks(authenticator):
+    results = [authenticator.verify(lambda: False, SOURCE, 0.0) for _ in range(1000)]
+
+    assert results.count(DropReason.SIGNATURE) == SETTINGS.failed_checks_per_second
+
+
+def test_member_that_keeps_changing_its_port_cannot_grow_the_table_of_sources(authenticator):
+    for port in range(1000, 1100):
+        authenticator.open(datagram(sequence=port), Address(f"10.0.0.1:{port}"), 0.0)
+
+    assert len(authenticator._familiar) == 4
+
+
+def test_member_statement_with_an_invalid_name_is_a_decode_error():
+    body = encode_document(("not a node name!", "r01", (SOURCE,), bytes(32)))
+
+    with pytest.raises(DecodeError):
+        read_member(body)

@@ -1,0 +1,164 @@
+"""What the end of an attempt means for its job: the result, the reason and any lost progress."""
+
+import pytest
+
+from cluster.base.structs import replace
+from esnode.workloads._model.checkpoint_evidence import TrainingProgress
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.outcome import (
+    MACHINE_RESTARTED,
+    SHUT_DOWN,
+    START_RETRY_SECONDS,
+    AttemptEnd,
+    attempt_end_record,
+    is_requeued,
+    retry_in_seconds,
+    shutdown_record,
+)
+from esnode.workloads._model.records import Ended, Result, StopPurpose
+from tests.support.builders.job_records import JOB, NOW, SPEC, stop_asked
+
+SUCCESS = AttemptEnd(reason="exit 0", is_own=True, exit_code=0)
+FAILURE = AttemptEnd(reason="exit 1", is_own=True, exit_code=1)
+TERMINATED = AttemptEnd(reason="terminated", is_own=False, exit_code=0)
+REBOOTED = AttemptEnd(reason=MACHINE_RESTARTED, is_own=False)
+TIME_UP = AttemptEnd(reason="time limit", is_own=False, is_time_up=True)
+FENCED = AttemptEnd(reason="fenced", is_own=False, is_fenced=True)
+REFUSED = AttemptEnd(reason="no such program", is_own=False, is_refused=True, has_run=False)
+NEVER_STARTED = AttemptEnd(reason="no memory", is_own=False, has_run=False)
+SHUTDOWN_SECONDS = 100.0
+STARTS_OVER = "progress lost: the job has no checkpoint and starts over"
+SINCE_CHECKPOINT = "progress lost: all work since the last checkpoint"
+
+
+def running(purpose: StopPurpose | None = None, **spec) -> Job:
+    stop = None if purpose is None else stop_asked(purpose=purpose)
+    return Job(id=JOB, epoch=1, phase=Phase.RUNNING, spec=replace(SPEC, **spec), stop=stop)
+
+
+def at_shutdown(job: Job) -> Job:
+    return replace(job, stop=shutdown_record(job, NOW, SHUTDOWN_SECONDS))
+
+
+def record_of(job: Job, end: AttemptEnd):
+    return attempt_end_record(job, end, now_unix_seconds=NOW)
+
+
+def result_of(job: Job, end: AttemptEnd) -> Result | None:
+    """None if the job is requeued."""
+    record = record_of(job, end)
+    assert is_requeued(job, end) is not isinstance(record, Ended)
+    return record.result if isinstance(record, Ended) else None
+
+
+@pytest.mark.parametrize(
+    ("purpose", "end", "result"),
+    [
+        (None, SUCCESS, Result.SUCCEEDED),
+        (None, FAILURE, Result.FAILED),
+        (None, REBOOTED, Result.INTERRUPTED),
+        (None, TIME_UP, Result.STOPPED),
+        (None, REFUSED, Result.FAILED),
+        (None, NEVER_STARTED, None),
+        (StopPurpose.CANCEL, SUCCESS, Result.SUCCEEDED),
+        (StopPurpose.CANCEL, FAILURE, Result.STOPPED),
+        (StopPurpose.CANCEL, TERMINATED, Result.STOPPED),
+        (StopPurpose.REQUEUE, SUCCESS, Result.SUCCEEDED),
+        (StopPurpose.REQUEUE, TERMINATED, None),
+        (StopPurpose.MOVE, FAILURE, None),
+        (StopPurpose.MOVE, FENCED, Result.STOPPED),
+    ],
+)
+def test_only_an_exit_with_code_0_of_the_jobs_own_accord_is_a_success(purpose, end, result):
+    assert result_of(running(purpose, restart_policy="never"), end) is result
+
+
+def test_restart_policy_requeues_an_interrupted_job_that_cannot_migrate():
+    job = running(restart_policy="on-failure")
+
+    assert not job.spec.may_move
+    assert result_of(job, REBOOTED) is None
+
+
+@pytest.mark.parametrize(("end", "reason"), [(SUCCESS, "exit 0"), (FAILURE, "enough (alice)")])
+def test_stop_is_the_reason_unless_the_job_succeeded(end, reason):
+    assert record_of(running(StopPurpose.CANCEL), end).reason == reason
+
+
+@pytest.mark.parametrize(
+    ("purpose", "end", "keeps_place"),
+    [(None, REBOOTED, True), (None, NEVER_STARTED, False), (StopPurpose.REQUEUE, REBOOTED, False)],
+)
+def test_only_an_interrupted_job_keeps_its_place_in_the_queue(purpose, end, keeps_place):
+    assert record_of(running(purpose, checkpoint="app"), end).keeps_place is keeps_place
+
+
+@pytest.mark.parametrize(
+    ("end", "result", "reason"),
+    [
+        (replace(SUCCESS, exited_monotonic_seconds=SHUTDOWN_SECONDS), Result.SUCCEEDED, "exit 0"),
+        (replace(FAILURE, exited_monotonic_seconds=99.0), Result.FAILED, "exit 1"),
+        (replace(SUCCESS, exited_monotonic_seconds=101.0), Result.INTERRUPTED, SHUT_DOWN),
+        (SUCCESS, Result.INTERRUPTED, SHUT_DOWN),
+        (REBOOTED, Result.INTERRUPTED, MACHINE_RESTARTED),
+        (TIME_UP, Result.STOPPED, "time limit"),
+        (FENCED, Result.STOPPED, "fenced"),
+        (replace(REFUSED, is_own=True), Result.FAILED, "no such program"),
+    ],
+)
+def test_shutdown_interrupts_only_the_attempts_that_outlast_its_start(end, result, reason):
+    record = record_of(at_shutdown(running(restart_policy="never")), end)
+
+    assert (record.result, record.reason) == (result, reason)
+
+
+def test_shutdown_does_not_undo_a_cancellation():
+    job = at_shutdown(running(StopPurpose.CANCEL, checkpoint="app"))
+
+    assert result_of(job, TERMINATED) is Result.STOPPED
+
+
+@pytest.mark.parametrize(
+    ("job", "end", "loss"),
+    [
+        (running(StopPurpose.REQUEUE), TERMINATED, STARTS_OVER),
+        (running(StopPurpose.END), TERMINATED, ""),
+        (running(checkpoint="app"), TIME_UP, SINCE_CHECKPOINT),
+        (running(StopPurpose.REQUEUE, checkpoint="app"), REBOOTED, SINCE_CHECKPOINT),
+        (running(StopPurpose.REQUEUE, checkpoint="app"), TERMINATED, ""),
+        (running(StopPurpose.CANCEL, checkpoint="app"), REBOOTED, ""),
+    ],
+)
+def test_progress_is_lost_only_if_another_attempt_must_repeat_it(job, end, loss):
+    assert record_of(job, end).progress_lost == loss
+
+
+@pytest.mark.parametrize(
+    ("step", "is_training", "is_lost"), [(10, False, False), (10, True, True), (12, False, True)]
+)
+def test_job_inside_its_training_loop_may_be_beyond_the_last_reported_step(
+    step, is_training, is_lost
+):
+    training = TrainingProgress(step=step, saved_step=10, is_training=is_training)
+    job = running(checkpoint="app", is_instrumented=True)
+
+    record = record_of(job, replace(REBOOTED, training=training))
+
+    assert bool(record.progress_lost) is is_lost
+    assert record.checkpoint.summary == "last saved at step 10"
+
+
+def test_instrumented_job_without_a_report_has_saved_nothing():
+    record = record_of(running(checkpoint="app", is_instrumented=True), REBOOTED)
+
+    assert "has saved nothing" in record.checkpoint.summary
+
+
+@pytest.mark.parametrize(
+    ("left_seconds", "delay_seconds"),
+    [(-1, 0), (3, 3), (START_RETRY_SECONDS, START_RETRY_SECONDS), (START_RETRY_SECONDS + 1, 0)],
+)
+def test_backward_clock_step_does_not_extend_the_retry_delay(left_seconds, delay_seconds):
+    job = replace(running(), not_before_unix_seconds=NOW + left_seconds)
+
+    assert retry_in_seconds(job, NOW) == delay_seconds
