@@ -63,10 +63,10 @@ def decode_document(data: bytes) -> Document:
     if not isinstance(decoded, tuple):
         raise Malformed("document is not an array")
     try:
-        again = encode_document(decoded)
+        reencoded = encode_document(decoded)
     except Misuse as error:
         raise Malformed(str(error)) from None
-    if again != data:
+    if reencoded != data:
         raise Malformed("document encoding is not canonical")
     return decoded
 
@@ -87,8 +87,10 @@ def _check(document: tuple[object, ...], *, depth: int) -> None:
 def append_bytes_field(head: bytes, content: bytes) -> bytes:
     """Append a byte string to the encoded prefix `head`; the inverse of `read_trailing_bytes`."""
     length = len(content)
-    kind = next(kind for kind, (_, least) in reversed(_LENGTHS.items()) if length >= least)
-    return b"".join((head, kind, length.to_bytes(_LENGTHS[kind][0]), content))
+    # A canonical encoding uses the narrowest length field that fits.
+    marker = next(marker for marker, (_, least) in reversed(_LENGTHS.items()) if length >= least)
+    width, _ = _LENGTHS[marker]
+    return b"".join((head, marker, length.to_bytes(width), content))
 
 
 def read_trailing_bytes(head: bytes, data: bytes) -> bytes | None:
@@ -96,11 +98,11 @@ def read_trailing_bytes(head: bytes, data: bytes) -> bytes | None:
 
     Returns None unless the remainder is exactly one canonically encoded byte string.
     """
-    at = len(head)
-    kind = data[at : at + 1]
-    if not data.startswith(head) or kind not in _LENGTHS:
+    offset = len(head)
+    marker = data[offset : offset + 1]
+    if not data.startswith(head) or marker not in _LENGTHS:
         return None
-    width, least = _LENGTHS[kind]
-    begin = at + 1 + width
-    length = int.from_bytes(data[at + 1 : begin])
-    return data[begin:] if length >= least and len(data) == begin + length else None
+    width, length_min = _LENGTHS[marker]
+    begin = offset + 1 + width
+    length = int.from_bytes(data[offset + 1 : begin])
+    return data[begin:] if length >= length_min and len(data) == begin + length else None

@@ -27,6 +27,8 @@ _SLOT_BYTES = 64
 _SLOTS = 2
 _EPOCH_MAGIC = b"esnode epoch 1\n"
 _EPOCH = struct.Struct(">15sQI")
+"""One slot of the counter: the magic, the value, and a CRC-32 of both."""
+_CHECKSUM_BYTES = 4
 
 
 class StorageError(Exception):
@@ -45,7 +47,11 @@ class LoadedLog:
 
 
 class RecordLog:
-    """An append-only file of checksummed records."""
+    """An append-only file of checksummed records.
+
+    A header line names the log's kind and format, and `log_records` frames the records after it. A
+    record is durable once `append` has returned.
+    """
 
     def __init__(self, path: Path, kind: str, advice: str) -> None:
         """Call `load` before the first `append`. `advice` is the remedy shown for a corrupt log."""
@@ -53,7 +59,8 @@ class RecordLog:
         self._header = f"esnode {kind} {_FORMAT}\n".encode()
         self._advice = advice
         self._end_bytes = 0
-        self._is_named = True
+        """Where the next record goes; 0 until the file exists."""
+        self._is_folder_synced = True
         """Whether the directory entry has been synced."""
 
     def load(self, *, may_lose_records: bool) -> LoadedLog:
@@ -70,7 +77,7 @@ class RecordLog:
             if not self.path.exists():
                 return LoadedLog(records=(), cut_bytes=0)
             content = self.path.read_bytes()
-            begin = self._find_begin(content, may_lose_records=may_lose_records)
+            begin = self._first_record_offset(content, may_lose_records=may_lose_records)
             parsed = salvage(content, begin) if may_lose_records else split(content, begin)
             end = parsed.end
             if not may_lose_records and holds_record(content, end + 1):
@@ -81,7 +88,7 @@ class RecordLog:
                 raise StorageError(f"{self.path}: has lost all its records: {self._advice}")
             self._end_bytes = end
             if end < len(content):
-                self._cut(content[end:])
+                self._truncate_tail(content[end:])
             return LoadedLog(
                 records=parsed.records,
                 cut_bytes=len(content) - end,
@@ -98,7 +105,9 @@ class RecordLog:
             if not self.path.exists():
                 return ()
             content = self.path.read_bytes()
-            return salvage(content, self._find_begin(content, may_lose_records=True)).records
+            return salvage(
+                content, self._first_record_offset(content, may_lose_records=True)
+            ).records
 
     def mend(self, kept: LoadedLog) -> None:
         """Rewrite the log without corrupt records, saving the original as `.damaged`.
@@ -106,10 +115,10 @@ class RecordLog:
         Raises:
             StorageError: the write failed; the log remains usable.
         """
-        aside = self.path.with_name(f"{self.path.name}.damaged")
+        backup = self.path.with_name(f"{self.path.name}.damaged")
         with contextlib.suppress(OSError):  # the backup is best effort
-            aside.unlink(missing_ok=True)
-            aside.hardlink_to(self.path)
+            backup.unlink(missing_ok=True)
+            backup.hardlink_to(self.path)
         self.replace(record for record in kept.records if record)
 
     def append(self, records: Iterable[bytes]) -> None:
@@ -123,7 +132,7 @@ class RecordLog:
             return
         if self._end_bytes == 0:
             try:
-                self._begin(data)
+                self._create(data)
             except StorageError:
                 with contextlib.suppress(OSError):  # a failed append must leave no records
                     self.path.unlink(missing_ok=True)
@@ -136,9 +145,9 @@ class RecordLog:
                 _write_at(descriptor, data, self._end_bytes)
             finally:
                 os.close(descriptor)
-            if not self._is_named:
+            if not self._is_folder_synced:
                 sync_folder(self.path.parent)
-                self._is_named = True
+                self._is_folder_synced = True
             self._end_bytes += len(data)
 
     def replace(self, records: Iterable[bytes]) -> None:
@@ -147,20 +156,21 @@ class RecordLog:
         Raises:
             StorageError: the write failed.
         """
-        self._begin(frame([*records, b""]))
+        # The empty record marks the end, so that a log without records does not look lost.
+        self._create(frame([*records, b""]))
 
-    def _begin(self, data: bytes) -> None:
+    def _create(self, data: bytes) -> None:
         """Atomically create the log with a header and `data`."""
-        whole = self._header + data
+        content = self._header + data
         with _translate_os_errors(self.path):
-            atomic_write(self.path, whole)
+            atomic_write(self.path, content)
             # Later appends are durable only once the directory entry is synced.
-            self._end_bytes = len(whole)
-            self._is_named = False
+            self._end_bytes = len(content)
+            self._is_folder_synced = False
             sync_folder(self.path.parent)
-            self._is_named = True
+            self._is_folder_synced = True
 
-    def _find_begin(self, content: bytes, *, may_lose_records: bool) -> int:
+    def _first_record_offset(self, content: bytes, *, may_lose_records: bool) -> int:
         """Return the offset of the first record, or 0 if the header is corrupt."""
         size = len(self._header)
         if self._header.startswith(content[:size]):
@@ -180,11 +190,11 @@ class RecordLog:
             return 0
         raise StorageError(f"{self.path}: has an unrecognized log header: {self._advice}")
 
-    def _cut(self, tail: bytes) -> None:
-        aside = self.path.with_name(f"{self.path.name}.cut")
+    def _truncate_tail(self, tail: bytes) -> None:
+        backup = self.path.with_name(f"{self.path.name}.cut")
         with contextlib.suppress(OSError):  # best effort: the tail has no intact record
-            aside.write_bytes(tail)
-            aside.chmod(FILE_MODE)
+            backup.write_bytes(tail)
+            backup.chmod(FILE_MODE)
         descriptor = os.open(self.path, os.O_WRONLY | os.O_CLOEXEC)
         try:
             os.ftruncate(descriptor, self._end_bytes)
@@ -228,16 +238,17 @@ class EpochFile:
                 if len(content) < _SLOTS * _SLOT_BYTES:
                     content = content.ljust(_SLOTS * _SLOT_BYTES, b"\0")
                     os.pwrite(descriptor, content, 0)
+                # Overwrite the older slot, so that a torn write leaves the newer value intact.
                 older = min(range(_SLOTS), key=lambda slot: _read_slot(content, slot))
-                _write_at(descriptor, _slot(epoch), older * _SLOT_BYTES)
+                _write_at(descriptor, _encode_slot(epoch), older * _SLOT_BYTES)
             finally:
                 os.close(descriptor)
             if is_new:
                 sync_folder(self.path.parent)
 
 
-def _slot(epoch: int) -> bytes:
-    body = _EPOCH.pack(_EPOCH_MAGIC, epoch, 0)[:-4]
+def _encode_slot(epoch: int) -> bytes:
+    body = _EPOCH.pack(_EPOCH_MAGIC, epoch, 0)[:-_CHECKSUM_BYTES]
     return (body + struct.pack(">I", zlib.crc32(body))).ljust(_SLOT_BYTES, b"\0")
 
 
@@ -245,9 +256,10 @@ def _read_slot(content: bytes, slot: int) -> int:
     part = content[slot * _SLOT_BYTES : (slot + 1) * _SLOT_BYTES]
     if len(part) < _EPOCH.size:
         return 0
-    magic, epoch, check = _EPOCH.unpack_from(part)
-    is_whole = magic == _EPOCH_MAGIC and zlib.crc32(part[: _EPOCH.size - 4]) == check
-    return int(epoch) if is_whole else 0
+    magic, epoch, checksum = _EPOCH.unpack_from(part)
+    body = part[: _EPOCH.size - _CHECKSUM_BYTES]
+    is_intact = magic == _EPOCH_MAGIC and zlib.crc32(body) == checksum
+    return int(epoch) if is_intact else 0
 
 
 def _write_at(descriptor: int, data: bytes, offset: int) -> None:
@@ -257,11 +269,10 @@ def _write_at(descriptor: int, data: bytes, offset: int) -> None:
         raise OSError(errno.EIO, "was truncated while in use; restart the agent")
     try:
         view = memoryview(data)
-        at = offset
         while view:
-            written = os.pwrite(descriptor, view, at)
+            written = os.pwrite(descriptor, view, offset)
             view = view[written:]
-            at = at + written
+            offset += written
         os.fsync(descriptor)
     except OSError:
         with contextlib.suppress(OSError):

@@ -54,15 +54,15 @@ def create_folder(folder: Path, files: Mapping[str, bytes]) -> None:
     """
     with _translate_os_errors(folder):
         folder.parent.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
-        filling = Path(tempfile.mkdtemp(prefix=f".{folder.name}-", dir=folder.parent))
+        staging = Path(tempfile.mkdtemp(prefix=f".{folder.name}-", dir=folder.parent))
         try:
-            system.restrict_folder(filling)
+            system.restrict_folder(staging)
             for name, content in files.items():
-                _write_new(filling / name, content)
-            sync_folder(filling)
-            _rename_new(filling, folder)
+                _write_new(staging / name, content)
+            sync_folder(staging)
+            _rename_new(staging, folder)
         except BaseException:
-            _discard(filling, files)
+            _discard(staging, files)
             raise
         sync_folder(folder.parent)
 
@@ -160,9 +160,9 @@ def _write_new(path: Path, content: bytes, *, mode: int = FILE_MODE, fsync: bool
         os.close(descriptor)
 
 
-def _rename_new(filling: Path, folder: Path) -> None:
+def _rename_new(staging: Path, folder: Path) -> None:
     try:
-        filling.rename(folder)
+        staging.rename(folder)
     except (FileExistsError, NotADirectoryError):
         raise _exists_error(folder) from None
     except OSError:

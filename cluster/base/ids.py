@@ -71,13 +71,13 @@ class KeyId(bytes):
     @classmethod
     def parse(cls, text: str) -> Self:
         """Parse 32 hexadecimal digits, or raise `Malformed`."""
-        written = text.strip().lower()
-        if not re.fullmatch(rf"[0-9a-f]{{{2 * KEY_ID_BYTES}}}", written):
+        normalized = text.strip().lower()
+        if not re.fullmatch(rf"[0-9a-f]{{{2 * KEY_ID_BYTES}}}", normalized):
             digits = 2 * KEY_ID_BYTES
             raise Malformed(
                 f"{_quote(text)} is not {_noun(cls)}: expected {digits} hexadecimal digits"
             )
-        return cls(bytes.fromhex(written))
+        return cls(bytes.fromhex(normalized))
 
     @property
     def short(self) -> str:
@@ -143,14 +143,14 @@ def parse_roles(text: str) -> tuple[Role, ...]:
     Raises:
         Malformed: a role is invalid or there are too many.
     """
-    written = sorted({part.strip() for part in text.split(",")}) if text.strip() else []
-    for role in written:
+    roles = sorted({part.strip() for part in text.split(",")}) if text.strip() else []
+    for role in roles:
         _check_length(role, "role", ROLE_CHARACTERS_MAX)
         if not _ROLE.fullmatch(role):
             raise Malformed(f"role {_quote(role)} is not lower-case letters, digits and hyphens")
-    if len(written) > ROLES_MAX:
-        raise Malformed(f"{len(written)} roles; at most {ROLES_MAX} are allowed")
-    return tuple(Role(role) for role in written)
+    if len(roles) > ROLES_MAX:
+        raise Malformed(f"{len(roles)} roles; at most {ROLES_MAX} are allowed")
+    return tuple(Role(role) for role in roles)
 
 
 def _label(text: str, what: str, characters_max: int) -> str:
@@ -178,9 +178,8 @@ def _label_rule(text: str, *, dots: bool = False) -> str:
 
 
 def _noun(kind: type[KeyId]) -> str:
-    return {NodeId: "a node id", ClusterId: "a cluster id", OperatorId: "an operator id"}.get(
-        kind, "a key id"
-    )
+    nouns = {NodeId: "a node id", ClusterId: "a cluster id", OperatorId: "an operator id"}
+    return nouns.get(kind, "a key id")
 
 
 def _quote(text: str) -> str:

@@ -48,17 +48,17 @@ def split(content: bytes, begin: int) -> ParsedRecords:
     if len(content) < begin:
         return ParsedRecords(records=(), end=0)
     while True:
-        body = begin + _HEAD.size
-        if body > len(content):
+        body_offset = begin + _HEAD.size
+        if body_offset > len(content):
             break
-        length, check = _HEAD.unpack_from(content, begin)
-        record = content[body : body + length]
-        if length > RECORD_BYTES_MAX or len(record) < length or zlib.crc32(record) != check:
+        length, checksum = _HEAD.unpack_from(content, begin)
+        record = content[body_offset : body_offset + length]
+        if length > RECORD_BYTES_MAX or len(record) < length or zlib.crc32(record) != checksum:
             break
         if not record and records and not records[-1]:
             break
         records.append(record)
-        begin = body + length
+        begin = body_offset + length
     return ParsedRecords(records=tuple(records), end=begin)
 
 
@@ -69,13 +69,13 @@ def salvage(content: bytes, begin: int) -> ParsedRecords:
     records = list(parsed.records)
     damaged_bytes = 0
     while parsed.end < len(content):
-        after = search.find(parsed.end + 1)
-        if after is None and _is_corrupt(content, parsed.end):
-            after = len(content)
-        if after is None:
+        next_offset = search.find(parsed.end + 1)
+        if next_offset is None and _is_corrupt(content, parsed.end):
+            next_offset = len(content)
+        if next_offset is None:
             break
-        damaged_bytes += after - parsed.end
-        parsed = split(content, after)
+        damaged_bytes += next_offset - parsed.end
+        parsed = split(content, next_offset)
         records += parsed.records
     return ParsedRecords(records=tuple(records), end=parsed.end, damaged_bytes=damaged_bytes)
 
@@ -95,18 +95,18 @@ class _Search:
     def find(self, begin: int) -> int | None:
         """Return the next record's offset, None if there is none, or the end at the scan limit."""
         content = self._content
-        for place in _MAY_BEGIN.finditer(content, begin):
-            body = place.start() + _HEAD.size
-            if body >= len(content):
+        for candidate in _MAY_BEGIN.finditer(content, begin):
+            body_offset = candidate.start() + _HEAD.size
+            if body_offset >= len(content):
                 break
-            length, check = _HEAD.unpack_from(content, place.start())
-            if length > min(RECORD_BYTES_MAX, len(content) - body):
+            length, checksum = _HEAD.unpack_from(content, candidate.start())
+            if length > min(RECORD_BYTES_MAX, len(content) - body_offset):
                 continue
             self._left_bytes -= length
             if self._left_bytes < 0:
                 return len(content)
-            if zlib.crc32(content[body : body + length]) == check:
-                return place.start()
+            if zlib.crc32(content[body_offset : body_offset + length]) == checksum:
+                return candidate.start()
         return None
 
 

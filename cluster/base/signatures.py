@@ -66,21 +66,21 @@ class CachingVerifier:
 
     def __init__(self, verifier: Verifier) -> None:
         self._verifier = verifier
-        self._known: dict[bytes, bool] = {}
+        self._results: dict[bytes, bool] = {}
         """Keyed by hash, because inputs are untrusted and can be large."""
 
     def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
         """Whether the signature is valid, using the cache."""
         lengths = struct.pack(">II", len(public_key), len(signature))
         key = hashlib.sha256(lengths + public_key + signature + message).digest()
-        cached = self._known.get(key)
+        cached = self._results.get(key)
         if cached is None:
-            if len(self._known) >= _CACHE_MAX:
-                self._known.clear()
+            if len(self._results) >= _CACHE_MAX:
+                self._results.clear()
             cached = self._verifier.verify(
                 public_key=public_key, signature=signature, message=message
             )
-            self._known[key] = cached
+            self._results[key] = cached
         return cached
 
 

@@ -17,6 +17,7 @@ _SYSTEM = "S-1-5-18"
 _ADMINISTRATORS = "S-1-5-32-544"
 _EVERYONE = "S-1-1-0"
 _OWNER_RIGHTS = "S-1-3-4"
+
 _OWNER = 0x1
 _DACL = 0x4
 _PROTECTED_DACL = 0x80000000
@@ -28,9 +29,12 @@ _GENERIC_WRITE = 0x40000000
 _CREATE_NEW = 1
 _NORMAL_FILE = 0x80
 _ALLOWING_TYPES = (0x0, 0x9)
+"""ACCESS_ALLOWED_ACE_TYPE and ACCESS_ALLOWED_CALLBACK_ACE_TYPE."""
 _INHERIT_ONLY = 0x8
 _SID_OFFSET = 8
-_CURRENT_PROCESS = _INVALID_HANDLE = c_void_p(-1)
+"""In an access control entry, the SID follows the header and the access mask."""
+_CURRENT_PROCESS = c_void_p(-1)
+_INVALID_HANDLE = c_void_p(-1)
 
 
 class _SecurityAttributes(ctypes.Structure):
@@ -64,11 +68,18 @@ if sys.platform == "win32":
         owner = c_void_p()
         acl = c_void_p()
         descriptor = c_void_p()
-        if code := _advapi.GetNamedSecurityInfoW(
-            path, _FILE_OBJECT, _OWNER | _DACL, byref(owner), None, byref(acl), None,
+        error_code = _advapi.GetNamedSecurityInfoW(
+            path,
+            _FILE_OBJECT,
+            _OWNER | _DACL,
+            byref(owner),
+            None,
+            byref(acl),
+            None,
             byref(descriptor),
-        ):  # fmt: skip
-            raise ctypes.WinError(code)
+        )
+        if error_code:
+            raise ctypes.WinError(error_code)
         with _freed(descriptor):
             owner_sid = _sid_text(owner) if owner.value else _EVERYONE
             allowed = set(_allowed_sids(acl)) if acl.value else {_EVERYONE}  # FAT has no ACLs
@@ -118,6 +129,7 @@ if sys.platform == "win32":
     @contextmanager
     def _private_descriptor(*, inheritance: str) -> Iterator[c_void_p]:
         sids = (_user_sid(), _SYSTEM, _ADMINISTRATORS)
+        # A protected DACL, which inherits nothing, with full access for each of these SIDs.
         sddl = "D:P" + "".join(f"(A;{inheritance};FA;;;{sid})" for sid in sids)
         descriptor = c_void_p()
         _check(

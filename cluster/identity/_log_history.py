@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from graphlib import TopologicalSorter
+from itertools import combinations
 
 from cluster.base.codec import Document, decode_document, encode_document
 from cluster.base.errors import Malformed
@@ -25,6 +26,7 @@ MERGE_KIND = "power-merge"
 """The prefix, and a first field that names a rack's domain, admit keys that are for one rack."""
 CLUSTER = "cluster"
 _HEADS_FIELD = {MERGE_KIND: 1, "power-budget": 2, "power-peak": 2}
+"""For each kind of record that names other heads: the index of that field in its body."""
 _HEADS_PER_RECORD = 256
 
 
@@ -40,7 +42,9 @@ def merged_heads(statement: OperatorStatement) -> tuple[bytes, ...]:
     if not isinstance(statement, OpaqueCommand) or len(statement.body) < HASH_BYTES:
         return ()
     position = _HEADS_FIELD.get(statement.kind)
-    match _fields(statement.body)[position:] if position else ():
+    if position is None:
+        return ()
+    match _fields(statement.body)[position:]:
         case (tuple() as heads, *_):
             return tuple(head for head in heads if isinstance(head, bytes))
         case _:
@@ -72,7 +76,12 @@ def _fields(body: bytes) -> Document:
 
 
 class History:
-    """The partial order of records, stored by segment: a run without a fork or a merge."""
+    """The partial order of records.
+
+    Records are grouped into *segments*: runs without a fork or a merge. Within a segment, sequence
+    numbers give the order. Between segments, a bit mask of ancestors does. A log that never forked
+    needs no segments.
+    """
 
     def __init__(self, records: Iterable[SignedRecord]) -> None:
         ordered = sorted(records, key=lambda signed: signed.record.sequence)
@@ -80,13 +89,14 @@ class History:
         self._segment_of: dict[bytes, int] = {}
         self._segments: list[list[SignedRecord]] = []
         self._ancestors: dict[int, int] = {}
-        """By segment: a bit for itself and for each segment before it."""
+        """By segment: a bit for itself and for each of its ancestors."""
         self.tips = tuple(signed for signed in ordered if signed.hash not in successors)
         """The records that no other record knows."""
         if len(self.tips) > 1:
             self._split(ordered, successors)
 
     def _split(self, ordered: Sequence[SignedRecord], successors: Counter[bytes]) -> None:
+        """Group the records into segments, and compute each segment's ancestors."""
         merges = [merged_heads(signed.record.statement) for signed in ordered]
         merged = {head for heads in merges for head in heads}
         self.tips = tuple(tip for tip in self.tips if tip.hash not in merged)
@@ -94,8 +104,8 @@ class History:
         for signed, heads in zip(ordered, merges, strict=True):
             previous = signed.record.previous
             segment = self._segment_of.get(previous)
-            is_end = successors[previous] > 1 or previous in merged
-            if segment is None or is_end or not parents[segment].issuperset(heads):
+            previous_ends_segment = successors[previous] > 1 or previous in merged
+            if segment is None or previous_ends_segment or not parents[segment].issuperset(heads):
                 segment = len(parents)
                 parents.append({previous, *heads})
                 self._segments.append([])
@@ -110,42 +120,49 @@ class History:
             for parent in graph[segment]:
                 self._ancestors[segment] |= self._ancestors[parent]
 
+    def _is_ancestor(self, segment: int, *, of: int) -> bool:
+        return bool(self._ancestors[of] & (1 << segment))
+
     def knows(self, later: SignedRecord, earlier: SignedRecord) -> bool:
         """Whether `earlier` is an ancestor of `later`, also through merges."""
-        own = self._segment_of.get(later.hash, 0)
-        other = self._segment_of.get(earlier.hash, 0)
-        if own == other:
+        later_segment = self._segment_of.get(later.hash, 0)
+        earlier_segment = self._segment_of.get(earlier.hash, 0)
+        if later_segment == earlier_segment:
             return earlier.record.sequence < later.record.sequence
-        return bool(self._ancestors[own] >> other & 1)
+        return self._is_ancestor(earlier_segment, of=later_segment)
 
     def concurrent(self, signed: SignedRecord) -> Iterator[SignedRecord]:
         """Yield the records that are concurrent with this one."""
-        own = self._segment_of.get(signed.hash, 0)
+        segment = self._segment_of.get(signed.hash, 0)
         for other, records in enumerate(self._segments):
-            if not (self._ancestors[own] >> other & 1 or self._ancestors[other] >> own & 1):
+            if not (self._is_ancestor(other, of=segment) or self._is_ancestor(segment, of=other)):
                 yield from records
 
     def latest(self, records: Sequence[SignedRecord]) -> list[SignedRecord]:
         """Return those of these records, given in log order, that none of the others knows."""
         if not self._segments:
             return list(records[-1:])
-        last = {self._segment_of[signed.hash]: signed for signed in records}
-        known = 0
-        for segment in last:
-            known |= self._ancestors[segment] ^ 1 << segment
-        return [signed for segment, signed in last.items() if not known >> segment & 1]
+        last_by_segment = {self._segment_of[signed.hash]: signed for signed in records}
+        known_segments = 0
+        for segment in last_by_segment:
+            known_segments |= self._ancestors[segment] & ~(1 << segment)
+        return [
+            signed
+            for segment, signed in last_by_segment.items()
+            if not known_segments & (1 << segment)
+        ]
 
     def conflicting(self) -> set[bytes]:
         """Return the hashes of the records on unmerged branches that change the same subject."""
-        unknown = [
+        # For each tip: the subjects of the records that it does not know, by hash.
+        unknown_to_tips = [
             {signed.hash: subject_of(signed.record.statement) for signed in self.concurrent(tip)}
             for tip in self.tips
         ]
         hashes: set[bytes] = set()
-        for position, first in enumerate(unknown):
-            for second in unknown[:position]:
-                left = {first[key] for key in first.keys() - second.keys()}
-                right = {second[key] for key in second.keys() - first.keys()}
-                if left & right - {None}:
-                    hashes |= first.keys() ^ second.keys()
+        for first, second in combinations(unknown_to_tips, 2):
+            first_subjects = {first[key] for key in first.keys() - second.keys()}
+            second_subjects = {second[key] for key in second.keys() - first.keys()}
+            if (first_subjects & second_subjects) - {None}:
+                hashes |= first.keys() ^ second.keys()
         return hashes

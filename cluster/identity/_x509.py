@@ -61,49 +61,54 @@ read_public_key = lru_cache(maxsize=4096)(Ed25519PublicKey.from_public_bytes)
 
 
 def builder_of(
-    plan: CertificateTemplate, issuer: ParsedCertificate | None
+    template: CertificateTemplate, issuer: ParsedCertificate | None
 ) -> x509.CertificateBuilder:
+    """Return a builder for the template; self-issued if there is no issuer."""
     subject = x509.Name(
         [
-            x509.NameAttribute(NameOID.COMMON_NAME, plan.common_name),
+            x509.NameAttribute(NameOID.COMMON_NAME, template.common_name),
             # Keeps subjects unique among invites for one rack and clusters with one name.
-            x509.NameAttribute(NameOID.SERIAL_NUMBER, plan.key_id.hex()),
+            x509.NameAttribute(NameOID.SERIAL_NUMBER, template.key_id.hex()),
         ]
     )
     if issuer is None:
         issuer_name = subject
-        issuer_key_id = bytes(plan.key_id)
+        issuer_key_id = bytes(template.key_id)
     else:
         issuer_name = x509.load_der_x509_certificate(issuer.der).subject
         issuer_key_id = issuer.subject_key_id or b""
     builder = x509.CertificateBuilder(
         issuer_name=issuer_name,
         subject_name=subject,
-        public_key=Ed25519PublicKey.from_public_bytes(plan.public_key),
-        serial_number=plan.serial,
-        not_valid_before=_to_date(plan.window.begin_unix_seconds),
-        not_valid_after=_to_date(plan.window.end_unix_seconds),
+        public_key=Ed25519PublicKey.from_public_bytes(template.public_key),
+        serial_number=template.serial,
+        not_valid_before=_to_date(template.window.begin_unix_seconds),
+        not_valid_after=_to_date(template.window.end_unix_seconds),
     )
-    for extension, is_critical in _extensions(plan, issuer_key_id):
+    for extension, is_critical in _extensions(template, issuer_key_id):
         builder = builder.add_extension(extension, critical=is_critical)
     return builder
 
 
 def _extensions(
-    plan: CertificateTemplate, issuer_key_id: bytes
+    template: CertificateTemplate, issuer_key_id: bytes
 ) -> Iterator[tuple[x509.ExtensionType, bool]]:
-    yield x509.BasicConstraints(ca=plan.is_ca, path_length=plan.path_length), True
-    usages = {name: name in plan.key_usages for name in _USAGES}
+    """Yield the template's extensions, each with whether it is critical."""
+    yield x509.BasicConstraints(ca=template.is_ca, path_length=template.path_length), True
+    usages = {name: name in template.key_usages for name in _USAGES}
     yield x509.KeyUsage(**usages, encipher_only=False, decipher_only=False), True
-    if plan.extended_key_usages:
-        oids = [x509.ObjectIdentifier(oid) for oid in plan.extended_key_usages]
+    if template.extended_key_usages:
+        oids = [x509.ObjectIdentifier(oid) for oid in template.extended_key_usages]
         yield x509.ExtendedKeyUsage(oids), False
-    if plan.permitted_dns_names:
-        permitted = [x509.DNSName(name) for name in plan.permitted_dns_names]
+    if template.permitted_dns_names:
+        permitted = [x509.DNSName(name) for name in template.permitted_dns_names]
         yield x509.NameConstraints(permitted_subtrees=permitted, excluded_subtrees=None), True
-    if plan.dns_names:
-        yield x509.SubjectAlternativeName([x509.DNSName(name) for name in plan.dns_names]), False
-    yield x509.SubjectKeyIdentifier(bytes(plan.key_id)), False
+    if template.dns_names:
+        yield (
+            x509.SubjectAlternativeName([x509.DNSName(name) for name in template.dns_names]),
+            False,
+        )
+    yield x509.SubjectKeyIdentifier(bytes(template.key_id)), False
     yield (
         x509.AuthorityKeyIdentifier(
             key_identifier=issuer_key_id,
@@ -112,9 +117,9 @@ def _extensions(
         ),
         False,
     )
-    for own in plan.private:
-        oid = x509.ObjectIdentifier(own.oid)
-        yield x509.UnrecognizedExtension(oid, own.value), own.is_critical
+    for private in template.private:
+        oid = x509.ObjectIdentifier(private.oid)
+        yield x509.UnrecognizedExtension(oid, private.value), private.is_critical
 
 
 class _Extensions:
@@ -163,6 +168,7 @@ class _Extensions:
 
 
 def parse(certificate: x509.Certificate, data: bytes) -> ParsedCertificate:
+    """Convert a certificate, of which `data` is the DER encoding."""
     signed_part = certificate.tbs_certificate_bytes
     extensions = _Extensions(certificate.extensions)
     constraints = extensions.constraints

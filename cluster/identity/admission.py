@@ -1,8 +1,8 @@
 """Signed records of node admissions.
 
 Certificates alone cannot enforce an invite's `--ttl` and `--uses`, so the admitting member checks
-them and signs a record. `Admissions` merges records and `settle` evaluates them, independently of
-arrival order.
+them and signs a record. `Admissions` merges records and `admission_rules` evaluates them,
+independently of arrival order.
 """
 
 from collections.abc import Iterable, Sequence
@@ -29,7 +29,7 @@ from cluster.identity.refusals import ValidationFailure, ValidationRule
 
 _FORMAT = 1
 _KIND = "admission"
-_RECENT = 4096
+_CACHE_SIZE = 4096
 """Cache size. Records are encoded repeatedly, at 30 microseconds each."""
 SERIAL_BYTES_MAX = 20
 """Source: RFC 5280, section 4.1.2.2."""
@@ -74,7 +74,7 @@ class SignedAdmission:
         return Purpose.ADMISSION.wrap(self.payload)
 
 
-@lru_cache(maxsize=_RECENT)
+@lru_cache(maxsize=_CACHE_SIZE)
 def encode_admission(record: AdmissionRecord) -> bytes:
     """Encode an admission record canonically."""
     return encode_document(
@@ -134,11 +134,11 @@ def sign_admissions(
     """Sign a batch of admissions with one signature over their Merkle root."""
     if len(records) < 2:
         return tuple(sign_admission(admission, signer) for admission in records)
-    root, branches = merkle.build_tree([encode_admission(admission) for admission in records])
+    root, proofs = merkle.build_tree([encode_admission(admission) for admission in records])
     signature = signer.sign(Purpose.ADMISSIONS.wrap(root))
     return tuple(
-        SignedAdmission(record=record, signature=signature, beside=beside)
-        for record, beside in zip(records, branches, strict=True)
+        SignedAdmission(record=record, signature=signature, beside=proof)
+        for record, proof in zip(records, proofs, strict=True)
     )
 
 
@@ -172,7 +172,7 @@ def check_admission(
 Rank: TypeAlias = tuple[int, NodeId, NodeId, bytes, bytes, tuple[bytes, ...]]
 
 
-@lru_cache(maxsize=_RECENT)
+@lru_cache(maxsize=_CACHE_SIZE)
 def rank(admission: SignedAdmission) -> Rank:
     """Return a deterministic sort key: admission time, then IDs."""
     record = admission.record

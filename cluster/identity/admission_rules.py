@@ -76,27 +76,28 @@ def evaluate_admissions(
     approved: frozenset[tuple[NodeId, int]] = frozenset(),
 ) -> AdmissionResults:
     """Evaluate admissions. `invites` is keyed by serial; `approved` has (node, serial) pairs."""
-    weighing = _Evaluation(invites, approved)
+    evaluation = _Evaluation(invites, approved)
+    # An admission is evaluated once its signer has been admitted, and the earliest goes first.
     waiting: dict[NodeId, list[SignedAdmission]] = {}
     ready: list[tuple[Rank, SignedAdmission]] = []
     for admission in admissions.records:
-        if weighing.needs_no_admitter(admission.record):
+        if evaluation.needs_no_admitter(admission.record):
             heapq.heappush(ready, (rank(admission), admission))
         else:
             waiting.setdefault(admission.record.admitted_by, []).append(admission)
     while ready:
         _, admission = heapq.heappop(ready)
-        if weighing.accept(admission):
-            for next_one in waiting.pop(admission.record.node_id, []):
-                heapq.heappush(ready, (rank(next_one), next_one))
+        if evaluation.accept(admission):
+            for dependent in waiting.pop(admission.record.node_id, []):
+                heapq.heappush(ready, (rank(dependent), dependent))
     for stranded in waiting.values():
         for admission in stranded:
-            weighing.flag_stranded(admission)
-    return weighing.result()
+            evaluation.flag_stranded(admission)
+    return evaluation.result()
 
 
 class _Evaluation:
-    """Working state of `settle`."""
+    """Working state of `evaluate_admissions`."""
 
     def __init__(
         self,
@@ -105,7 +106,7 @@ class _Evaluation:
     ) -> None:
         self._invites = invites
         self._approved = approved
-        self._standing: dict[tuple[NodeId, int], SignedAdmission] = {}
+        self._accepted: dict[tuple[NodeId, int], SignedAdmission] = {}
         self._flagged: list[FlaggedAdmission] = []
         self._uses: dict[int, int] = {}
 
@@ -113,19 +114,19 @@ class _Evaluation:
         """Whether the record is a founder's self-admission or is operator-approved."""
         invite = self._invites.get(record.invite_serial)
         is_founder = invite is not None and invite.terms.may_found
-        is_own_word = record.admitted_by == record.node_id
-        return (is_founder and is_own_word) or self._is_approved(record)
+        is_self_admission = record.admitted_by == record.node_id
+        return (is_founder and is_self_admission) or self._is_approved(record)
 
     def accept(self, admission: SignedAdmission) -> bool:
         """Accept or flag an admission; return whether the node is admitted."""
         record = admission.record
         key = (record.node_id, record.invite_serial)
-        if key in self._standing:
+        if key in self._accepted:
             return True
         if refused := self._validate(record):
             self._flagged.append(FlaggedAdmission(admission=admission, refused=refused))
             return False
-        self._standing[key] = admission
+        self._accepted[key] = admission
         if not self._is_approved(record):
             # Approvals consume no uses, so they cannot displace existing members.
             self._uses[record.invite_serial] = self._uses.get(record.invite_serial, 0) + 1
@@ -145,23 +146,22 @@ class _Evaluation:
         self._flagged.append(FlaggedAdmission(admission=admission, refused=refused))
 
     def result(self) -> AdmissionResults:
-        standing = tuple(self._standing.values())
+        accepted = tuple(self._accepted.values())
         by_node = {
-            admission.record.node_id: admission.record for admission in sorted(standing, key=rank)
+            admission.record.node_id: admission.record for admission in sorted(accepted, key=rank)
         }
         # Omit flagged nodes that another member admitted validly.
-        flagged = [
-            admission
-            for admission in self._flagged
-            if (admission.admission.record.node_id, admission.admission.record.invite_serial)
-            not in self._standing
-        ]
+        flagged = []
+        for entry in self._flagged:
+            record = entry.admission.record
+            if (record.node_id, record.invite_serial) not in self._accepted:
+                flagged.append(entry)
         return AdmissionResults(
-            standing=standing,
-            flagged=tuple(sorted(flagged, key=lambda admission: rank(admission.admission))),
+            standing=accepted,
+            flagged=tuple(sorted(flagged, key=lambda entry: rank(entry.admission))),
             by_node=by_node,
             uses=dict(self._uses),
-            pairs=frozenset(self._standing),
+            pairs=frozenset(self._accepted),
         )
 
     def _validate(self, record: AdmissionRecord) -> ValidationFailure | None:
@@ -240,13 +240,25 @@ def check_time(
 def _utc(unix_seconds: int) -> str:
     """Format as ISO 8601. Protocol code may not import the modules that read the clock."""
     days, seconds = divmod(unix_seconds, 86_400)
-    era, day = divmod(days + 719_468, 146_097)  # 400-year cycles that start on 1 March
-    year = (day - day // 1460 + day // 36_524 - day // 146_096) // 365
-    day -= 365 * year + year // 4 - year // 100
-    month = (5 * day + 2) // 153
-    day -= (153 * month + 2) // 5
-    date = f"{400 * era + year + month // 10}-{(month + 2) % 12 + 1:02}-{day + 1:02}"
-    return f"{date}T{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}Z"
+    year, month, day = _civil_date(days)
+    time = f"{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
+    return f"{year}-{month:02}-{day:02}T{time}Z"
+
+
+def _civil_date(unix_days: int) -> tuple[int, int, int]:
+    """Return the year, month and day, by Howard Hinnant's algorithm `civil_from_days`.
+
+    It counts in eras of 400 years. Years start on 1 March, so that a leap day comes last.
+    """
+    era, day_of_era = divmod(unix_days + 719_468, 146_097)
+    leap_days = day_of_era // 1460 - day_of_era // 36_524 + day_of_era // 146_096
+    year_of_era = (day_of_era - leap_days) // 365
+    day_of_year = day_of_era - (365 * year_of_era + year_of_era // 4 - year_of_era // 100)
+    months_since_march = (5 * day_of_year + 2) // 153
+    day = day_of_year - (153 * months_since_march + 2) // 5 + 1
+    month = (months_since_march + 2) % 12 + 1
+    year = 400 * era + year_of_era + months_since_march // 10
+    return year, month, day
 
 
 def _check_uses(rights: IssuingRights, name: NodeName, uses: int) -> ValidationFailure | None:
@@ -265,10 +277,10 @@ def _awaits_approval(name: NodeName) -> ValidationFailure:
 
 
 def _decide_renewal(
-    identity: NodeIdentity, settlement: AdmissionResults
+    identity: NodeIdentity, admissions: AdmissionResults
 ) -> AdmissionRecord | ValidationFailure:
     """A delegated issuer only renews: same key, same name, same rack, no further role."""
-    record = settlement.by_node.get(identity.node_id)
+    record = admissions.by_node.get(identity.node_id)
     if record is None:
         line = f"{identity.name}: a delegated issuer can renew members but cannot admit new nodes"
         return ValidationFailure(rule=ValidationRule.NOT_ADMITTED, line=line)

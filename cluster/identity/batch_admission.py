@@ -28,41 +28,42 @@ def decide_admissions(
     Nodes must have distinct keys; see `batch_by_distinct_key`.
     """
     uses = dict(settlement.uses)
-    counted = replace(settlement, uses=uses)
+    # This copy shares `uses`, so each decision sees the admissions before it.
+    running_results = replace(settlement, uses=uses)
     records: list[AdmissionRecord] = []
     refused: dict[NodeIdentity, ValidationFailure] = {}
     for identity in newcomers:
-        decided = decide_admission(
+        decision = decide_admission(
             identity,
-            counted,
+            running_results,
             revocations=log.revocations,
             approved=log.approved,
             now_unix_seconds=now_unix_seconds,
         )
-        if isinstance(decided, ValidationFailure):
-            refused[identity] = decided
-        elif isinstance(decided, MayAdmit):
+        if isinstance(decision, ValidationFailure):
+            refused[identity] = decision
+        elif isinstance(decision, MayAdmit):
             record = record_admission(
-                identity, decided.uses, admitted_by=admitted_by, now_unix_seconds=now_unix_seconds
+                identity, decision.uses, admitted_by=admitted_by, now_unix_seconds=now_unix_seconds
             )
             records.append(record)
             # Operator approvals consume no uses.
             if (identity.node_id, identity.rights.serial) not in log.approved:
-                uses[identity.rights.serial] = decided.uses
+                uses[identity.rights.serial] = decision.uses
     return records, refused
 
 
 def batch_by_distinct_key(newcomers: Mapping[_T, NodeIdentity]) -> list[dict[_T, NodeIdentity]]:
     """Split joining nodes into batches with at most one certificate per key."""
-    turns: list[dict[_T, NodeIdentity]] = []
-    shown: Counter[NodeId] = Counter()
-    for one, identity in newcomers.items():
-        turn = shown[identity.node_id]
-        shown[identity.node_id] += 1
-        if turn == len(turns):
-            turns.append({})
-        turns[turn][one] = identity
-    return turns
+    batches: list[dict[_T, NodeIdentity]] = []
+    counts: Counter[NodeId] = Counter()
+    for key, identity in newcomers.items():
+        index = counts[identity.node_id]
+        counts[identity.node_id] += 1
+        if index == len(batches):
+            batches.append({})
+        batches[index][key] = identity
+    return batches
 
 
 def record_admission(

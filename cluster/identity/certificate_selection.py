@@ -39,11 +39,11 @@ def valid_identities(
 
 
 def _is_renewal(
-    identity: NodeIdentity, revocations: Revocations, settlement: AdmissionResults
+    identity: NodeIdentity, revocations: Revocations, admissions: AdmissionResults
 ) -> bool:
-    admission = settlement.by_node.get(identity.node_id)
+    admission = admissions.by_node.get(identity.node_id)
     if admission is None or identity.rights.kind is not CertificateKind.ISSUER:
         return False
-    is_same = (admission.name, admission.rack) == (identity.name, identity.rack)
-    is_more = any(role not in admission.roles for role in identity.roles)
-    return is_same and not is_more and identity.rights.serial not in revocations.serials
+    is_same_node = (admission.name, admission.rack) == (identity.name, identity.rack)
+    adds_roles = any(role not in admission.roles for role in identity.roles)
+    return is_same_node and not adds_roles and identity.rights.serial not in revocations.serials

@@ -42,7 +42,7 @@ from cluster.identity.path_validation import check_path, shown_subject
 from cluster.identity.permissions import Permissions
 from cluster.identity.refusals import ValidationFailure, ValidationRule
 
-_KNOWN_MAX = 256
+_CACHED_ISSUERS_MAX = 256
 _SERIAL_BITS_MAX = 159
 """Source: RFC 5280, section 4.1.2.2: at most 20 octets, and positive."""
 
@@ -102,29 +102,33 @@ class IssuerCache:
 
     def __init__(self, authority: TrustedAuthority) -> None:
         self.authority = authority
-        self._held: dict[bytes, tuple[ParsedCertificate, IssuingRights]] = {}
+        self._validated: dict[bytes, tuple[ParsedCertificate, IssuingRights]] = {}
 
     def get(self, certificate: ParsedCertificate) -> IssuingRights | None:
         """Return the cached permissions of exactly this certificate, if any."""
-        cached = self._held.get(certificate.der)
-        if cached is None or (cached[0] is not certificate and cached[0] != certificate):
+        cached = self._validated.get(certificate.der)
+        if cached is None:
             return None
-        return cached[1]
+        cached_certificate, rights = cached
+        is_same = cached_certificate is certificate or cached_certificate == certificate
+        return rights if is_same else None
 
     def keep(self, certificate: ParsedCertificate, rights: IssuingRights) -> None:
         """Cache a validated issuer certificate."""
-        if len(self._held) >= _KNOWN_MAX:
-            self._held.clear()
-        self._held[certificate.der] = (certificate, rights)
+        if len(self._validated) >= _CACHED_ISSUERS_MAX:
+            self._validated.clear()
+        self._validated[certificate.der] = (certificate, rights)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Profile:
+    """The X.509 fields that a certificate of one kind must have."""
+
     is_ca: bool
     path_length: int | None
     key_usages: tuple[str, ...]
     extended_key_usages: tuple[str, ...] | None = None
-    names: int = 0
+    names_count: int = 0
     has_constraints: bool = False
 
 
@@ -151,7 +155,7 @@ _PROFILES: Mapping[CertificateKind, _Profile] = {
         path_length=None,
         key_usages=(DIGITAL_SIGNATURE,),
         extended_key_usages=(SERVER_AUTH_OID, CLIENT_AUTH_OID),
-        names=1,
+        names_count=1,
     ),
 }
 
@@ -161,8 +165,9 @@ def validate_authority(
 ) -> TrustedAuthority | ValidationFailure:
     """Validate a cluster CA certificate. The caller must obtain it from a trusted source."""
     # Validating the certificate against itself checks its form and self-signature.
-    refused = check_path((certificate,), certificate, verifier)
-    terms = refused or _terms(certificate, (CertificateKind.AUTHORITY,))
+    if refused := check_path((certificate,), certificate, verifier):
+        return refused
+    terms = _terms(certificate, (CertificateKind.AUTHORITY,))
     if isinstance(terms, ValidationFailure):
         return terms
     if refused := _check_profile(certificate, terms.kind):
@@ -197,7 +202,7 @@ def validate_operator(
     """
     if refused := check_path((certificate,), authority.certificate, verifier):
         return refused
-    kinds = _OPERATOR_KINDS if allow_restricted else _OPERATOR_KINDS[:1]
+    kinds = _OPERATOR_KINDS if allow_restricted else (CertificateKind.OPERATOR,)
     terms = _validate_issued(certificate, authority.certificate, kinds)
     if isinstance(terms, ValidationFailure):
         return terms
@@ -372,20 +377,20 @@ def _check_profile(
         )
     names = certificate.alternative_names
     key_id = KeyId.of_public_key(certificate.public_key or b"")
-    for is_kept, what in (
+    for is_met, field_name in (
         (0 < certificate.serial < 1 << _SERIAL_BITS_MAX, "serial number"),
         (certificate.is_ca is profile.is_ca, "basic constraints"),
         (certificate.path_length == profile.path_length, "path length"),
         (certificate.key_usages == profile.key_usages, "key usage"),
         (certificate.extended_key_usages == profile.extended_key_usages, "extended key usage"),
-        (len(names) == profile.names, "number of names"),
+        (len(names) == profile.names_count, "number of names"),
         (all(name.form == DNS for name in names), "form of names"),
         ((certificate.permitted_names is not None) is profile.has_constraints, "constraints"),
         (certificate.excluded_names is None, "excluded names"),
         (certificate.subject_key_id == key_id, "subject key id"),
     ):
-        if not is_kept:
-            line = f"invalid {what} for a certificate of kind {kind}"
+        if not is_met:
+            line = f"invalid {field_name} for a certificate of kind {kind}"
             return _refused(ValidationRule.PROFILE, line, certificate)
     return None
 

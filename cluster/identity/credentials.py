@@ -47,7 +47,7 @@ from cluster.identity.tokens import parse_seed
 
 _VERIFIER = Ed25519Verifier()
 _PRIVATE_KEY = b"-----BEGIN PRIVATE KEY-----"
-_NO_ISSUER = "invalid issuer credentials; expected the output of `esnode cluster issuer make`"
+_INVALID_ISSUER = "invalid issuer credentials; expected the output of `esnode cluster issuer make`"
 _Parsed = TypeVar("_Parsed")
 
 
@@ -101,7 +101,7 @@ def save_node(folder: Path, node: NodeKeys) -> None:
             NODE_KEY: node.signer.to_pem(),
             NODE_CHAIN: write_certificates_pem(*node.chain),
             AUTHORITY_CERTIFICATE: write_certificates_pem(node.authority.certificate),
-            SEEDS: _print_seeds(node.seeds),
+            SEEDS: _format_seeds(node.seeds),
         },
     )
 
@@ -113,7 +113,7 @@ def save_renewal(folder: Path, node: NodeKeys) -> None:
     if stored_signer.public_key != node.signer.public_key:
         raise CredentialsError(f"{folder / NODE_KEY}: is not the key of the renewed certificate")
     if node.seeds != load_seeds(folder):
-        replace_file(folder / SEEDS, _print_seeds(node.seeds))
+        replace_file(folder / SEEDS, _format_seeds(node.seeds))
     replace_file(folder / NODE_CHAIN, write_certificates_pem(*node.chain))
 
 
@@ -154,8 +154,8 @@ def save_issuer(folder: Path, text: bytes) -> IssuerKeys:
 
 def load_issuer(folder: Path) -> IssuerKeys | None:
     """Load the node's delegated issuer credentials, if any."""
-    parts = [read_optional_file(folder / name) for name in (ISSUER_CERTIFICATE, ISSUER_KEY)]
-    certificate, key = parts
+    certificate = read_optional_file(folder / ISSUER_CERTIFICATE)
+    key = read_optional_file(folder / ISSUER_KEY)
     if certificate is None or key is None:
         return None
     try:
@@ -169,25 +169,25 @@ def _read_issuer(text: bytes, authority: TrustedAuthority) -> IssuerKeys:
         certificates = read_certificates_pem(text)
         signer = Ed25519Signer.from_pem(text[text.find(_PRIVATE_KEY) :])
     except Malformed:
-        raise Malformed(_NO_ISSUER) from None
+        raise Malformed(_INVALID_ISSUER) from None
     rights = validate_issuer(certificates[0], authority, _VERIFIER)
     if isinstance(rights, ValidationFailure):
         raise Malformed(rights.line)
     if rights.kind is not CertificateKind.ISSUER or signer.public_key != certificates[0].public_key:
-        raise Malformed(_NO_ISSUER)
+        raise Malformed(_INVALID_ISSUER)
     return IssuerKeys(rights=rights, certificate=certificates[0], signer=signer)
 
 
 def _load_authority(folder: Path) -> TrustedAuthority:
     path = folder / AUTHORITY_CERTIFICATE
-    return _accept(path, validate_authority(_load_one(path), _VERIFIER))
+    return _accept(path, validate_authority(_load_certificate(path), _VERIFIER))
 
 
 def _load_operator_keys(
     folder: Path, authority: TrustedAuthority, signer: Ed25519Signer
 ) -> OperatorKeys:
     path = folder / OPERATOR_CERTIFICATE
-    certificate = _load_one(path)
+    certificate = _load_certificate(path)
     operator = _accept(
         path, validate_operator(certificate, authority, _VERIFIER, allow_restricted=True)
     )
@@ -195,7 +195,7 @@ def _load_operator_keys(
     return OperatorKeys(operator=operator, certificate=certificate, signer=signer)
 
 
-def _load_one(path: Path) -> ParsedCertificate:
+def _load_certificate(path: Path) -> ParsedCertificate:
     certificates = _parse(path, read_certificates_pem)
     if len(certificates) != 1:
         raise CredentialsError(f"{path}: contains {len(certificates)} certificates, expected one")
@@ -222,7 +222,7 @@ def load_seeds(folder: Path) -> tuple[str, ...]:
     return _parse(folder / SEEDS, _parse_seeds)
 
 
-def _print_seeds(seeds: Iterable[str]) -> bytes:
+def _format_seeds(seeds: Iterable[str]) -> bytes:
     return "".join(f"{seed}\n" for seed in ("# HOST:PORT", *seeds)).encode()
 
 
@@ -231,8 +231,8 @@ def _parse_seeds(content: bytes) -> tuple[str, ...]:
         lines = content.decode().splitlines()
     except UnicodeDecodeError:
         raise Malformed("not a list of addresses") from None
-    written = [line.strip() for line in lines]
-    return tuple(parse_seed(line) for line in written if line and not line.startswith("#"))
+    stripped = [line.strip() for line in lines]
+    return tuple(parse_seed(line) for line in stripped if line and not line.startswith("#"))
 
 
 def _parse(path: Path, parse: Callable[[bytes], _Parsed]) -> _Parsed:

@@ -31,7 +31,7 @@ def encode_true() -> bytes:
 
 def decode_text(data: bytes) -> str:
     """Decode a UTF8String, or raise `Malformed`."""
-    content = _only(data, UTF8_TEXT, "a string")
+    content = _content_of(data, UTF8_TEXT, "a string")
     try:
         return content.decode()
     except UnicodeDecodeError:
@@ -40,7 +40,7 @@ def decode_text(data: bytes) -> str:
 
 def decode_number(data: bytes) -> int:
     """Decode a minimal non-negative INTEGER of up to 8 bytes, or raise `Malformed`."""
-    content = _only(data, INTEGER, "a number")
+    content = _content_of(data, INTEGER, "a number")
     is_padded = len(content) > 1 and content[0] == 0 and content[1] < 0x80
     if not content or content[0] >= 0x80 or is_padded or len(content) > _NUMBER_BYTES_MAX:
         raise Malformed("number is negative, too large or not in its shortest form")
@@ -49,7 +49,7 @@ def decode_number(data: bytes) -> int:
 
 def decode_true(data: bytes) -> bool:
     """Decode BOOLEAN TRUE, or raise `Malformed`."""
-    if _only(data, BOOLEAN, "a boolean") != b"\xff":
+    if _content_of(data, BOOLEAN, "a boolean") != b"\xff":
         raise Malformed("boolean must be true")
     return True
 
@@ -85,7 +85,8 @@ def write_element(tag: int, content: bytes) -> bytes:
     return bytes((tag, 0x82)) + length.to_bytes(2, "big") + content
 
 
-def _only(data: bytes, expected: int, what: str) -> bytes:
+def _content_of(data: bytes, expected: int, what: str) -> bytes:
+    """Return the content of the one element in `data`, which must have the expected tag."""
     tag, start, end = read_element(data, 0)
     if tag != expected or end != len(data):
         raise Malformed(f"not {what}")

@@ -121,13 +121,13 @@ def create_authority(
 ) -> AuthorityKeys:
     """Create a cluster CA."""
     signer = Ed25519Signer.generate(random_bytes)
-    plan = authority_template(
+    template = authority_template(
         name,
         public_key=signer.public_key,
         serial=new_serial(random_bytes),
         window=window_from(now_unix_seconds, AUTHORITY_LIFETIME_DAYS),
     )
-    authority = _assert_valid(validate_authority(signer.issue(plan), _VERIFIER))
+    authority = _assert_valid(validate_authority(signer.issue(template), _VERIFIER))
     return AuthorityKeys(authority=authority, signer=signer)
 
 
@@ -146,14 +146,14 @@ def add_operator(
     window = window_from(now_unix_seconds, OPERATOR_LIFETIME_DAYS)
     if ttl_seconds is not None:
         window = replace(window, end_unix_seconds=now_unix_seconds + ttl_seconds)
-    plan = operator_template(
+    template = operator_template(
         name,
         public_key=signer.public_key,
         serial=new_serial(random_bytes),
         window=window_within(window, root.window),
         permissions=permissions,
     )
-    certificate = keys.signer.issue(plan, root)
+    certificate = keys.signer.issue(template, root)
     operator = _assert_valid(
         validate_operator(certificate, keys.authority, _VERIFIER, allow_restricted=True)
     )
@@ -175,7 +175,7 @@ def issue_invite(
         raise Misuse("invite TTL must be positive")
     signer = Ed25519Signer.generate(random_bytes)
     root = keys.authority.certificate
-    plan = invite_template(
+    template = invite_template(
         wish.rack,
         terms=CertificateTerms(
             kind=CertificateKind.INVITE,
@@ -190,7 +190,7 @@ def issue_invite(
         serial=new_serial(random_bytes),
         window=window_within(window_from(now_unix_seconds, wish.lifetime_days), root.window),
     )
-    certificate = keys.signer.issue(plan, root)
+    certificate = keys.signer.issue(template, root)
     _assert_valid(validate_issuer(certificate, keys.authority, _VERIFIER))
     return InviteToken(
         authority_der=root.der,
@@ -212,14 +212,14 @@ def delegate_issuer(
     """Issue credentials that let a member renew other members' certificates."""
     signer = Ed25519Signer.generate(random_bytes)
     root = keys.authority.certificate
-    plan = issuer_template(
+    template = issuer_template(
         racks,
         roles=tuple(sorted(set(roles))),
         public_key=signer.public_key,
         serial=new_serial(random_bytes),
         window=window_within(window_from(now_unix_seconds, lifetime_days), root.window),
     )
-    certificate = keys.signer.issue(plan, root)
+    certificate = keys.signer.issue(template, root)
     rights = _assert_valid(validate_issuer(certificate, keys.authority, _VERIFIER))
     return IssuerKeys(rights=rights, certificate=certificate, signer=signer)
 
@@ -290,7 +290,7 @@ def renew_by_issuer(
     # Start just after the old certificate did, so the new one is valid even if this clock is ahead.
     window = window_from(now_unix_seconds, INVITE_LIFETIME_DAYS)
     begin = min(window.begin_unix_seconds, node.window.begin_unix_seconds + 1)
-    plan = node_template(
+    template = node_template(
         node.name,
         node.rack,
         roles=node.roles,
@@ -298,7 +298,7 @@ def renew_by_issuer(
         serial=new_serial(random_bytes),
         window=window_within(replace(window, begin_unix_seconds=begin), issuer.certificate.window),
     )
-    certificate = issuer.signer.issue(plan, issuer.certificate)
+    certificate = issuer.signer.issue(template, issuer.certificate)
     _accepted(validate_node((certificate, issuer.certificate), authority, _VERIFIER))
     return certificate
 
@@ -311,11 +311,11 @@ def adopt(node: NodeKeys, chain: tuple[ParsedCertificate, ...]) -> NodeKeys:
         PeerFault: the identity differs or the expiry is not extended.
     """
     identity = _accepted(validate_node(chain, node.authority, _VERIFIER))
-    before = node.identity
-    same = (before.node_id, before.name, before.rack, before.roles)
-    if (identity.node_id, identity.name, identity.rack, identity.roles) != same:
+    current = node.identity
+    expected = (current.node_id, current.name, current.rack, current.roles)
+    if (identity.node_id, identity.name, identity.rack, identity.roles) != expected:
         raise PeerFault("the new certificate does not match this node's key, name, rack and roles")
-    if identity.window.end_unix_seconds <= before.window.end_unix_seconds:
+    if identity.window.end_unix_seconds <= current.window.end_unix_seconds:
         raise PeerFault(
             "renewal would not extend the certificate because the delegated issuer is expiring; "
             "create a new issuer with `esnode cluster issuer make`"
@@ -332,7 +332,7 @@ def _enrol(
 ) -> NodeKeys:
     if refused := check_time(invite.rights, name, now_unix_seconds):
         raise CredentialRejected(refused)
-    plan = node_template(
+    template = node_template(
         name,
         invite.rights.racks[0],
         roles=invite.rights.terms.roles,
@@ -342,7 +342,7 @@ def _enrol(
             window_from(now_unix_seconds, INVITE_LIFETIME_DAYS), invite.certificate.window
         ),
     )
-    chain = (invite.signer.issue(plan, invite.certificate), invite.certificate)
+    chain = (invite.signer.issue(template, invite.certificate), invite.certificate)
     identity = _accepted(validate_node(chain, invite.authority, _VERIFIER))
     return NodeKeys(
         authority=invite.authority,

@@ -93,29 +93,30 @@ _MISPLACED: Mapping[CertificateKind, tuple[str, ...]] = {
     kind: tuple(sorted(_ALLOWED[CertificateKind.INVITE] - allowed))
     for kind, allowed in _ALLOWED.items()
 }
+"""For each kind: the extensions of an invite that it must not have."""
 
 
 def write_terms(terms: CertificateTerms) -> tuple[PrivateExtension, ...]:
     """Encode terms as extensions, omitting defaults."""
-    written: list[tuple[str, bytes]] = [(KIND_OID, der.encode_text(terms.kind.value))]
+    extensions: list[tuple[str, bytes]] = [(KIND_OID, der.encode_text(terms.kind.value))]
     if terms.roles:
-        written.append((ROLES_OID, der.encode_text(",".join(terms.roles))))
+        extensions.append((ROLES_OID, der.encode_text(",".join(terms.roles))))
     if terms.name_prefix:
-        written.append((NAME_PREFIX_OID, der.encode_text(terms.name_prefix)))
+        extensions.append((NAME_PREFIX_OID, der.encode_text(terms.name_prefix)))
     if terms.admit_until_unix_seconds is not None:
-        written.append((ADMIT_UNTIL_OID, der.encode_number(terms.admit_until_unix_seconds)))
+        extensions.append((ADMIT_UNTIL_OID, der.encode_number(terms.admit_until_unix_seconds)))
     if terms.uses is not None:
-        written.append((USES_OID, der.encode_number(terms.uses)))
+        extensions.append((USES_OID, der.encode_number(terms.uses)))
     if terms.needs_approval:
-        written.append((APPROVAL_OID, der.encode_true()))
+        extensions.append((APPROVAL_OID, der.encode_true()))
     if terms.may_found:
-        written.append((FOUNDING_OID, der.encode_true()))
+        extensions.append((FOUNDING_OID, der.encode_true()))
     if terms.permissions is not None:
-        written.append((_OPERATOR_ROLE_OID, der.encode_text(terms.permissions.role.value)))
+        extensions.append((_OPERATOR_ROLE_OID, der.encode_text(terms.permissions.role.value)))
         if terms.permissions.racks:
             racks = ",".join(terms.permissions.racks)
-            written.append((_RACKS_OID, der.encode_text(racks, _RACKS_BYTES_MAX)))
-    return tuple(PrivateExtension(oid=oid, value=value) for oid, value in written)
+            extensions.append((_RACKS_OID, der.encode_text(racks, _RACKS_BYTES_MAX)))
+    return tuple(PrivateExtension(oid=oid, value=value) for oid, value in extensions)
 
 
 def read_terms(private: Mapping[str, PrivateExtension]) -> CertificateTerms:

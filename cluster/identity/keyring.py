@@ -9,10 +9,7 @@ from typing import TYPE_CHECKING
 from cluster.base.errors import Malformed, Misuse
 from cluster.base.ids import KEY_BYTES, KeyId
 from cluster.base.signatures import RandomBytes
-from cluster.identity.certificates import (
-    CertificateTemplate,
-    ParsedCertificate,
-)
+from cluster.identity.certificates import CertificateTemplate, ParsedCertificate
 
 if TYPE_CHECKING:
     from cluster.identity import _x509
@@ -104,6 +101,7 @@ class Ed25519Verifier:
         """Whether the signature is valid. Never raises."""
         if _x509.sodium.is_good(public_key=public_key, signature=signature, message=message):
             return True
+        # A rejection by libsodium is inconclusive (see `sodium`), so OpenSSL decides.
         try:
             _x509.read_public_key(public_key).verify(signature, message)
         except (_x509.InvalidSignature, *_x509.ERRORS):

@@ -54,6 +54,8 @@ def read_limit_log(
     refused: dict[bytes, ValidationFailure] = {}
     limits: dict[bytes, TemporaryLimit] = {}
     cancellations: dict[bytes, LimitCancelled] = {}
+
+    # Check each record by itself.
     for signed in records:
         key = signed.hash
         record = signed.record
@@ -75,12 +77,16 @@ def read_limit_log(
                 operator_name=signers[record.signed_by].name,
                 written_unix_seconds=record.written_unix_seconds,
             )
+
+    # A cancellation also needs permission for the limit that it names.
     for key, cancellation in cancellations.items():
         signer = signers[valid[key].record.signed_by]
         limit = limits.get(cancellation.limit_hash)
         if limit is not None and (failure := check_permission(signer, limit)):
             del valid[key]
             refused[key] = failure
+
+    # Apply the cancellations that are retained, and drop the limits that are not.
     retained = {signed.hash: signed for signed in retain_limit_records(valid.values())}
     for key, cancellation in cancellations.items():
         if key in retained and (limit := limits.get(cancellation.limit_hash)):
@@ -93,7 +99,9 @@ def read_limit_log(
         refused[key] = ValidationFailure(rule=ValidationRule.TERMS, line=line)
     return LimitLog(
         records=tuple(retained.values()),
-        limits=tuple(sorted(limits.values(), key=lambda one: (one.written_unix_seconds, one.hash))),
+        limits=tuple(
+            sorted(limits.values(), key=lambda limit: (limit.written_unix_seconds, limit.hash))
+        ),
         refused=refused,
     )
 

@@ -106,22 +106,23 @@ def limit_id(record_hash: bytes) -> str:
 def encode_limit_command(command: LimitAdded | LimitCancelled) -> OpaqueCommand:
     """Return the statement to sign, or raise `Malformed`."""
     if isinstance(command, LimitCancelled):
-        end = (
-            () if command.planned_end_unix_seconds is None else (command.planned_end_unix_seconds,)
-        )
-        return OpaqueCommand(kind=_CANCEL, body=encode_document((command.limit_hash, *end)))
+        cancellation: list[Value] = [command.limit_hash]
+        if command.planned_end_unix_seconds is not None:
+            cancellation.append(command.planned_end_unix_seconds)
+        return OpaqueCommand(kind=_CANCEL, body=encode_document(cancellation))
     fields: list[Value] = [
         tuple((_wire_name(name), watts) for name, watts in command.rack_watts),
         command.periods,
         command.ramp_seconds,
         command.reason,
     ]
+    # The last two fields are optional, and are sent only if needed.
     if domains := tuple(name for name, _ in command.rack_watts if ":" in name):
         fields += [command.is_mean, domains]
     elif command.is_mean:
         fields.append(True)
     statement = OpaqueCommand(kind=_LIMIT, body=encode_document(fields))
-    decode_limit_command(statement)
+    decode_limit_command(statement)  # validates it
     return statement
 
 
@@ -135,6 +136,7 @@ def decode_limit_command(statement: OperatorStatement) -> LimitAdded | LimitCanc
                     raise Malformed(
                         f"a limit has 1 to {_RACKS_MAX} racks and 1 to {_PERIODS_MAX} periods"
                     )
+                is_mean = rest[0] if rest else False
                 domains = _read_domains(rest[1] if len(rest) > 1 else ())
                 return LimitAdded(
                     rack_watts=tuple(
@@ -143,7 +145,7 @@ def decode_limit_command(statement: OperatorStatement) -> LimitAdded | LimitCanc
                     periods=tuple(map(_read_period, periods)),
                     ramp_seconds=read_number(ramp, RAMP_SECONDS_MAX),
                     reason=read_printable(reason, NOTE_CHARACTERS_MAX),
-                    is_mean=bool(rest) and rest[0] is True,
+                    is_mean=is_mean is True,
                 )
             case "limit-cancel", (bytes() as limit_hash, *rest) if len(limit_hash) == HASH_BYTES:
                 end = rest[0] if rest and isinstance(rest[0], int) else None
@@ -162,32 +164,36 @@ def retain_limit_records(records: Iterable[SignedRecord]) -> tuple[SignedRecord,
     by_hash = {signed.hash: signed for signed in records}
     ends: dict[bytes, int] = {}
     cancellations: list[tuple[int, bytes, LimitCancelled]] = []
-    for key, signed in by_hash.items():
+    for record_hash, signed in by_hash.items():
         command = decode_limit_command(signed.record.statement)
         if isinstance(command, LimitAdded):
-            ends[key] = command.end_unix_seconds
+            ends[record_hash] = command.end_unix_seconds
         else:
-            cancellations.append((signed.record.written_unix_seconds, key, command))
+            cancellations.append((signed.record.written_unix_seconds, record_hash, command))
+
     for written, _, command in cancellations:
         if command.limit_hash in ends:
             ends[command.limit_hash] = min(ends[command.limit_hash], written)
     limits: dict[OperatorId, list[tuple[int, bytes]]] = defaultdict(list)
-    for key, end in ends.items():
-        limits[by_hash[key].record.signed_by].append((end, key))
-    kept = _highest(limits)
+    for record_hash, end in ends.items():
+        limits[by_hash[record_hash].record.signed_by].append((end, record_hash))
+    retained_limits = _latest_per_signer(limits)
+
     earliest: dict[tuple[bytes, OperatorId], bytes] = {}
-    waiting: dict[OperatorId, list[tuple[int, bytes]]] = defaultdict(list)
-    for written, key, command in sorted(cancellations):
-        signer = by_hash[key].record.signed_by
-        if command.limit_hash in kept:
-            earliest.setdefault((command.limit_hash, signer), key)
+    without_limit: dict[OperatorId, list[tuple[int, bytes]]] = defaultdict(list)
+    for written, record_hash, command in sorted(cancellations):
+        signer = by_hash[record_hash].record.signed_by
+        if command.limit_hash in retained_limits:
+            earliest.setdefault((command.limit_hash, signer), record_hash)
         else:
-            waiting[signer].append((command.planned_end_unix_seconds or written, key))
-    return tuple(by_hash[key] for key in sorted({*kept, *earliest.values(), *_highest(waiting)}))
+            without_limit[signer].append((command.planned_end_unix_seconds or written, record_hash))
+    retained = {*retained_limits, *earliest.values(), *_latest_per_signer(without_limit)}
+    return tuple(by_hash[record_hash] for record_hash in sorted(retained))
 
 
-def _highest(ranked: Mapping[OperatorId, list[tuple[int, bytes]]]) -> set[bytes]:
-    return {key for entries in ranked.values() for _, key in sorted(entries)[-LIMITS_PER_KEY_MAX:]}
+def _latest_per_signer(ends: Mapping[OperatorId, list[tuple[int, bytes]]]) -> set[bytes]:
+    """Return the hashes of each signer's records that end last, given (end, hash) pairs."""
+    return {key for entries in ends.values() for _, key in sorted(entries)[-LIMITS_PER_KEY_MAX:]}
 
 
 def _wire_name(name: str) -> str:

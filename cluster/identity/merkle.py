@@ -18,25 +18,27 @@ _BRANCH = b"\x01"
 def build_tree(documents: Sequence[bytes]) -> tuple[bytes, list[tuple[bytes, ...]]]:
     """Return the Merkle root and each document's inclusion proof."""
     level = [_hash_document(document) for document in documents]
-    beside: list[list[bytes]] = [[] for _ in documents]
-    places = list(range(len(documents)))
+    proofs: list[list[bytes]] = [[] for _ in documents]
+    # The index of each document's ancestor in the current level.
+    indexes = list(range(len(documents)))
     while len(level) > 1:
-        for document, index in enumerate(places):
-            if index ^ 1 < len(level):
-                beside[document].append(level[index ^ 1])
-        whole = [_join(*level[at : at + 2]) for at in range(0, len(level) - 1, 2)]
+        for proof, index in zip(proofs, indexes, strict=True):
+            sibling = index ^ 1
+            if sibling < len(level):
+                proof.append(level[sibling])
+        parents = [_join(level[left], level[left + 1]) for left in range(0, len(level) - 1, 2)]
         # An unpaired hash is promoted unchanged.
-        level = whole + level[2 * len(whole) :]
-        places = [index // 2 for index in places]
-    return level[0], [tuple(branches) for branches in beside]
+        level = parents + level[2 * len(parents) :]
+        indexes = [index // 2 for index in indexes]
+    return level[0], [tuple(proof) for proof in proofs]
 
 
 def root_from_proof(document: bytes, beside: Sequence[bytes]) -> bytes:
     """Compute the root from a document and its inclusion proof."""
-    reached = _hash_document(document)
-    for branch in beside:
-        reached = _join(reached, branch)
-    return reached
+    digest = _hash_document(document)
+    for sibling in beside:
+        digest = _join(digest, sibling)
+    return digest
 
 
 def _hash_document(document: bytes) -> bytes:

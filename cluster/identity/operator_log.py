@@ -80,7 +80,7 @@ class OperatorLog:
     """Operators that have not been revoked."""
     revocations: Revocations = field(default_factory=Revocations)
     approved: frozenset[tuple[NodeId, int]] = frozenset()
-    """Node and invite serial, for `settle`."""
+    """(node, invite serial) of each join that an operator approved."""
     forgotten: frozenset[tuple[NodeName, NodeId]] = frozenset()
     open_forks: tuple[Fork, ...] = ()
     """The forks to report (rule 3)."""
@@ -107,25 +107,39 @@ def cached_per_log(
     @wraps(read)
     def cached(log: OperatorLog) -> _Result:
         nonlocal latest
-        if (entry := latest) is None or entry[0] is not log:
-            result = None
-            if entry and after_append and _is_appended(entry[0], log):
-                result = after_append(entry[1], log)
-            entry = latest = log, read(log) if result is None else result
-        return entry[1]
+        entry = latest  # read once, because another thread may replace it
+        result = None
+        if entry is not None:
+            cached_log, cached_result = entry
+            if cached_log is log:
+                return cached_result
+            if after_append and _is_appended(cached_log, log):
+                result = after_append(cached_result, log)
+        if result is None:
+            result = read(log)
+        latest = (log, result)
+        return result
 
     return cached
 
 
 def _is_appended(before: OperatorLog, log: OperatorLog) -> bool:
+    """Whether `log` is `before` plus one record, which follows and knows all the others."""
+    if not before.records or len(log.records) != len(before.records) + 1:
+        return False
+    previous_hash = before.records[-1].hash
     return (
-        len(log.records) == len(before.records) + 1 > 1
-        and log.records[-1].record.previous == before.records[-1].hash
+        log.records[-1].record.previous == previous_hash
         and not (before.waiting or log.waiting)
-        and before.records[-1].hash not in log.merged
-        and all(one.hash in before.merged for one in before.heads[:-1])
+        and previous_hash not in log.merged
+        and _are_branches_merged(before)
         and (log.records[:-1], log.links) == (before.records, before.links)
     )
+
+
+def _are_branches_merged(log: OperatorLog) -> bool:
+    """Whether a record has merged every head but the last."""
+    return all(head.hash in log.merged for head in log.heads[:-1])
 
 
 def merge_records(*known: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
@@ -151,31 +165,31 @@ def read_log(
     verified: Iterable[SignedRecord] = (),
 ) -> OperatorLog:
     """Evaluate operator records given in any order. The `verified` signatures are not checked."""
-    reading = _LogEvaluation(merge_records(records), authority, verifier)
-    reading.verified = {signed.hash: signed.signature for signed in verified}
-    reading.find_operators(read_certificate)
-    reading.check_signatures()
-    reading.link()
-    reading.check_revocations()
-    reading.drop_revoked_operators()
-    return reading.result()
+    evaluation = _LogEvaluation(merge_records(records), authority, verifier)
+    evaluation.verified = {signed.hash: signed.signature for signed in verified}
+    evaluation.find_operators(read_certificate)
+    evaluation.check_signatures()
+    evaluation.link()
+    evaluation.check_revocations()
+    evaluation.drop_revoked_operators()
+    return evaluation.result()
 
 
 def _extend_log(
     log: OperatorLog, new: Sequence[SignedRecord], authority: TrustedAuthority, verifier: Verifier
 ) -> OperatorLog | None:
     """Append valid commands in order, as `read_log` would; None if all must be evaluated again."""
-    if not log.records or log.waiting or any(one.hash not in log.merged for one in log.heads[:-1]):
+    if not log.records or log.waiting or not _are_branches_merged(log):
         return None
-    reading = _LogEvaluation((), authority, verifier)
+    evaluation = _LogEvaluation((), authority, verifier)
     last = log.records[-1]
-    reading._operators.update(log.operators)
+    evaluation._operators.update(log.operators)
     for signed in new:
         record = signed.record
         if (
             (record.previous, record.sequence) != (last.hash, last.record.sequence + 1)
             or not isinstance(record.statement, OpaqueCommand)
-            or reading._check(signed)
+            or evaluation._check(signed)
             or not log.merged.isdisjoint((last.hash, signed.hash))
             or not log.merged.issuperset(merged_heads(record.statement))
         ):
@@ -185,7 +199,11 @@ def _extend_log(
 
 
 class _LogEvaluation:
-    """Working state of `read_log`."""
+    """Working state of `read_log`, which runs the public methods in their order here.
+
+    Each pass narrows the records down: `_signed` have a valid signature, `_linked` are also
+    reachable from the root, and `_refused` have failed any pass.
+    """
 
     def __init__(
         self, records: tuple[SignedRecord, ...], authority: TrustedAuthority, verifier: Verifier
@@ -227,11 +245,11 @@ class _LogEvaluation:
         root = log_root(self._authority.cluster_id)
         for signed in self._signed.values():  # by sequence, so predecessors come first
             record = signed.record
-            before = self._linked.get(record.previous)
+            predecessor = self._linked.get(record.previous)
             if record.previous == root:
                 expected = 1
-            elif before is not None:
-                expected = before.record.sequence + 1
+            elif predecessor is not None:
+                expected = predecessor.record.sequence + 1
             else:
                 continue
             if record.sequence == expected:
@@ -265,28 +283,29 @@ class _LogEvaluation:
                 if operator.serial == statement.serial:
                     self._revoked_operators.setdefault(operator_id, []).append(signed)
         for operator_id, revocations in self._revoked_operators.items():
-            spared = self._before(revocations[0])
+            preceding = self._ancestors_of(revocations[0])
             for revocation in revocations[1:]:
-                spared &= self._before(revocation)
+                preceding &= self._ancestors_of(revocation)
             for signed in tuple(self._signed.values()):
-                if signed.record.signed_by == operator_id and signed.hash not in spared:
+                if signed.record.signed_by == operator_id and signed.hash not in preceding:
                     line = f"operator record {signed.record.sequence} is by a revoked operator"
                     self._refuse(
                         signed, ValidationFailure(rule=ValidationRule.REVOKED_OPERATOR, line=line)
                     )
 
     def result(self) -> OperatorLog:
-        effective = [record for record in self._linked.values() if record.hash not in self._refused]
+        effective = [signed for signed in self._linked.values() if signed.hash not in self._refused]
         waiting = [
-            record
-            for record in self._signed.values()
-            if record.hash not in self._linked and record.hash not in self._refused
+            signed
+            for signed in self._signed.values()
+            if signed.hash not in self._linked and signed.hash not in self._refused
         ]
         links = self._links((*effective, *waiting))
-        followed = {record.record.previous for record in (*effective, *links)}
+        followed = {signed.record.previous for signed in (*effective, *links)}
         forks = _forks((*effective, *waiting))
         linked = (*effective, *(link for link in links if link.hash in self._linked))
         conflicting = History(linked).conflicting() if forks else set()
+        statements = [signed.record.statement for signed in effective]
         return OperatorLog(
             records=tuple(effective),
             waiting=tuple(waiting),
@@ -294,25 +313,29 @@ class _LogEvaluation:
             links=tuple(sorted(links, key=_order)),
             forks=forks,
             open_forks=tuple(
-                fork for fork in forks if any(one.hash in conflicting for one in fork.branches)
+                fork
+                for fork in forks
+                if any(branch.hash in conflicting for branch in fork.branches)
             ),
-            merged=frozenset(head for one in linked for head in merged_heads(one.record.statement)),
-            heads=tuple(record for record in effective if record.hash not in followed),
+            merged=frozenset(
+                head for signed in linked for head in merged_heads(signed.record.statement)
+            ),
+            heads=tuple(signed for signed in effective if signed.hash not in followed),
             operators={
-                key: value
-                for key, value in self._operators.items()
-                if key not in self._revoked_operators
+                operator_id: operator
+                for operator_id, operator in self._operators.items()
+                if operator_id not in self._revoked_operators
             },
             revocations=_revocations((*effective, *waiting)),
             approved=frozenset(
-                (record.record.statement.node_id, record.record.statement.invite_serial)
-                for record in effective
-                if isinstance(record.record.statement, NodeApproved)
+                (statement.node_id, statement.invite_serial)
+                for statement in statements
+                if isinstance(statement, NodeApproved)
             ),
             forgotten=frozenset(
-                (record.record.statement.name, record.record.statement.node_id)
-                for record in effective
-                if isinstance(record.record.statement, NameForgotten)
+                (statement.name, statement.node_id)
+                for statement in statements
+                if isinstance(statement, NameForgotten)
             ),
         )
 
@@ -330,6 +353,7 @@ class _LogEvaluation:
         )
 
     def _check(self, signed: SignedRecord) -> ValidationFailure | None:
+        """Check a record's signer, that signer's permission, the signature and the date."""
         record = signed.record
         if record.signed_by == self._authority_id:
             public_key = self._authority.certificate.public_key or b""
@@ -356,36 +380,45 @@ class _LogEvaluation:
         )
         return refused or _check_time(signed, window)
 
-    def _links(self, counted: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
+    def _links(self, valid: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
         """Return the void records that valid records chain through."""
         linked: dict[bytes, SignedRecord] = {}
-        for signed in counted:
-            at = self._signed.get(signed.record.previous)
-            while at is not None and at.hash in self._refused and at.hash not in linked:
-                linked[at.hash] = at
-                at = self._signed.get(at.record.previous)
+        for signed in valid:
+            ancestor = self._signed.get(signed.record.previous)
+            while (
+                ancestor is not None
+                and ancestor.hash in self._refused
+                and ancestor.hash not in linked
+            ):
+                linked[ancestor.hash] = ancestor
+                ancestor = self._signed.get(ancestor.record.previous)
         return tuple(linked.values())
 
-    def _before(self, signed: SignedRecord) -> set[bytes]:
+    def _ancestors_of(self, signed: SignedRecord) -> set[bytes]:
         """Return the hashes of a record's known ancestors.
 
         Only the CA's merges count: a stolen key could merge a record that it publishes later.
         While an ancestor is missing, any earlier record may be one, and may hold a bound.
         """
         hashes = set[bytes]()
-        waiting = [signed.record.previous]
-        while waiting:
-            at = self._signed.get(key := waiting.pop())
-            if at is None and key != log_root(self._authority.cluster_id):
-                sequence = signed.record.sequence
-                return {one.hash for one in self._signed.values() if one.record.sequence < sequence}
-            if at is not None and at.hash not in hashes:
-                hashes.add(at.hash)
-                waiting.append(at.record.previous)
-                statement = at.record.statement
-                is_merge = isinstance(statement, OpaqueCommand) and statement.kind == MERGE_KIND
-                if is_merge and at.record.signed_by == self._authority_id:
-                    waiting += merged_heads(statement)
+        to_visit = [signed.record.previous]
+        while to_visit:
+            key = to_visit.pop()
+            ancestor = self._signed.get(key)
+            if ancestor is None and key != log_root(self._authority.cluster_id):
+                return {
+                    other.hash
+                    for other in self._signed.values()
+                    if other.record.sequence < signed.record.sequence
+                }
+            if ancestor is None or ancestor.hash in hashes:
+                continue
+            hashes.add(ancestor.hash)
+            to_visit.append(ancestor.record.previous)
+            statement = ancestor.record.statement
+            is_merge = isinstance(statement, OpaqueCommand) and statement.kind == MERGE_KIND
+            if is_merge and ancestor.record.signed_by == self._authority_id:
+                to_visit += merged_heads(statement)
         return hashes
 
     def _refuse(self, signed: SignedRecord, refused: ValidationFailure) -> None:
@@ -413,9 +446,9 @@ def _forks(records: Iterable[SignedRecord]) -> tuple[Fork, ...]:
     for signed in sorted(records, key=_order):
         branches.setdefault(signed.record.previous, []).append(signed)
     return tuple(
-        Fork(previous=previous, branches=tuple(several))
-        for previous, several in branches.items()
-        if len(several) > 1
+        Fork(previous=previous, branches=tuple(successors))
+        for previous, successors in branches.items()
+        if len(successors) > 1
     )
 
 
@@ -425,7 +458,7 @@ def _revocations(records: Iterable[SignedRecord]) -> Revocations:
     removals: set[tuple[NodeId, int]] = set()
     for signed in records:
         if isinstance(signed.record.statement, OpaqueCommand):
-            continue
+            continue  # most records are of this kind, so skip the match
         match signed.record.statement:
             case NodeRevoked(node_id=node_id):
                 node_ids.add(node_id)

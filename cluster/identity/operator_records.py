@@ -230,7 +230,7 @@ def _encode_statement(statement: OperatorStatement) -> tuple[str, bytes]:
 def _decode_statement(kind: str, body: bytes) -> OperatorStatement:
     if not 1 <= len(kind) <= KIND_CHARACTERS_MAX or len(body) > BODY_BYTES_MAX:
         raise Malformed("operator record has an invalid kind or size")
-    if kind not in _KINDS:
+    if kind not in _DECODED_KINDS:
         return OpaqueCommand(kind=kind, body=body)
     match kind, decode_document(body):
         case (("operator-added" | "operator-restricted"), (bytes() as der,)):
@@ -242,16 +242,16 @@ def _decode_statement(kind: str, body: bytes) -> OperatorStatement:
         case "node-removed", (bytes() as node_id, bytes() as serial):
             return NodeRemoved(node_id=NodeId.from_wire(node_id), serial=decode_serial(serial))
         case "node-revoked", (bytes() as node_id, str() as note):
-            return NodeRevoked(node_id=NodeId.from_wire(node_id), note=_note(note))
+            return NodeRevoked(node_id=NodeId.from_wire(node_id), note=_read_note(note))
         case "certificate-revoked", (bytes() as serial, str() as note):
-            return CertificateRevoked(serial=decode_serial(serial), note=_note(note))
+            return CertificateRevoked(serial=decode_serial(serial), note=_read_note(note))
         case "name-forgotten", (str() as name, bytes() as node_id):
             return NameForgotten(name=parse_node_name(name), node_id=NodeId.from_wire(node_id))
         case _:
             raise Malformed(f"operator record of kind {kind} has an invalid body")
 
 
-_KINDS = frozenset(
+_DECODED_KINDS = frozenset(
     {
         "operator-added",
         "operator-restricted",
@@ -264,7 +264,7 @@ _KINDS = frozenset(
 )
 
 
-def _note(note: Value) -> str:
+def _read_note(note: Value) -> str:
     if not isinstance(note, str) or len(note) > NOTE_CHARACTERS_MAX or not note.isprintable():
         raise Malformed(f"a note must be one line of at most {NOTE_CHARACTERS_MAX} characters")
     return note

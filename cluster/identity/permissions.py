@@ -64,8 +64,10 @@ class Permissions:
             may = "only add temporary limits and cancel its own"
         elif self.racks:
             may = "only change budgets, slots and temporary limits there"
+        elif self.is_restricted:
+            may = "not approve nodes or revoke keys"
         else:
-            may = "not approve nodes or revoke keys" if self.is_restricted else "sign any command"
+            may = "sign any command"
         return f"role {self.role}{scope}, which may {may}"
 
 

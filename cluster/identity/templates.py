@@ -54,7 +54,8 @@ def window_within(wanted: ValidityPeriod, issuer: ValidityPeriod) -> ValidityPer
 
 def new_serial(random_bytes: RandomBytes) -> int:
     """Generate a serial number with 126 random bits."""
-    return int.from_bytes(random_bytes(16), "big") >> 2 | 1 << _SERIAL_BITS - 1
+    random_bits = int.from_bytes(random_bytes(16), "big") >> 2
+    return random_bits | (1 << (_SERIAL_BITS - 1))
 
 
 def authority_template(
@@ -63,7 +64,7 @@ def authority_template(
     """Return the template of a cluster CA, which signs operators, invites and issuers."""
     return CertificateTemplate(
         common_name=name,
-        public_key=_checked(public_key),
+        public_key=_checked_key(public_key),
         serial=serial,
         window=window,
         is_ca=True,
@@ -89,7 +90,7 @@ def operator_template(
         raise Misuse("an admin key cannot be limited to racks")
     return CertificateTemplate(
         common_name=name,
-        public_key=_checked(public_key),
+        public_key=_checked_key(public_key),
         serial=serial,
         window=window,
         is_ca=False,
@@ -107,7 +108,7 @@ def invite_template(
         raise Misuse(f"expected the terms of an invite, got {terms.kind}")
     return CertificateTemplate(
         common_name=f"invite to rack {rack}",
-        public_key=_checked(public_key),
+        public_key=_checked_key(public_key),
         serial=serial,
         window=window,
         is_ca=True,
@@ -131,7 +132,7 @@ def issuer_template(
         raise Misuse(f"an issuer must cover 1 to {RACKS_PER_ISSUER_MAX} racks, not {len(racks)}")
     return CertificateTemplate(
         common_name="renewals",
-        public_key=_checked(public_key),
+        public_key=_checked_key(public_key),
         serial=serial,
         window=window,
         is_ca=True,
@@ -154,7 +155,7 @@ def node_template(
     """Return the template of a node's TLS client and server certificate."""
     return CertificateTemplate(
         common_name=name,
-        public_key=_checked(public_key),
+        public_key=_checked_key(public_key),
         serial=serial,
         window=window,
         is_ca=False,
@@ -165,7 +166,7 @@ def node_template(
     )
 
 
-def _checked(public_key: bytes) -> bytes:
+def _checked_key(public_key: bytes) -> bytes:
     if len(public_key) != KEY_BYTES:
         raise Misuse(f"an Ed25519 public key has {KEY_BYTES} bytes, not {len(public_key)}")
     return public_key

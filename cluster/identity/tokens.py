@@ -67,10 +67,10 @@ def parse_token(text: str) -> InviteToken:
     """
     if len(text) > TOKEN_CHARACTERS_MAX:
         raise Malformed(f"this is longer than any invite token ({len(text)} characters)")
-    written = re.sub(r"[\s\ufeff\u200b]", "", text).strip("\"'`\u201c\u201d")
-    if not written.startswith(PREFIX):
-        raise Malformed(_not_ours(written))
-    encoded = written.removeprefix(PREFIX)
+    cleaned = re.sub(r"[\s\ufeff\u200b]", "", text).strip("\"'`\u201c\u201d")
+    if not cleaned.startswith(PREFIX):
+        raise Malformed(_describe_wrong_prefix(cleaned))
+    encoded = cleaned.removeprefix(PREFIX)
     data = _decode(encoded)
     length = int.from_bytes(data[:_LENGTH_BYTES], "big")
     document = data[_HEAD_BYTES:]
@@ -79,25 +79,27 @@ def parse_token(text: str) -> InviteToken:
     if len(document) > length:
         raise Malformed("the invite token has trailing characters; copy only its line")
     # Also detect changes to the unused bits of the last character.
-    is_whole = base64.urlsafe_b64encode(data).decode().rstrip("=") == encoded.rstrip("=")
-    if not is_whole or not hmac.compare_digest(data[_LENGTH_BYTES:_HEAD_BYTES], _digest(document)):
+    is_canonical = base64.urlsafe_b64encode(data).decode().rstrip("=") == encoded.rstrip("=")
+    if not is_canonical or not hmac.compare_digest(
+        data[_LENGTH_BYTES:_HEAD_BYTES], _digest(document)
+    ):
         raise Malformed("the invite token has a mistyped character; copy the whole line")
-    return _open(decode_document(document))
+    return _read_token(decode_document(document))
 
 
 def parse_seed(text: str) -> str:
     """Normalize a HOST:PORT address (IPv6 in brackets), or raise `Malformed`."""
-    written = text.strip().lower()
-    match = _SEED.fullmatch(written)
+    normalized = text.strip().lower()
+    match = _SEED.fullmatch(normalized)
     is_port = match is not None and 0 < int(match.group(2)) < 65_536
-    if len(written) > SEED_CHARACTERS_MAX or not is_port:
-        shown = written if len(written) <= 60 else written[:57] + "..."
+    if len(normalized) > SEED_CHARACTERS_MAX or not is_port:
+        shown = normalized if len(normalized) <= 60 else normalized[:57] + "..."
         raise Malformed(f"seed {shown!r} is not HOST:PORT, e.g. gpu-01:7947")
-    return written
+    return normalized
 
 
-def _not_ours(written: str) -> str:
-    if written.startswith(_FAMILY):
+def _describe_wrong_prefix(text: str) -> str:
+    if text.startswith(_FAMILY):
         return "the invite token is of a format that this version does not read; update esnode"
     return f"not an invite token; tokens begin with {PREFIX}"
 
@@ -116,7 +118,7 @@ def _digest(document: bytes) -> bytes:
     return hashlib.sha256(document).digest()[:_DIGEST_BYTES]
 
 
-def _open(document: tuple[Value, ...]) -> InviteToken:
+def _read_token(document: tuple[Value, ...]) -> InviteToken:
     match document:
         case (
             1,
@@ -130,13 +132,13 @@ def _open(document: tuple[Value, ...]) -> InviteToken:
                 authority_der=authority_der,
                 invite_der=invite_der,
                 invite_seed=invite_seed,
-                seeds=tuple(_seed(seed) for seed in seeds),
+                seeds=tuple(_read_seed(seed) for seed in seeds),
             )
         case _:
             raise Malformed("the invite token has invalid contents")
 
 
-def _seed(value: Value) -> str:
+def _read_seed(value: Value) -> str:
     if not isinstance(value, str):
         raise Malformed("the invite token has an invalid seed address")
     return parse_seed(value)

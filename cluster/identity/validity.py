@@ -65,22 +65,22 @@ def validity_at(window: ValidityPeriod, now_unix_seconds: int) -> Validity:
 def certificate_status(identity: NodeIdentity, now_unix_seconds: int) -> CertificateStatus:
     """Return a node's effective roles and any expiry alert."""
     validity = validity_at(identity.window, now_unix_seconds)
-    who = f"certificate of {identity.name} in rack {identity.rack}"
+    subject = f"certificate of {identity.name} in rack {identity.rack}"
     match validity:
         case Validity.CURRENT:
             return CertificateStatus(validity=validity, roles=identity.roles, alarm=None)
         case Validity.ENDING:
             days = (identity.window.end_unix_seconds - now_unix_seconds) // _DAY_SECONDS
-            alarm = f"{who} expires in {days} days; run `esnode cluster renew` on that node"
+            alarm = f"{subject} expires in {days} days; run `esnode cluster renew` on that node"
             return CertificateStatus(validity=validity, roles=identity.roles, alarm=alarm)
         case Validity.ENDED:
             alarm = (
-                f"{who} has expired, so the node gets no jobs from its peers; "
+                f"{subject} has expired, so the node gets no jobs from its peers; "
                 "run `esnode cluster renew` on that node"
             )
             return CertificateStatus(validity=validity, roles=(), alarm=alarm)
         case Validity.NOT_YET:
-            alarm = f"{who} is not valid yet; check clock synchronization"
+            alarm = f"{subject} is not valid yet; check clock synchronization"
             return CertificateStatus(validity=validity, roles=(), alarm=alarm)
 
 

@@ -28,7 +28,9 @@ def page_of(parts: Sequence[bytes], offset: int | None) -> Sequence[bytes]:
 
 def next_offset(page: Sequence[bytes]) -> int | None:
     """Return the offset of the next page; None after the last."""
-    match _decode_of_kind(page[-1], "next") if page else ():
+    if not page:
+        return None
+    match _decode_of_kind(page[-1], "next"):
         case (1, _, int() as offset, *_) if offset > 0:
             return offset
         case _:
