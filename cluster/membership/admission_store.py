@@ -33,26 +33,26 @@ class AdmissionStore:
         self._record_store = dossiers
         self._verifier = verifier
         self._admissions = Admissions()
-        self._new: list[SignedAdmission] = []
+        self._unmerged: list[SignedAdmission] = []
         self._waiting: dict[bytes, SignedAdmission] = {}
-        self._same: Counter[tuple[int, NodeId, NodeId]] = Counter()
+        self._duplicate_counts: Counter[tuple[int, NodeId, NodeId]] = Counter()
 
     def take(self, admission: SignedAdmission, encoded: bytes) -> bool:
         """Store a valid admission, or buffer it if a chain is missing; return whether stored."""
         record = admission.record
-        admitter = self._chains.get(record.admitted_by)
-        if not admitter or not self._is_about_somebody(record):
+        admitter_chains = self._chains.get(record.admitted_by)
+        if not admitter_chains or not self._is_subject_known(record):
             if len(self._waiting) >= WAITING_MAX:
-                self._waiting.pop(next(iter(self._waiting)))
+                self._waiting.pop(next(iter(self._waiting)))  # the oldest
             self._waiting[encoded] = admission
             return False
-        same = (record.invite_serial, record.node_id, record.admitted_by)
-        if self._same[same] >= SAME_MAX:
+        key = (record.invite_serial, record.node_id, record.admitted_by)
+        if self._duplicate_counts[key] >= SAME_MAX:
             return False
-        if not self._is_signed(admission, admitter):
+        if not self._is_signed(admission, admitter_chains):
             return False
-        self._same[same] += 1
-        self._new.append(admission)
+        self._duplicate_counts[key] += 1
+        self._unmerged.append(admission)
         self._record_store.keep_admission(record.node_id, record.admitted_by, encoded)
         return True
 
@@ -61,8 +61,8 @@ class AdmissionStore:
         record = admission.record
         if (record.node_id, record.invite_serial) != (who.node_id, who.rights.serial):
             return False
-        admitter = self._chains.get(record.admitted_by)
-        return admitter is not None and self._is_signed(admission, admitter)
+        admitter_chains = self._chains.get(record.admitted_by)
+        return admitter_chains is not None and self._is_signed(admission, admitter_chains)
 
     def take_waiting(self) -> list[SignedAdmission]:
         """Retry buffered admissions and return those now stored."""
@@ -76,15 +76,18 @@ class AdmissionStore:
 
     def all(self) -> Admissions:
         """Return all stored admissions."""
-        if self._new:
-            self._admissions = self._admissions.merge(self._new)
-            self._new.clear()
+        if self._unmerged:
+            self._admissions = self._admissions.merge(self._unmerged)
+            self._unmerged.clear()
         return self._admissions
 
     def _is_signed(
-        self, admission: SignedAdmission, admitter: Mapping[bytes, tuple[Chain, NodeIdentity]]
+        self,
+        admission: SignedAdmission,
+        admitter_chains: Mapping[bytes, tuple[Chain, NodeIdentity]],
     ) -> bool:
-        _, identity = next(iter(admitter.values()))
+        # All chains of a node certify the same key.
+        _, identity = next(iter(admitter_chains.values()))
         refused = check_admission(
             admission,
             cluster_id=self._cluster_id,
@@ -93,7 +96,7 @@ class AdmissionStore:
         )
         return refused is None
 
-    def _is_about_somebody(self, record: AdmissionRecord) -> bool:
+    def _is_subject_known(self, record: AdmissionRecord) -> bool:
         chains = self._chains.get(record.node_id)
         return chains is not None and any(
             identity.rights.serial == record.invite_serial for _, identity in chains.values()

@@ -16,7 +16,7 @@ from cluster.membership.records import Chain
 
 UNADMITTED_MAX = 256
 """Unadmitted nodes stored per invite; more than a rack holds."""
-_SAME_MAX = 16
+_CHAINS_PER_INVITE_MAX = 16
 """Certificates per node and invite. Each rejoin with the same token adds one."""
 
 ValidatedChain: TypeAlias = tuple[Chain, NodeIdentity]
@@ -35,7 +35,7 @@ class CertificateStore:
         self.invites: dict[int, IssuingRights] = {}
         """Issuers of the stored chains, by serial number."""
         self._identities: dict[bytes, NodeIdentity] = {}
-        self._strangers: Counter[int] = Counter()
+        self._unadmitted_counts: Counter[int] = Counter()
         """Unadmitted nodes by invite serial."""
 
     def identity_by(self, chain: Chain) -> NodeIdentity | None:
@@ -60,26 +60,27 @@ class CertificateStore:
         if isinstance(identity, ValidationFailure):
             return None
         serial = identity.rights.serial
-        held = self.by_node.get(identity.node_id)
-        if held is None and self._strangers[serial] >= UNADMITTED_MAX and not is_vouched(identity):
+        stored = self.by_node.get(identity.node_id, {})
+        is_invite_full = self._unadmitted_counts[serial] >= UNADMITTED_MAX
+        if not stored and is_invite_full and not is_vouched(identity):
             return None
         if (
-            sum(identity.rights.serial == serial for _, identity in (held or {}).values())
-            >= _SAME_MAX
+            sum(other.rights.serial == serial for _, other in stored.values())
+            >= _CHAINS_PER_INVITE_MAX
         ):
             return None
         known = known_as(identity.node_id)
         if known is not None and (known.name, known.rack) != (identity.name, identity.rack):
             return None  # changing name or rack requires a new key
-        named = chain.hash
-        self.by_node.setdefault(identity.node_id, {})[named] = chain, identity
-        self._identities[named] = identity
+        chain_hash = chain.hash
+        self.by_node.setdefault(identity.node_id, {})[chain_hash] = (chain, identity)
+        self._identities[chain_hash] = identity
         self.invites.setdefault(serial, identity.rights)
         return identity
 
     def count_strangers(self, members: Collection[NodeId]) -> None:
         """Recount unadmitted nodes. Called after each batch."""
-        self._strangers = Counter(
+        self._unadmitted_counts = Counter(
             serial
             for node_id, chains in self.by_node.items()
             if node_id not in members

@@ -42,13 +42,16 @@ from cluster.membership.records import (
 from cluster.membership.roster import Roster
 from cluster.membership.roster_delta import EMPTY_DELTA, RosterDelta
 
-_OFFERS = 8
+_PUSH_FANOUT = 8
 """Stream fanout for records too large for a datagram. Each recipient forwards once."""
 _RELAYED_AT_START = 16
 """The newest records, which peers may have missed. A sync brings the others."""
 _SYNC_SECONDS = 20.0
 _SYNC_AFTER_LOSS_SECONDS = 1.0
 """Applies until a sync succeeds."""
+_SENDER_SYNC_SECONDS = 1.0
+"""The minimum interval between syncs that one sender's unusable records can cause."""
+_SENDERS_MAX = 1000
 OFFERED_BYTES_MAX = 14 * 1024
 """Leaves room in one frame for the fingerprints."""
 OFFERS_BYTES_MAX = 48 * 1024
@@ -80,15 +83,15 @@ class LogSyncTimer:
         """Return whether a sync is due and, if so, schedule the next."""
         if now < self.due_seconds:
             return False
-        self._wait(now)
+        self._schedule_next(now)
         return True
 
     def record_sync(self, now: float) -> None:
         """Record a successful sync. Every sync includes missing operator records."""
         self.has_lost_records = False
-        self._wait(now)
+        self._schedule_next(now)
 
-    def _wait(self, now: float) -> None:
+    def _schedule_next(self, now: float) -> None:
         interval_seconds = _SYNC_AFTER_LOSS_SECONDS if self.has_lost_records else _SYNC_SECONDS
         # Wide jitter desynchronizes nodes that joined together.
         self.due_seconds = now + interval_seconds * (0.5 + self._rng.random())
@@ -171,7 +174,16 @@ class Caller:
 
 
 class Peer:
-    """The membership state machine of one node."""
+    """The membership state machine of one node.
+
+    `Swim` knows which members are live, and `Roster` knows which nodes are trusted. This class
+    connects them in both directions: `_translate` handles the gossip effects that need the roster,
+    and `_apply_delta` passes each change of the roster on to gossip.
+
+    Records that are too large or too many for gossip travel in a *sync*, an RPC that the caller
+    performs on `StartSync`. The client uses `request_for`, `merge_records` and `offers_for`; the
+    server uses `admit` and `sync_response`.
+    """
 
     def __init__(self, *, swim: Swim, roster: Roster, own: NodeIdentity, rng: random.Random):
         self.gossip = swim
@@ -211,7 +223,7 @@ class Peer:
         """Run due timers."""
         effects = self._translate(self.gossip.advance(now), now)
         if self.gossip.deadline() is not None and self.sync_timer.take_turn(now):
-            effects += self._sync_with_some((), 1, now)
+            effects += self._sync_with_random_members((), 1, now)
         return effects
 
     def deadline(self) -> float | None:
@@ -273,27 +285,33 @@ class Peer:
         statements, and a request for records that only the caller has. It also has the records of
         rejected admissions, which gossip does not spread.
         """
-        asked = (*request.node_ids, self._own.node_id) if request.node_ids else ()
-        unknown = self._roster.record_store.strangers(asked, request.marks)
+        store = self._roster.record_store
+        # No IDs means all nodes, so a full sync must stay empty.
+        requested = (*request.node_ids, self._own.node_id) if request.node_ids else ()
+        unknown = store.strangers(requested, request.marks)
         statements = self.gossip.words_about(dict.fromkeys((self._own.node_id, *unknown)))
-        flagged = (one.admission.record.node_id for one in self._roster.settlement.flagged)
-        marks = (*request.marks, *self._roster.record_store.marks_in(request.buckets))
+        if requested:
+            flagged = self._roster.settlement.flagged
+            requested += tuple(entry.admission.record.node_id for entry in flagged)
+        marks = (*request.marks, *store.marks_in(request.buckets))
+
+        # Claims come last, because a claim counts only if its signer is a known member.
+        member_statements = [statement for statement in statements if not statement.is_claim]
+        claims = [statement for statement in statements if statement.is_claim]
         parts = (
-            *(
-                wrap_statement(statement.encoded)
-                for statement in statements
-                if not statement.is_claim
-            ),
-            *self._roster.give(asked and (*asked, *flagged), marks, request.digests),
-            *(wrap_statement(statement.encoded) for statement in statements if statement.is_claim),
+            *(wrap_statement(statement.encoded) for statement in member_statements),
+            *self._roster.give(requested, marks, request.digests),
+            *(wrap_statement(statement.encoded) for statement in claims),
         )
-        lacking = self._roster.record_store.lacking(request.marks)
+        lacking = store.lacking(request.marks)
         return (*parts, encode_wanted(lacking)) if lacking else parts
 
     def offers_for(self, parts: Sequence[bytes]) -> list[SyncRequest]:
         """Build follow-up requests carrying the records that a response asked for."""
         records = self._roster.record_store.by_marks(read_wanted(parts))
-        digests = self._roster.record_store.summary()[0] if records else ()
+        if not records:
+            return []
+        digests, _ = self._roster.record_store.summary()
         requests = build_push_requests(records, self._own.node_id)
         return [replace(request, digests=digests) for request in requests]
 
@@ -344,15 +362,17 @@ class Peer:
         for node_id, _ in delta.excluded:
             # Notify the excluded node directly, since members now ignore it.
             if (address := addresses.get(node_id)) is not None:
-                own = (self._own.node_id,)
-                effects.append(StartSync(ask=address, node_ids=own, offered=records))
+                own_ids = (self._own.node_id,)
+                effects.append(StartSync(ask=address, node_ids=own_ids, offered=records))
         return effects, None
 
     def push_records(self, papers: Iterable[MembershipRecord], now: float) -> list[Effect]:
         """Push local records, such as a renewed certificate, to several members."""
         delta = self._roster.learn(papers)
         effects = self._apply_delta(delta, None, now)
-        return effects + self._sync_with_some(self._roster.local_records(), _OFFERS, now)
+        return effects + self._sync_with_random_members(
+            self._roster.local_records(), _PUSH_FANOUT, now
+        )
 
     def set_seeds(self, seeds: Sequence[Address], now: float) -> list[Effect]:
         """Replace the seed addresses."""
@@ -392,6 +412,7 @@ class Peer:
         return translated
 
     def _handle_record(self, data: bytes, source: Address, now: float) -> list[Effect]:
+        """Merge an operator record that arrived by gossip."""
         try:
             record = decode_membership_record(data)
         except Malformed:
@@ -403,11 +424,10 @@ class Peer:
         delta = self._roster.learn([record])
         effects = self._apply_delta(delta, None, now)
         is_waiting = any(other.hash == record.hash for other in self._roster.log.waiting)
-        if (delta is EMPTY_DELTA or is_waiting) and now - self._synced_seconds.get(
-            source, -math.inf
-        ) > 1.0:
+        last_sync_seconds = self._synced_seconds.get(source, -math.inf)
+        if (delta is EMPTY_DELTA or is_waiting) and now - last_sync_seconds > _SENDER_SYNC_SECONDS:
             # The signer or predecessor is unknown; sync with the sender.
-            if len(self._synced_seconds) > 1000:
+            if len(self._synced_seconds) > _SENDERS_MAX:
                 self._synced_seconds.clear()
             self._synced_seconds[source] = now
             effects.append(StartSync(ask=source, node_ids=(self._own.node_id,)))
@@ -432,8 +452,8 @@ class Peer:
             effects.append(OperatorRecordAccepted(record=record))
         for node_id, reason in delta.excluded:
             effects += self._exclude(node_id, reason, now)
-        for introduction in delta.readmitted:
-            effects += self._translate(self.gossip.readmit(introduction, now), now)
+        for identity in delta.readmitted:
+            effects += self._translate(self.gossip.readmit(identity, now), now)
         if delta.introduced or statements or source is not None:
             # Also for a known peer, which may have lost track of this node.
             introduced = (*delta.introduced, *delta.readmitted)
@@ -448,7 +468,8 @@ class Peer:
         """Digest the valid records. The log's heads stand for all records before them."""
         roster = self._roster
         hashes = sorted(record.hash for record in (*roster.log.heads, *roster.limit_log.records))
-        self.gossip.set_log_digest(int.from_bytes(sha256(b"".join(hashes)).digest()[:4]) or 1)
+        digest = int.from_bytes(sha256(b"".join(hashes)).digest()[:4])
+        self.gossip.set_log_digest(digest or 1)  # 0 means that there is no digest
 
     def _exclude(self, node_id: NodeId, reason: str, now: float) -> list[Effect]:
         if node_id == self._own.node_id:
@@ -459,13 +480,15 @@ class Peer:
         encoded = encode_membership_record(record)
         if len(encoded) <= OPAQUE_BYTES_MAX:
             return self._translate(self.gossip.relay_operator_record(encoded, now), now)
-        return self._sync_with_some((encoded,), _OFFERS, now)
+        return self._sync_with_random_members((encoded,), _PUSH_FANOUT, now)
 
-    def _sync_with_some(self, offered: tuple[bytes, ...], count: int, now: float) -> list[Effect]:
+    def _sync_with_random_members(
+        self, offered: tuple[bytes, ...], count: int, now: float
+    ) -> list[Effect]:
         members = self.gossip.queries.members.draw(self._rng, count)
-        chosen = filter(None, (member.address for member in members))
-        own = (self._own.node_id,)
-        return [StartSync(ask=address, node_ids=own, offered=offered) for address in chosen]
+        addresses = filter(None, (member.address for member in members))
+        own_ids = (self._own.node_id,)
+        return [StartSync(ask=address, node_ids=own_ids, offered=offered) for address in addresses]
 
 
 def build_sync_request(

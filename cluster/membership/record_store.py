@@ -1,7 +1,11 @@
 """Index of validated membership records, used to answer sync requests.
 
-The operator log is indexed in blocks of sequence numbers. A request has one digest for each old
-block instead of its fingerprints, so a sync costs the same at any length of the log.
+A sync request must say which records the caller already has. It lists their *fingerprints* (also
+called marks), which are short hashes. Two kinds of digest keep that list short:
+
+- The operator log is indexed in *blocks* of sequence numbers. A request has one digest for each old
+  block instead of its fingerprints, so a sync costs the same at any length of the log.
+- In a large cluster, the nodes' records are grouped into *buckets*, each with one digest.
 """
 
 from bisect import insort
@@ -28,10 +32,12 @@ class RecordStore:
         self._encoded_records: dict[bytes, bytes] = {}
         """Keyed by fingerprint."""
         self._of_node: dict[NodeId, list[bytes]] = {}
+        """The fingerprints of each node's chains and admissions."""
         self._admitters: dict[NodeId, list[NodeId]] = {}
         self._blocks: dict[int, dict[bytes, int]] = {}
         """The fingerprints of each block's operator records, with their order of arrival."""
         self._digests: dict[int, bytes] = {}
+        """Cached digests of blocks."""
         self._buckets: dict[int, list[bytes]] = {}
         """The fingerprints of the nodes' records, sorted, by their own first bits."""
         self._arrivals = count()
@@ -49,13 +55,16 @@ class RecordStore:
         requested = frozenset(marks)
         if not requested:
             return ()
-        stored = (mark for marks in self._of_node.values() for mark in marks if mark in requested)
-        logged = sorted(
+        node_marks = [
+            mark for marks in self._of_node.values() for mark in marks if mark in requested
+        ]
+        by_arrival = sorted(
             (block[mark], mark)
             for block in self._blocks.values()
             for mark in block.keys() & requested
         )
-        return tuple(self._encoded_records[mark] for mark in (*(m for _, m in logged), *stored))
+        log_marks = [mark for _, mark in by_arrival]
+        return tuple(self._encoded_records[mark] for mark in log_marks + node_marks)
 
     def marks(self) -> tuple[bytes, ...]:
         """Return the fingerprints of all stored records."""
@@ -63,21 +72,27 @@ class RecordStore:
 
     def summary(self) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
         """Return the digests of the log's old blocks, and the fingerprints of all other records."""
-        length = next(number for number in count() if number not in self._blocks)
-        old = range(min(length - _RECENT_BLOCKS, _DIGESTS_MAX))
-        recent = (block for number, block in self._blocks.items() if number not in old)
-        marks = tuple(mark for marks in (*recent, *self._of_node.values()) for mark in marks)
-        return tuple(map(self._digest, old)), marks
+        first_missing = next(number for number in count() if number not in self._blocks)
+        old_numbers = range(min(first_missing - _RECENT_BLOCKS, _DIGESTS_MAX))
+        recent_blocks = (
+            block for number, block in self._blocks.items() if number not in old_numbers
+        )
+        marks = tuple(mark for marks in (*recent_blocks, *self._of_node.values()) for mark in marks)
+        return tuple(map(self._block_digest, old_numbers)), marks
 
     def buckets(self) -> tuple[bytes, ...]:
         """Return a digest of each bucket of node records; none in a small cluster."""
-        is_large = sum(map(len, self._buckets.values())) >= _BUCKETS_FROM_RECORDS
-        return tuple(map(self._bucket_digest, range(_BUCKETS * is_large)))
+        if sum(map(len, self._buckets.values())) < _BUCKETS_FROM_RECORDS:
+            return ()
+        return tuple(map(self._bucket_digest, range(_BUCKETS)))
 
     def marks_in(self, buckets: Sequence[bytes]) -> list[bytes]:
         """Return the fingerprints that a peer with these `buckets` is known to have."""
-        equal = (at for at, one in enumerate(buckets[:_BUCKETS]) if one == self._bucket_digest(at))
-        return [mark for at in equal for mark in self._buckets.get(at, ())]
+        marks: list[bytes] = []
+        for number, digest in enumerate(buckets[:_BUCKETS]):
+            if digest == self._bucket_digest(number):
+                marks += self._buckets.get(number, ())
+        return marks
 
     def _bucket_digest(self, number: int) -> bytes:
         return fingerprint_of(b"".join(self._buckets.get(number, ())))
@@ -108,13 +123,13 @@ class RecordStore:
         self, marks: Iterable[bytes] = (), digests: Sequence[bytes] = ()
     ) -> tuple[bytes, ...]:
         """Return the operator records that a peer with this `summary` may lack, oldest first."""
-        has = frozenset(marks)
-        theirs = dict(enumerate(digests))
+        peer_marks = frozenset(marks)
+        peer_digests = dict(enumerate(digests))
         lacking = sorted(
             (block[mark], mark)
             for number, block in self._blocks.items()
-            if number not in theirs or theirs[number] != self._digest(number)
-            for mark in block.keys() - has
+            if number not in peer_digests or peer_digests[number] != self._block_digest(number)
+            for mark in block.keys() - peer_marks
         )
         return tuple(self._encoded_records[mark] for _, mark in lacking)
 
@@ -129,29 +144,33 @@ class RecordStore:
 
     def strangers(self, node_ids: Iterable[NodeId], marks: Iterable[bytes]) -> tuple[NodeId, ...]:
         """Return the nodes for which `about` would return a record."""
-        has = frozenset(marks)
+        peer_marks = frozenset(marks)
         requested = self._with_admitters(node_ids) or dict.fromkeys(self._of_node)
         return tuple(
-            node_id for node_id in requested if not has.issuperset(self._of_node.get(node_id, ()))
+            node_id
+            for node_id in requested
+            if not peer_marks.issuperset(self._of_node.get(node_id, ()))
         )
 
-    def _digest(self, number: int) -> bytes:
+    def _block_digest(self, number: int) -> bytes:
         if number not in self._digests:
             self._digests[number] = fingerprint_of(b"".join(sorted(self._blocks[number])))
         return self._digests[number]
 
-    def _store(self, place: list[bytes], encoded: bytes) -> None:
+    def _store(self, node_marks: list[bytes], encoded: bytes) -> None:
         mark = fingerprint_of(encoded)
         if mark not in self._encoded_records:
-            insort(self._buckets.setdefault(int.from_bytes(mark[:2]) % _BUCKETS, []), mark)
+            bucket = self._buckets.setdefault(int.from_bytes(mark[:2]) % _BUCKETS, [])
+            insort(bucket, mark)
         self._encoded_records[mark] = encoded
-        place.append(mark)
+        node_marks.append(mark)
 
     def _lacking(self, stored: Iterable[bytes], marks: Iterable[bytes]) -> tuple[bytes, ...]:
-        has = frozenset(marks)
-        return tuple(self._encoded_records[mark] for mark in stored if mark not in has)
+        peer_marks = frozenset(marks)
+        return tuple(self._encoded_records[mark] for mark in stored if mark not in peer_marks)
 
     def _with_admitters(self, node_ids: Iterable[NodeId]) -> dict[NodeId, None]:
+        """Return these nodes, then the nodes that admitted them, and so on."""
         expanded: dict[NodeId, None] = {}
         waiting = list(node_ids)
         while waiting:

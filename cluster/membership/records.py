@@ -27,7 +27,8 @@ WANTED_MAX = 512
 """Records that one response may ask the caller for."""
 _WANTED = "wanted"
 _STATEMENT = "statement"
-_HEADS = {kind: encode_document((_FORMAT, kind))[1:] for kind in (_WANTED, _STATEMENT, "next")}
+_PREFIXES = {kind: encode_document((_FORMAT, kind))[1:] for kind in (_WANTED, _STATEMENT, "next")}
+"""How a part of each kind begins, after its array header."""
 FINGERPRINTS_MAX = 6000
 """Fingerprints per request (48 kB). Records beyond this are resent and ignored."""
 
@@ -54,8 +55,8 @@ def encode_membership_record(paper: MembershipRecord) -> bytes:
         case Chain(node_der=node_der, issuer_der=issuer_der):
             return encode_document((_FORMAT, "chain", node_der, issuer_der))
         case SignedAdmission():
-            beside = (b"".join(paper.beside),) if paper.beside else ()
-            return encode_document((_FORMAT, "admission", paper.payload, paper.signature, *beside))
+            proof = (b"".join(paper.beside),) if paper.beside else ()
+            return encode_document((_FORMAT, "admission", paper.payload, paper.signature, *proof))
         case SignedRecord(payload=payload, signature=signature):
             return encode_document((_FORMAT, "operator-record", payload, signature))
 
@@ -73,7 +74,7 @@ def decode_membership_record(data: bytes) -> MembershipRecord | None:
             )
         case (1, "operator-record", bytes() as payload, bytes() as signature, *_):
             return read_signed_record(payload, signature)
-        case (int() as form, str(), *_) if form >= _FORMAT:
+        case (int() as format_version, str(), *_) if format_version >= _FORMAT:
             return None
         case _:
             raise Malformed("not a membership record")
@@ -86,11 +87,11 @@ def decode_membership_records(parts: Iterable[bytes]) -> tuple[MembershipRecord,
         if _is_of_kind(part, _STATEMENT):
             continue
         try:
-            paper = decode_membership_record(part)
+            record = decode_membership_record(part)
         except Malformed:
             continue
-        if paper is not None:
-            records.append(paper)
+        if record is not None:
+            records.append(record)
     return tuple(records)
 
 
@@ -101,14 +102,14 @@ def wrap_statement(statement: bytes) -> bytes:
 
 def unwrap_statements(parts: Iterable[bytes]) -> tuple[bytes, ...]:
     """Extract the unverified gossip statements from a sync message."""
-    words: list[bytes] = []
+    statements: list[bytes] = []
     for part in parts:
         match _decode_of_kind(part, _STATEMENT):
             case (1, str(), bytes() as statement, *_):
-                words.append(statement)
+                statements.append(statement)
             case _:
                 continue
-    return tuple(words)
+    return tuple(statements)
 
 
 def fingerprint_of(encoded: bytes) -> bytes:
@@ -136,41 +137,47 @@ class SyncRequest:
 
 def encode_request(request: SyncRequest) -> bytes:
     """Encode a sync request."""
-    buckets = (b"".join(request.buckets),) if request.buckets else ()
-    offset = () if request.offset is None and not buckets else (request.offset,)
-    return encode_document(
-        (
-            _FORMAT,
-            b"".join(request.node_ids),
-            b"".join(request.marks[: FINGERPRINTS_MAX - len(request.digests + request.buckets)]),
-            request.offered[:OFFER_MAX],
-            *([b"".join(request.digests)] if request.digests or offset else []),
-            *offset,
-            *buckets,
-        )
-    )
+    marks_count = FINGERPRINTS_MAX - len(request.digests) - len(request.buckets)
+    fields: list[Value] = [
+        _FORMAT,
+        b"".join(request.node_ids),
+        b"".join(request.marks[:marks_count]),
+        request.offered[:OFFER_MAX],
+    ]
+    # An optional field is sent if it is set, or if a later one is.
+    digests = b"".join(request.digests)
+    if request.buckets:
+        fields += [digests, request.offset, b"".join(request.buckets)]
+    elif request.offset is not None:
+        fields += [digests, request.offset]
+    elif request.digests:
+        fields.append(digests)
+    return encode_document(fields)
 
 
 def decode_request(body: bytes) -> SyncRequest:
     """Decode a sync request, or raise `Malformed`."""
     match decode_document(body):
         case (1, bytes() as ids, bytes() as marks, tuple() as offered, *rest):
+            digests, offset, buckets = (*rest, None, None, None)[:3]
             records = tuple(record for record in offered if isinstance(record, bytes))
             return SyncRequest(
-                node_ids=tuple(NodeId(record) for record in _split(ids, KEY_ID_BYTES)),
+                node_ids=tuple(map(NodeId, _split(ids, KEY_ID_BYTES))),
                 marks=_split(marks, FINGERPRINT_BYTES),
                 offered=records[:OFFER_MAX],
-                offset=max(0, rest[1]) if rest[1:] and isinstance(rest[1], int) else None,
-                digests=_digests(rest[:1]),
-                buckets=_digests(rest[2:3]),
+                offset=max(0, offset) if isinstance(offset, int) else None,
+                digests=_read_digests(digests),
+                buckets=_read_digests(buckets),
             )
         case _:
             raise Malformed("not a membership sync request")
 
 
-def _digests(optional: Iterable[object]) -> tuple[bytes, ...]:
-    data = b"".join(one for one in optional if isinstance(one, bytes))
-    return () if len(data) % FINGERPRINT_BYTES else _split(data, FINGERPRINT_BYTES)
+def _read_digests(value: Value) -> tuple[bytes, ...]:
+    """Read an optional list of digests. An invalid one counts as empty."""
+    if not isinstance(value, bytes) or len(value) % FINGERPRINT_BYTES:
+        return ()
+    return _split(value, FINGERPRINT_BYTES)
 
 
 def encode_wanted(marks: Iterable[bytes]) -> bytes:
@@ -192,7 +199,7 @@ def read_wanted(parts: Iterable[bytes]) -> tuple[bytes, ...]:
 
 def _is_of_kind(part: bytes, kind: str) -> bool:
     """Check a part's kind without decoding. Skips the array length, as fields may be appended."""
-    return part.startswith(_HEADS[kind], 1)
+    return part.startswith(_PREFIXES[kind], 1)
 
 
 def _decode_of_kind(part: bytes, kind: str) -> Document:
@@ -207,8 +214,8 @@ def _decode_of_kind(part: bytes, kind: str) -> Document:
 
 def _read_proof(fields: Sequence[Value]) -> tuple[bytes, ...]:
     match fields:
-        case (bytes() as beside, *_) if len(beside) <= DEPTH_MAX * HASH_BYTES:
-            return _split(beside, HASH_BYTES)
+        case (bytes() as proof, *_) if len(proof) <= DEPTH_MAX * HASH_BYTES:
+            return _split(proof, HASH_BYTES)
         case ():
             return ()
         case _:

@@ -11,6 +11,7 @@
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import field
+from typing import NamedTuple
 
 from cluster.base.ids import NodeId, NodeName
 from cluster.base.signatures import CachingVerifier, Signer, Verifier
@@ -41,19 +42,33 @@ from cluster.membership.record_store import RecordStore
 from cluster.membership.records import Chain, MembershipRecord, encode_membership_record
 from cluster.membership.roster_delta import EMPTY_DELTA, RosterDelta, to_member_identity
 
-_LOST = "its admission is no longer valid; an operator can approve it"
+_ADMISSION_LOST = "its admission is no longer valid; an operator can approve it"
 """Applies to the later nodes when both sides of a partition together exceed an invite's uses."""
 
 
 @dataclass(slots=True)
 class _Change:
+    """What one merge has added."""
+
     records: list[MembershipRecord] = field(default_factory=list)
     accepted: tuple[SignedRecord, ...] = ()
     """The operator records that have become valid or pending."""
 
 
+class _MemberChanges(NamedTuple):
+    introduced: tuple[MemberIdentity, ...]
+    readmitted: tuple[MemberIdentity, ...]
+    excluded: tuple[tuple[NodeId, str], ...]
+
+
 class Roster:
-    """Stores membership records and tracks which nodes are admitted."""
+    """Stores membership records and tracks which nodes are admitted.
+
+    Every record enters through `learn`. Chains go to `CertificateStore`, admissions to
+    `AdmissionStore`, and operator records into `log` or `limit_log`. `RecordStore` keeps the
+    encoded form of all of them, to answer syncs. After a change, the admissions are evaluated
+    again, the members are recomputed, and the difference is returned as a `RosterDelta`.
+    """
 
     def __init__(
         self,
@@ -82,16 +97,19 @@ class Roster:
         )
         self._records: dict[bytes, SignedRecord] = {}
         """By hash. Their signatures are verified."""
-        self._standing: dict[NodeId, tuple[ValidatedChain, ...]] = {}
+        self._members: dict[NodeId, tuple[ValidatedChain, ...]] = {}
         """Each member's valid chains, newest first."""
-        self._out: dict[NodeId, str] = {}
+        self._excluded: dict[NodeId, str] = {}
+        """Why each excluded node is excluded."""
         self._alarmed: dict[str, None] = {}
-        self._weighed: tuple[object, ...] = ()
+        self._admission_inputs: tuple[object, ...] = ()
         """Inputs of the last admission evaluation."""
-        self._compared = AdmissionResults(), Revocations()
-        """Inputs of the last `_compare`, beside the nodes with new chains."""
+        # What `_update_members` last saw, and the nodes that have gained a chain since.
+        self._last_results = AdmissionResults()
+        self._last_revocations = Revocations()
         self._new_chains: set[NodeId] = set()
-        self._shared_names: tuple[object, Mapping[NodeName, tuple[NodeId, ...]]] = None, {}
+        self._shared_names: Mapping[NodeName, tuple[NodeId, ...]] = {}
+        self._shared_names_inputs: object = None
         self.log = OperatorLog()
         self.limit_log = LimitLog()
         self.settlement = AdmissionResults()
@@ -100,50 +118,54 @@ class Roster:
 
     def identity_of(self, node_id: NodeId) -> NodeIdentity | None:
         """Return a member's identity, or None for a non-member."""
-        valid = self._standing.get(node_id)
-        return None if valid is None else self._choose(node_id, valid)
+        valid = self._members.get(node_id)
+        return None if valid is None else self._preferred_identity(node_id, valid)
 
     def identity_by(self, chain: Chain) -> NodeIdentity | None:
         """Return the identity if this is any valid chain of a member."""
         identity = self._certificate_store.identity_by(chain)
-        if identity is None or identity.node_id not in self._standing:
+        if identity is None or identity.node_id not in self._members:
             return None
-        valid, _ = self._standing_of(identity.node_id)
+        valid, _ = self._valid_chains_of(identity.node_id)
         return identity if any(node_identity == identity for _, node_identity in valid) else None
 
     def identities(self) -> Mapping[NodeId, NodeIdentity]:
         """Return the identities of all members."""
-        return {node_id: self._choose(node_id, held) for node_id, held in self._standing.items()}
+        return {
+            node_id: self._preferred_identity(node_id, chains)
+            for node_id, chains in self._members.items()
+        }
 
     @property
     def member_ids(self) -> Collection[NodeId]:
         """The IDs of all members."""
-        return self._standing.keys()
+        return self._members.keys()
 
     def shared_names(self) -> Mapping[NodeName, tuple[NodeId, ...]]:
         """Return the names that several keys use."""
-        inputs = self.settlement, self.log.forgotten
-        if self._shared_names[0] != inputs:
-            self._shared_names = inputs, self.settlement.shared_names(self.log.forgotten)
-        return self._shared_names[1]
+        inputs = (self.settlement, self.log.forgotten)
+        if self._shared_names_inputs != inputs:
+            self._shared_names = self.settlement.shared_names(self.log.forgotten)
+            self._shared_names_inputs = inputs
+        return self._shared_names
 
     def waiting(self) -> tuple[NodeIdentity, ...]:
         """Return nodes awaiting operator approval."""
         return tuple(
             identity
             for node_id, chains in self._chains.items()
-            if node_id not in self._standing and node_id not in self._out
+            if node_id not in self._members and node_id not in self._excluded
             for _, identity in chains.values()
             if identity.rights.terms.needs_approval
         )
 
     def name_of(self, node_id: NodeId) -> str | None:
         """Return the name in a stored certificate of a node, which may be a former member."""
-        return next((one.name for _, one in self._chains.get(node_id, {}).values()), None)
+        return next((identity.name for _, identity in self._chains.get(node_id, {}).values()), None)
 
     def withdrawals(self) -> Mapping[NodeId, str]:
         """Return excluded nodes and the reasons."""
-        return dict(self._out)
+        return dict(self._excluded)
 
     def standing_alarms(self) -> tuple[str, ...]:
         """Return alerts for unresolved log forks and rejected admissions."""
@@ -154,13 +176,15 @@ class Roster:
     @property
     def is_own_in(self) -> bool:
         """Whether the local node is known to be admitted."""
-        return self._own.node_id in self._standing
+        return self._own.node_id in self._members
 
     @property
     def is_own_accepted(self) -> bool:
         """Whether the current local certificate is admitted; False just after a renewal."""
         node_id = self._own.node_id
-        valid = self._standing_of(node_id)[0] if node_id in self._chains else ()
+        if node_id not in self._chains:
+            return False
+        valid, _ = self._valid_chains_of(node_id)
         return any(identity == self._own for _, identity in valid)
 
     def may_come(self, chain: Chain, *, now_unix_seconds: int) -> bool:
@@ -168,25 +192,24 @@ class Roster:
         result = self._validate_chain(chain)
         if isinstance(result, ValidationFailure) or self.identity_by(chain) is not None:
             return False
-        return bool(self._decide([result], now_unix_seconds)[0])
+        admissions, _ = self._decide([result], now_unix_seconds)
+        return bool(admissions)
 
     def validate_record(self, record: SignedRecord) -> ValidationFailure | None:
         """Validate an operator record against the log; return None if valid."""
         if record.is_detached:
             return self._read_limits((record,)).refused.get(record.hash)
         log = self._extend([record]) or self._read_with(record)
-        return next(
-            (
-                failure
-                for signed_record, failure in log.refused
-                if signed_record.hash == record.hash
-            ),
-            None,
-        )
+        for refused_record, failure in log.refused:
+            if refused_record.hash == record.hash:
+                return failure
+        return None
 
     def introductions(self) -> tuple[MemberIdentity, ...]:
         """Return the gossip identities of all members."""
-        return tuple(to_member_identity(valid[0][1]) for valid in self._standing.values())
+        return tuple(
+            to_member_identity(_newest_identity(valid)) for valid in self._members.values()
+        )
 
     def marks(self) -> tuple[bytes, ...]:
         """Return the fingerprints of all stored records."""
@@ -204,8 +227,11 @@ class Roster:
 
         Operator records always come first, because they may contain revocations.
         """
-        has = tuple(marks)
-        return (*self.give_records(has, digests), *self._record_store.about(node_ids, has))
+        peer_marks = tuple(marks)
+        return (
+            *self.give_records(peer_marks, digests),
+            *self._record_store.about(node_ids, peer_marks),
+        )
 
     def give_records(
         self, marks: Iterable[bytes] = (), digests: Sequence[bytes] = ()
@@ -225,26 +251,38 @@ class Roster:
         `are_welcome` exempts nodes about to be admitted from the limit on unadmitted nodes.
         """
         change = _Change()
-        encoded = {encode_membership_record(record): record for record in papers}
-        new = {key: record for key, record in encoded.items() if not self._record_store.has(key)}
+        by_encoding = {encode_membership_record(record): record for record in papers}
+        new = {
+            encoded: record
+            for encoded, record in by_encoding.items()
+            if not self._record_store.has(encoded)
+        }
+        admissions = {
+            encoded: record
+            for encoded, record in new.items()
+            if isinstance(record, SignedAdmission)
+        }
+
         # Store chains first, because admissions depend on them.
-        admissions = {k: record for k, record in new.items() if isinstance(record, SignedAdmission)}
-        for key, paper in new.items():
-            if isinstance(paper, Chain) and self._take_chain(
-                paper, key, admissions.values(), is_welcome=are_welcome
+        for encoded, record in new.items():
+            if isinstance(record, Chain) and self._store_chain(
+                record, encoded, admissions.values(), is_welcome=are_welcome
             ):
-                change.records.append(paper)
-        for key, admission in admissions.items():
-            if self._admissions.take(admission, key):
+                change.records.append(record)
+        for encoded, admission in admissions.items():
+            if self._admissions.take(admission, encoded):
                 change.records.append(admission)
         change.records.extend(self._admissions.take_waiting())
+
         signed = [record for record in new.values() if isinstance(record, SignedRecord)]
-        records = self._update_log([record for record in signed if not record.is_detached], change)
-        change.records.extend(records)
-        delta = self._conclude(change)
+        logged = self._update_log([record for record in signed if not record.is_detached], change)
+        change.records.extend(logged)
+        delta = self._delta_of(change)
+
+        # A logged record can add or revoke the key that signed a limit.
         detached = [record for record in signed if record.is_detached]
-        if (detached or records) and (taken := self._take_limits(detached)):
-            delta = delta.joined(RosterDelta(papers=taken, records=taken))
+        if (detached or logged) and (limits := self._store_limits(detached)):
+            delta = delta.joined(RosterDelta(papers=limits, records=limits))
         return delta
 
     def welcome(
@@ -260,20 +298,27 @@ class Roster:
             for chain in chains
             if self.identity_by(chain) is None
         }
-        refused = {
-            chain: who for chain, who in results.items() if isinstance(who, ValidationFailure)
-        }
-        able = {
-            chain: who for chain, who in results.items() if not isinstance(who, ValidationFailure)
-        }
+        refused: dict[Chain, ValidationFailure] = {}
+        valid: dict[Chain, NodeIdentity] = {}
+        for chain, result in results.items():
+            if isinstance(result, ValidationFailure):
+                refused[chain] = result
+            else:
+                valid[chain] = result
+
         delta = EMPTY_DELTA
-        for together in batch_by_distinct_key(able):
-            records, unwelcome = self._decide(together.values(), now_unix_seconds)
-            outside = {chain: unwelcome[who] for chain, who in together.items() if who in unwelcome}
-            refused |= outside
-            delta = delta.joined(self.learn(outside))
-            welcome = [chain for chain in together if chain not in outside]
-            delta = delta.joined(self.learn(welcome, are_welcome=True))
+        for batch in batch_by_distinct_key(valid):
+            records, failures = self._decide(batch.values(), now_unix_seconds)
+            rejected = {
+                chain: failures[identity]
+                for chain, identity in batch.items()
+                if identity in failures
+            }
+            refused |= rejected
+            # A rejected node's chain is stored too, so that an operator can approve the node.
+            delta = delta.joined(self.learn(rejected))
+            accepted = [chain for chain in batch if chain not in rejected]
+            delta = delta.joined(self.learn(accepted, are_welcome=True))
             delta = delta.joined(self.learn(sign_admissions(records, self._signer)))
         return delta, refused
 
@@ -297,26 +342,25 @@ class Roster:
             now_unix_seconds=now_unix_seconds,
         )
 
-    def _take_chain(
+    def _store_chain(
         self,
         chain: Chain,
         encoded: bytes,
-        beside: Collection[SignedAdmission],
+        admissions: Collection[SignedAdmission],
         *,
         is_welcome: bool,
     ) -> bool:
-        """Store a valid chain within the limits; `beside` has the accompanying admissions."""
+        """Store a valid chain within the limits. `admissions` arrived together with it."""
+
+        def is_vouched(subject: NodeIdentity) -> bool:
+            return is_welcome or any(
+                admission.record.admitted_by in self._members
+                and self._admissions.vouches(admission, subject)
+                for admission in admissions
+            )
+
         identity = self._certificate_store.take(
-            chain,
-            known_as=self.identity_of,
-            is_vouched=lambda who: (
-                is_welcome
-                or any(
-                    admission.record.admitted_by in self._standing
-                    and self._admissions.vouches(admission, who)
-                    for admission in beside
-                )
-            ),
+            chain, known_as=self.identity_of, is_vouched=is_vouched
         )
         if identity is not None:
             self._new_chains.add(identity.node_id)
@@ -328,50 +372,53 @@ class Roster:
         if not records:
             return []
         if extended := self._extend(records):
-            self.log, change.accepted = extended, tuple(records)
+            self.log = extended
+            change.accepted = tuple(records)
             for record in records:
                 self._store(record)
             return records
-        if taken := self._take_records(records):
+        if stored := self._store_valid_records(records):
             known = {record.hash for record in (*self.log.records, *self.log.waiting)}
             self.log = self._read_with()
-            both = (*self.log.records, *self.log.waiting)
-            change.accepted = tuple(record for record in both if record.hash not in known)
-        return taken
+            current = (*self.log.records, *self.log.waiting)
+            change.accepted = tuple(record for record in current if record.hash not in known)
+        return stored
 
-    def _take_records(self, records: Sequence[SignedRecord]) -> list[SignedRecord]:
+    def _store_valid_records(self, records: Sequence[SignedRecord]) -> list[SignedRecord]:
         """Store valid, pending and linking records. Rejected records may be retried."""
-        taken: list[SignedRecord] = []
+        stored: list[SignedRecord] = []
         while records:  # again only for other signatures of the same content
             fresh: dict[bytes, SignedRecord] = {}
             copies = []
             for record in records:
-                held = self._records.get(record.hash)
-                is_new = held is None or record.signature < held.signature
-                if is_new and fresh.setdefault(record.hash, record) is not record:
+                existing = self._records.get(record.hash)
+                is_new = existing is None or record.signature < existing.signature
+                if not is_new:
+                    continue
+                if fresh.setdefault(record.hash, record) is not record:
                     copies.append(record)
             dropped = self._read_with(*fresh.values()).dropped if fresh else ()
             for record in fresh.values():
                 if record.hash not in dropped:
                     self._store(record)
-                    taken.append(record)
+                    stored.append(record)
             records = copies
-        return taken
+        return stored
 
     def _store(self, record: SignedRecord) -> None:
         self._records[record.hash] = record
         self._record_store.keep_record(encode_membership_record(record), record.record.sequence)
 
-    def _take_limits(self, records: Sequence[SignedRecord]) -> tuple[SignedRecord, ...]:
+    def _store_limits(self, records: Sequence[SignedRecord]) -> tuple[SignedRecord, ...]:
         """Store and return the valid new limit records. Discard displaced and revoked ones."""
         before = set(self.limit_log.records)
         self.limit_log = self._read_limits(records)
         for record in before.difference(self.limit_log.records):
             self._record_store.discard_record(encode_membership_record(record))
-        taken = tuple(record for record in self.limit_log.records if record not in before)
-        for record in taken:
+        added = tuple(record for record in self.limit_log.records if record not in before)
+        for record in added:
             self._record_store.keep_record(encode_membership_record(record))
-        return taken
+        return added
 
     def _read_limits(self, new: Sequence[SignedRecord]) -> LimitLog:
         records = (*self.limit_log.records, *new)
@@ -390,101 +437,117 @@ class Roster:
             verified=self._records.values(),
         )
 
-    def _conclude(self, change: _Change) -> RosterDelta:
+    def _delta_of(self, change: _Change) -> RosterDelta:
         if not change.records:
             return EMPTY_DELTA
-        self._settle()
-        introduced, readmitted, excluded = self._compare()
+        self._evaluate_admissions()
+        members = self._update_members()
         return RosterDelta(
-            introduced=introduced,
-            readmitted=readmitted,
-            excluded=excluded,
+            introduced=members.introduced,
+            readmitted=members.readmitted,
+            excluded=members.excluded,
             papers=tuple(change.records),
             records=change.accepted,
             alarms=self._new_alarms(),
         )
 
-    def _settle(self) -> None:
-        made_of = (self._admissions.all(), len(self._certificate_store.invites), self.log.approved)
-        if made_of != self._weighed:
-            self._weighed = made_of
+    def _evaluate_admissions(self) -> None:
+        admissions = self._admissions.all()
+        invites = self._certificate_store.invites
+        inputs = (admissions, len(invites), self.log.approved)
+        if inputs != self._admission_inputs:
+            self._admission_inputs = inputs
             self.settlement = evaluate_admissions(
-                made_of[0], invites=self._certificate_store.invites, approved=self.log.approved
+                admissions, invites=invites, approved=self.log.approved
             )
 
-    def _compare(
-        self,
-    ) -> tuple[
-        tuple[MemberIdentity, ...], tuple[MemberIdentity, ...], tuple[tuple[NodeId, str], ...]
-    ]:
+    def _update_members(self) -> _MemberChanges:
+        """Recompute the members and the excluded nodes, and return how they have changed."""
         changed = self._changed_nodes()
-        before = self._standing
-        was_out = self._out
-        self._standing = {}
-        self._out = {}
+        old_members = self._members
+        old_excluded = self._excluded
+        self._members = {}
+        self._excluded = {}
         introduced: list[MemberIdentity] = []
         readmitted: list[MemberIdentity] = []
         excluded: list[tuple[NodeId, str]] = []
         for node_id in self._chains:
-            if node_id in before and node_id not in changed:
-                self._standing[node_id] = before[node_id]
+            if node_id in old_members and node_id not in changed:
+                self._members[node_id] = old_members[node_id]
                 continue
-            valid, reason = self._standing_of(node_id)
-            was_in = node_id in before or was_out.get(node_id) == _LOST
-            if not valid and reason is None and was_in and node_id != self._own.node_id:
-                reason = _LOST
+            valid, reason = self._valid_chains_of(node_id)
+            was_member = node_id in old_members or old_excluded.get(node_id) == _ADMISSION_LOST
+            if not valid and reason is None and was_member and node_id != self._own.node_id:
+                reason = _ADMISSION_LOST
             if valid:
-                self._standing[node_id] = valid
-                (_, identity) = valid[0]
-                if node_id in was_out:
+                self._members[node_id] = valid
+                identity = _newest_identity(valid)
+                if node_id in old_excluded:
                     readmitted.append(to_member_identity(identity))
-                elif node_id not in before or before[node_id][0][1] != identity:
+                elif (
+                    node_id not in old_members or _newest_identity(old_members[node_id]) != identity
+                ):
                     introduced.append(to_member_identity(identity))
             elif reason is not None:
-                self._out[node_id] = reason
-                if node_id not in was_out:
+                self._excluded[node_id] = reason
+                if node_id not in old_excluded:
                     excluded.append((node_id, reason))
         for node_id in sorted(self.log.revocations.node_ids - self._chains.keys()):
-            self._out[node_id] = "revoked by an operator"
-            if node_id not in was_out:
-                excluded.append((node_id, self._out[node_id]))
-        self._certificate_store.count_strangers(self._standing.keys())
-        return tuple(introduced), tuple(readmitted), tuple(excluded)
+            self._excluded[node_id] = "revoked by an operator"
+            if node_id not in old_excluded:
+                excluded.append((node_id, self._excluded[node_id]))
+        self._certificate_store.count_strangers(self._members.keys())
+        return _MemberChanges(tuple(introduced), tuple(readmitted), tuple(excluded))
 
     def _changed_nodes(self) -> Collection[NodeId]:
         """Return the nodes whose valid chains may have changed since the last call."""
-        (old, revocations) = self._compared
+        old = self._last_results
         new = self.settlement
+        have_revocations_changed = self._last_revocations != self.log.revocations
         changed = self._new_chains
         self._new_chains = set()
-        self._compared = new, self.log.revocations
-        if revocations != self.log.revocations:
+        self._last_results = new
+        self._last_revocations = self.log.revocations
+        if have_revocations_changed:
             return self._chains
         if new is not old:
             changed.update(node_id for node_id, _ in new.pairs ^ old.pairs)
             changed.update(
-                key for key, one in new.by_node.items() if old.by_node.get(key) is not one
+                node_id
+                for node_id, record in new.by_node.items()
+                if old.by_node.get(node_id) is not record
             )
         return changed
 
-    def _standing_of(self, node_id: NodeId) -> tuple[tuple[ValidatedChain, ...], str | None]:
+    def _valid_chains_of(self, node_id: NodeId) -> tuple[tuple[ValidatedChain, ...], str | None]:
         """Return a node's valid chains, and any revocation reason if there are none."""
-        held = [entry for _, entry in sorted(self._chains[node_id].items())]
+        stored = [entry for _, entry in sorted(self._chains[node_id].items())]
         valid, reason = valid_identities(
-            (identity for _, identity in held), self.log.revocations, self.settlement
+            (identity for _, identity in stored), self.log.revocations, self.settlement
         )
-        return tuple(entry for who in valid for entry in held if entry[1] is who), reason
+        chains = tuple(
+            (chain, identity)
+            for valid_identity in valid
+            for chain, identity in stored
+            if identity is valid_identity
+        )
+        return chains, reason
 
-    def _choose(self, node_id: NodeId, valid: Sequence[ValidatedChain]) -> NodeIdentity:
+    def _preferred_identity(self, node_id: NodeId, valid: Sequence[ValidatedChain]) -> NodeIdentity:
         """Prefer the chain that the node advertises (rule 1)."""
         if len(valid) > 1:
-            named = self.chain_named_by(node_id)
+            advertised_hash = self.chain_named_by(node_id)
             for chain, identity in valid:
-                if identity == self._own or chain.hash == named:
+                if identity == self._own or chain.hash == advertised_hash:
                     return identity
-        return valid[0][1]
+        return _newest_identity(valid)
 
     def _new_alarms(self) -> tuple[str, ...]:
         new = tuple(line for line in self.standing_alarms() if line not in self._alarmed)
         self._alarmed.update(dict.fromkeys(new))
         return new
+
+
+def _newest_identity(valid: Sequence[ValidatedChain]) -> NodeIdentity:
+    _, identity = valid[0]
+    return identity

@@ -50,14 +50,14 @@ def narrow_sync(wish: StartSync, peer: Peer, own_id: NodeId) -> StartSync | None
     roster = peer.roster
     if not wish.node_ids:
         # Gossip contact is not enough: certificates are presented only over a stream.
-        is_met = peer.gossip.reconnector.is_here_at(wish.ask) and roster.is_own_accepted
-        return None if is_met else wish
-    left = tuple(
+        is_done = peer.gossip.reconnector.is_here_at(wish.ask) and roster.is_own_accepted
+        return None if is_done else wish
+    missing = tuple(
         node_id
         for node_id in wish.node_ids
         if node_id == own_id or roster.identity_of(node_id) is None
     )
-    return replace(wish, node_ids=left) if left else None
+    return replace(wish, node_ids=missing) if missing else None
 
 
 def is_full_sync(wish: StartSync) -> bool:
@@ -77,28 +77,30 @@ def pop_next_sync(
     `is_patient` defers partial pulls while a full sync runs; see `PATIENCE_SECONDS`.
     """
     for address, request in list(wanted.items()):
-        left = narrow(request)
-        if left is None:
+        remaining = narrow(request)
+        if remaining is None:
             del wanted[address]
         else:
-            wanted[address] = left
+            wanted[address] = remaining
     is_patient = is_patient and any(is_full_sync(request) for request in running.values())
-    free = [
+    runnable = [
         request
         for request in wanted.values()
         if request.ask not in running
         and not (is_patient and request.node_ids and not request.offered)
     ]
-    if not free:
+    if not runnable:
         return None
     chosen = max(
-        free,
+        runnable,
         key=lambda request: (bool(request.offered), not request.node_ids, len(request.node_ids)),
     )
     del wanted[chosen.ask]
-    for other in wanted.values() if chosen.node_ids else ():
-        if other.node_ids:  # the chosen peer may know these nodes too
-            chosen = merge_syncs(chosen, replace(other, offered=()))
+    if chosen.node_ids:
+        # The chosen peer may also know the nodes that other pending syncs ask for.
+        for other in wanted.values():
+            if other.node_ids:
+                chosen = merge_syncs(chosen, replace(other, offered=()))
     return chosen
 
 

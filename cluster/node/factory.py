@@ -26,7 +26,8 @@ _NEWCOMERS_MAX = 512
 
 def chain_of(keys: NodeKeys) -> Chain:
     """Return the node's certificate chain."""
-    return Chain(node_der=keys.chain[0].der, issuer_der=keys.chain[1].der)
+    node, issuer = keys.chain[:2]
+    return Chain(node_der=node.der, issuer_der=issuer.der)
 
 
 def make_peer(
@@ -82,13 +83,13 @@ def make_chain_validator(keys: NodeKeys) -> ChainValidator:
     verifier = Ed25519Verifier()
     # Many nodes share an invite, so parse and validate it once.
     read_issuer = lru_cache(maxsize=64)(keyring.read_certificate)
-    known = IssuerCache(authority)
-    known.keep(keys.chain[1], keys.identity.rights)  # validated when it was loaded
+    issuers = IssuerCache(authority)
+    issuers.keep(keys.chain[1], keys.identity.rights)  # validated when it was loaded
 
     @lru_cache(maxsize=_NEWCOMERS_MAX)
     def validate_chain(chain: Chain) -> NodeIdentity | ValidationFailure:
         node = keyring.read_certificate(chain.node_der)
         issuer = read_issuer(chain.issuer_der)
-        return validate_node((node, issuer), authority, verifier, known=known)
+        return validate_node((node, issuer), authority, verifier, known=issuers)
 
     return validate_chain

@@ -109,10 +109,10 @@ class EpochGate:
 def drop_blocked_sends(effects: Iterable[Effect], writing: ClusterStateWriter) -> list[Effect]:
     """Filter out sends that would use an unpersisted incarnation number."""
     allowed: list[Effect] = []
-    is_mute = writing.is_mute
+    is_blocked = writing.is_mute
     for effect in effects:
-        is_mute = is_mute or isinstance(effect, PersistEpoch)
-        if not (is_mute and isinstance(effect, Send)):
+        is_blocked = is_blocked or isinstance(effect, PersistEpoch)
+        if not (is_blocked and isinstance(effect, Send)):
             allowed.append(effect)
     return allowed
 
@@ -130,7 +130,17 @@ class HostSettings:
 
 
 class ClusterHost:
-    """A running cluster node."""
+    """A running cluster node.
+
+    `run` builds the `Peer` from the stored state, and then connects it to the world:
+
+    - `UdpDriver` feeds it datagrams and timers, and sends its datagrams.
+    - `SyncRunner` performs its syncs over `stream_client`.
+    - `stream_server` answers other nodes' RPCs. `JoinBatcher` holds the requests of joining nodes.
+    - `ClusterStateWriter` persists its records in the background.
+
+    `peer` and `datagrams` exist only once `run` has started.
+    """
 
     def __init__(
         self,
@@ -152,7 +162,7 @@ class ClusterHost:
         self._unix_clock = unix_clock
         self._rng = rng
         self._on_effect = hear
-        self._answers = dict(answers or {})
+        self._rpc_handlers = dict(answers or {})
         self._udp_socket, self._tcp_socket = sockets
         self._state_store = ClusterStateStore(state_folder)
         self._seeds = Seeds((*settings.seeds, *keys.seeds))
@@ -169,20 +179,21 @@ class ClusterHost:
         self.stream_server = StreamServer(
             context=tls.server_context(folder, keys.authority),
             introduce=self._introduce,
-            answer=self._answer,
-            is_at_member=MemberHosts(lambda: self._seeds.places(self._places()).values()),
+            answer=self._handle_rpc,
+            is_at_member=MemberHosts(lambda: self._seeds.places(self._member_addresses()).values()),
         )
-        self._join_batcher = JoinBatcher(self._meet, clock, lambda: self.stream_server.has_room)
+        self._join_batcher = JoinBatcher(self._admit, clock, lambda: self.stream_server.has_room)
+        bind_host, _ = split_address(_bound_address(self._udp_socket))
         self.stream_client = StreamClient(
             context=tls.client_context(folder, keys.authority),
             introduce=self._introduce,
-            bind_host=split_address(_bound(self._udp_socket))[0],
+            bind_host=bind_host,
         )
         self._sync_runner = SyncRunner(
-            self._exchange, self._narrow, lambda: self.stream_client.kept_address
+            self._sync, self._narrow, lambda: self.stream_client.kept_address
         )
-        self._advertised = AdvertisedAddress(_bound(self._udp_socket), settings.advertise)
-        self._address = own_address(_bound(self._udp_socket), None, ())
+        self._advertised = AdvertisedAddress(_bound_address(self._udp_socket), settings.advertise)
+        self._address = own_address(_bound_address(self._udp_socket), None, ())
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled or the node leaves.
@@ -190,23 +201,31 @@ class ClusterHost:
         Raises:
             StorageError: startup state could not be read or written; nothing was sent.
         """
-        remembered = await trio.to_thread.run_sync(
+        stored = await trio.to_thread.run_sync(
             self._state_store.begin, self.keys.identity.node_id, abandon_on_cancel=True
         )
-        self.losses = remembered.losses
-        for note in (*remembered.notes, *remembered.losses):
+        self.losses = stored.losses
+        for note in (*stored.notes, *stored.losses):
             self._on_effect(Alarm(line=note))
         await self._seeds.refresh()
         self._address = await self._find_address()
-        self._seeds.remember(remembered.addresses, self._rng)
+        self._seeds.remember(stored.addresses, self._rng)
         # Use a thread: revalidating stored records takes 0.3 ms each.
-        make = partial(make_peer, self.keys, remembered, address=self._address)
-        make = partial(make, settings=self._settings.gossip, rng=self._rng)
-        self.peer = await trio.to_thread.run_sync(partial(make, seeds=self._seeds.all))
+        self.peer = await trio.to_thread.run_sync(
+            partial(
+                make_peer,
+                self.keys,
+                stored,
+                address=self._address,
+                seeds=self._seeds.all,
+                settings=self._settings.gossip,
+                rng=self._rng,
+            )
+        )
         self.datagrams = UdpDriver[Effect](
             udp_socket=self._udp_socket,
             core=EpochGate(self.peer, self._writer),
-            carry_out=self._carry_out,
+            carry_out=self._execute,
             clock=self._clock,
             unix_clock=self._unix_clock,
         )
@@ -215,7 +234,7 @@ class ClusterHost:
             nursery.start_soon(self.stream_client.run)
             nursery.start_soon(self._sync_runner.run)
             nursery.start_soon(self._writer.run)
-            nursery.start_soon(self._poll_loop)
+            nursery.start_soon(self._resolve_periodically)
             now = self._clock()
             self.submit(self.peer.start(now, now_unix_seconds=int(self._unix_clock())))
             if self.withdrawn is None:
@@ -243,9 +262,9 @@ class ClusterHost:
     @property
     def is_own_seed(self) -> bool:
         """Whether every seed is an address of this node."""
-        port = split_address(_bound(self._udp_socket))[1]
+        _, own_port = split_address(_bound_address(self._udp_socket))
         seeds = [split_address(seed) for seed in self._seeds.named]
-        return bool(seeds) and all(at == port and is_own_host(host) for host, at in seeds)
+        return bool(seeds) and all(port == own_port and is_own_host(host) for host, port in seeds)
 
     @property
     def is_accepted(self) -> bool:
@@ -306,29 +325,29 @@ class ClusterHost:
 
     async def ask(self, address: Address, kind: str, body: bytes = b"") -> tuple[bytes, ...]:
         """Send an RPC to a member. Raises `StreamFailed` on failure."""
-        answer = await self.stream_client.ask(address, kind, body)
-        return answer.parts
+        response = await self.stream_client.ask(address, kind, body)
+        return response.parts
 
     async def node_at(self, address: Address) -> NodeId | None:
         """Return the node that answers on TCP at an address. Raises `StreamFailed` if none does."""
         request = self.peer.request_for(
             StartSync(ask=address, node_ids=(self.keys.identity.node_id,))
         )
-        answer = await self.stream_client.ask(address, SYNC_RPC, encode_request(request))
-        return tls.node_id_of(answer.peer.hello.certificate)
+        response = await self.stream_client.ask(address, SYNC_RPC, encode_request(request))
+        return tls.node_id_of(response.peer.hello.certificate)
 
     def submit(self, effects: Iterable[Effect]) -> None:
         """Execute the peer's effects."""
         self.datagrams.submit(drop_blocked_sends(effects, self._writer))
 
-    def _carry_out(self, effect: Effect) -> None:
+    def _execute(self, effect: Effect) -> None:
         match effect:
             case StartSync():
                 self._sync_runner.want(effect)
             case PersistRecords(papers=records):
                 self._writer.persist_records(records)
             case PersistHighWaterMarks(heads=heads):
-                self._writer.keep_heads(heads, self._seeds.places(self._places()))
+                self._writer.keep_heads(heads, self._seeds.places(self._member_addresses()))
             case PersistEpoch(epoch=epoch):
                 self._writer.keep_epoch(epoch)
             case LeaveEnded(informed_count=count):
@@ -350,95 +369,99 @@ class ClusterHost:
             agent_version=self._settings.agent_version,
         )
 
-    async def _answer(self, caller: PeerHello, kind: str, body: bytes) -> Iterable[bytes]:
+    async def _handle_rpc(self, caller: PeerHello, kind: str, body: bytes) -> Iterable[bytes]:
         """Authorize the caller and dispatch its request."""
         hello = caller.hello
         chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
         request = decode_request(body) if kind == SYNC_RPC else None
         offered = () if request is None else request.offered
-        one = Caller(chain=chain, address=hello.advertised or None, offered=offered)
-        # Batch joining nodes' full syncs, so that each response lists the whole batch.
-        is_new = request is not None and not request.node_ids and self._may_come(chain)
-        refused = await self._join_batcher.receive(one) if is_new else self._meet([one]).get(chain)
+        client = Caller(chain=chain, address=hello.advertised or None, offered=offered)
+        is_joining = request is not None and not request.node_ids and self._is_admissible(chain)
+        if is_joining:
+            # Batch joining nodes' full syncs, so that each response lists the whole batch.
+            refused = await self._join_batcher.receive(client)
+        else:
+            refused = self._admit([client]).get(chain)
         if refused is not None:
             if request is not None and refused.rule in WITHDRAWN:
                 return self.peer.operator_records_response(request)
             raise PeerFault(refused.line)
         if request is not None:
-            if is_new and self.peer.roster.identity_by(chain) is None:  # excluded meanwhile
+            if is_joining and self.peer.roster.identity_by(chain) is None:  # excluded meanwhile
                 return self.peer.operator_records_response(request)
             return page_of(self.peer.sync_response(request), request.offset)
-        answer = self._answers.get(kind)
-        if answer is None:
+        handler = self._rpc_handlers.get(kind)
+        if handler is None:
             raise PeerFault(f"this agent does not support {kind!r} requests; update it")
-        return await answer(self.peer.identity_of(chain), body)
+        return await handler(self.peer.identity_of(chain), body)
 
-    def _meet(self, callers: Sequence[Caller]) -> Mapping[Chain, ValidationFailure]:
+    def _admit(self, callers: Sequence[Caller]) -> Mapping[Chain, ValidationFailure]:
         unix_seconds = int(self._unix_clock())
         effects, refused = self.peer.admit(callers, self._clock(), now_unix_seconds=unix_seconds)
         self.submit(effects)
         return refused
 
-    def _may_come(self, chain: Chain) -> bool:
+    def _is_admissible(self, chain: Chain) -> bool:
         return self.peer.roster.may_come(chain, now_unix_seconds=int(self._unix_clock()))
 
     def _narrow(self, request: StartSync) -> StartSync | None:
         return narrow_sync(request, self.peer, self.keys.identity.node_id)
 
-    async def _fetch_pages(self, exchange: StartSync) -> RpcResponse:
-        request = replace(self.peer.request_for(exchange), offset=0)
-        parts = list[bytes]()
+    async def _fetch_pages(self, sync: StartSync) -> RpcResponse:
+        request = replace(self.peer.request_for(sync), offset=0)
+        parts: list[bytes] = []
         for _ in range(PAGES_MAX):
-            answer = await self.stream_client.ask(exchange.ask, SYNC_RPC, encode_request(request))
-            parts += answer.parts
-            request = replace(request, offset=next_offset(answer.parts))
+            response = await self.stream_client.ask(sync.ask, SYNC_RPC, encode_request(request))
+            parts += response.parts
+            request = replace(request, offset=next_offset(response.parts))
             if request.offset is None:
                 break
-        if len(parts) > len(
-            answer.parts
-        ):  # gossip holds only a few thousand statements of unknown nodes
+        if len(parts) > len(response.parts):
+            # There were several pages. Gossip buffers only a few thousand statements of unknown
+            # nodes, so move the statements behind the certificates.
             parts.sort(key=lambda part: bool(unwrap_statements([part])))
-        return replace(answer, parts=tuple(parts))
+        return replace(response, parts=tuple(parts))
 
-    async def _exchange(self, exchange: StartSync) -> None:
+    async def _sync(self, sync: StartSync) -> None:
         """Run one membership sync as the client."""
-        if exchange.ask == self._address:
+        if sync.ask == self._address:
             return
-        answer = await self._fetch_pages(exchange)
-        hello = answer.peer.hello
-        self._observed.note(exchange.ask, hello.seen)
+        response = await self._fetch_pages(sync)
+        hello = response.peer.hello
+        self._observed.note(sync.ask, hello.seen)
         chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
-        parts = (encode_membership_record(chain), *answer.parts)
+        parts = (encode_membership_record(chain), *response.parts)
         end = 0
         while end < len(parts):
             known_count = len(self.peer.roster.member_ids)
             begin = end
             end = end + min(SYNC_BATCH_MAX, max(SYNC_BATCH_MIN, known_count))
-            source = exchange.ask if end >= len(parts) else None
+            # The source is given only with the last batch, which completes the sync.
+            source = sync.ask if end >= len(parts) else None
             effects = self.peer.merge_records(
-                parts[begin:end], source, self._clock(), are_news=bool(exchange.node_ids)
+                parts[begin:end], source, self._clock(), are_news=bool(sync.node_ids)
             )
             self.submit(effects)
             await trio.lowlevel.checkpoint()
         node_id = tls.node_id_of(hello.certificate)
         if node_id is not None:
-            self.peer.gossip.reconnector.meet_at(exchange.ask, node_id)
-        for offer in self.peer.offers_for(answer.parts):
-            await self.stream_client.ask(exchange.ask, SYNC_RPC, encode_request(offer))
+            self.peer.gossip.reconnector.meet_at(sync.ask, node_id)
+        for offer in self.peer.offers_for(response.parts):
+            await self.stream_client.ask(sync.ask, SYNC_RPC, encode_request(offer))
 
-    def _places(self) -> Mapping[NodeId, Address]:
+    def _member_addresses(self) -> Mapping[NodeId, Address]:
         return self.peer.gossip.reconnector.places()
 
     async def _find_address(self) -> Address:
-        before = self._advertised.error
+        previous_error = self._advertised.error
         address = await self._advertised.find(self._seeds.named)
-        if (error := self._advertised.error) is not None and before is None:
+        if (error := self._advertised.error) is not None and previous_error is None:
             self._on_effect(Alarm(line=error))
         return address
 
-    async def _poll_loop(self) -> None:
+    async def _resolve_periodically(self) -> None:
         while True:
-            await trio.sleep(RESOLVE_SECONDS if self._places() else RESOLVE_ALONE_SECONDS)
+            await trio.sleep(RESOLVE_SECONDS if self._member_addresses() else RESOLVE_ALONE_SECONDS)
             if await self._seeds.refresh():
                 self.submit(self.peer.set_seeds(self._seeds.all, self._clock()))
             address = await self._find_address()
@@ -447,5 +470,5 @@ class ClusterHost:
                 self.submit(self.peer.move((address,), self._clock()))
 
 
-def _bound(sock: socket.socket) -> Address:
+def _bound_address(sock: socket.socket) -> Address:
     return read_socket_address(sock.getsockname())

@@ -11,7 +11,7 @@ from cluster.membership.peer import Caller
 from cluster.membership.records import Chain
 from cluster.membership.sync_scheduler import JoinBatchTimer
 
-_TOGETHER_MAX = 64
+_BATCH_MAX = 64
 """Nodes admitted before yielding to other tasks (about 40 ms)."""
 _OFFERED_MAX = 256
 """Attached records per batch; each needs a signature check."""
@@ -20,7 +20,7 @@ _OFFERED_MAX = 256
 @dataclass(slots=True, eq=False)
 class _PendingJoin:
     caller: Caller
-    is_met: trio.Event = field(default_factory=trio.Event)
+    is_decided: trio.Event = field(default_factory=trio.Event)
     refused: ValidationFailure | None = None
 
 
@@ -34,41 +34,41 @@ class JoinBatcher:
         has_room: Callable[[], bool],
     ) -> None:
         """`meet` admits a batch and returns rejections. Nodes wait only while `has_room`."""
-        self._meet = meet
+        self._admit = meet
         self._clock = clock
         self._has_room = has_room
         self._timer = JoinBatchTimer()
-        self._guests: list[_PendingJoin] = []
+        self._pending: list[_PendingJoin] = []
 
     async def receive(self, caller: Caller) -> ValidationFailure | None:
         """Wait for the batch to be admitted; return the caller's rejection, if any."""
-        guest = _PendingJoin(caller)
-        self._guests.append(guest)
+        join = _PendingJoin(caller)
+        self._pending.append(join)
         try:
             until = self._timer.arrive(self._clock())
-            while not guest.is_met.is_set():
+            while not join.is_decided.is_set():
                 wait = self._timer.wait_seconds(until, self._clock())
                 if wait > 0.0 and self._has_room():
                     with trio.move_on_after(wait):
-                        await guest.is_met.wait()
+                        await join.is_decided.wait()
                 else:
-                    self._let_in()
+                    self._admit_batch()
                     await trio.lowlevel.checkpoint()
         finally:
-            if guest in self._guests:  # the request was cancelled
-                self._guests.remove(guest)
-        return guest.refused
+            if join in self._pending:  # the request was cancelled
+                self._pending.remove(join)
+        return join.refused
 
-    def _let_in(self) -> None:
+    def _admit_batch(self) -> None:
         """Admit the oldest waiting nodes, up to the batch limits."""
-        guests = [self._guests.pop(0)]
-        left_count = _OFFERED_MAX - len(guests[0].caller.offered)
-        while self._guests and len(guests) < _TOGETHER_MAX:
-            left_count -= len(self._guests[0].caller.offered)
-            if left_count < 0:
+        batch = [self._pending.pop(0)]
+        records_left = _OFFERED_MAX - len(batch[0].caller.offered)
+        while self._pending and len(batch) < _BATCH_MAX:
+            records_left -= len(self._pending[0].caller.offered)
+            if records_left < 0:
                 break
-            guests.append(self._guests.pop(0))
-        refused = self._meet([join.caller for join in guests])
-        for join in guests:
+            batch.append(self._pending.pop(0))
+        refused = self._admit([join.caller for join in batch])
+        for join in batch:
             join.refused = refused.get(join.caller.chain)
-            join.is_met.set()
+            join.is_decided.set()

@@ -78,11 +78,11 @@ def enrol_node(
         return node
     stored_keys = load_node(folder)
     if not has_left(folder):
-        raise EnrolmentRefused(f"{_who(stored_keys)} already; its keys are in {folder}")
+        raise EnrolmentRefused(f"{_describe_node(stored_keys)} already; its keys are in {folder}")
     is_other = invite.authority.cluster_id != stored_keys.authority.cluster_id
     if is_other or name != stored_keys.identity.name:
         raise EnrolmentRefused(
-            f"{_who(stored_keys)}, which it has left; "
+            f"{_describe_node(stored_keys)}, which it has left; "
             f"to join {invite.authority.name} as {name}, move "
             f"{folder} away first"
         )
@@ -113,15 +113,16 @@ def renew_local_node(
     stored_keys = load_local_node(folder)
     if invite.rights.racks and stored_keys.identity.rack not in invite.rights.racks:
         raise EnrolmentRefused(
-            f"{_who(stored_keys)} in rack {stored_keys.identity.rack}, but the invite is for rack "
-            f"{invite.rights.racks[0]}; to change racks, leave and join with a new key"
+            f"{_describe_node(stored_keys)} in rack {stored_keys.identity.rack}, "
+            f"but the invite is for rack {invite.rights.racks[0]}; "
+            "to change racks, leave and join with a new key"
         )
     node = renew(stored_keys, invite, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
     save_renewal(folder, node)
     return node
 
 
-def _who(node: NodeKeys) -> str:
+def _describe_node(node: NodeKeys) -> str:
     authority = node.authority
     return (
         f"this machine is {node.identity.name} of cluster {authority.name} "

@@ -32,15 +32,15 @@ HEADS = "heads"
 _LIMITS_LOG = "limits.log"
 _FORMAT = 1
 
-_PUT_BACK = "restore the file from a backup, or move it away, after which"
+_RESTORE = "restore the file from a backup, or move it away, after which"
 _ADVICE = {
-    OPERATOR_LOG: f"{_PUT_BACK} this node trusts revoked nodes until it syncs with another member",
-    ROSTER_LOG: f"{_PUT_BACK} this node knows no members until a seed responds",
-    HEADS: f"{_PUT_BACK} member versions are recovered from peers",
-    _LIMITS_LOG: f"{_PUT_BACK} temporary power limits are recovered from peers",
+    OPERATOR_LOG: f"{_RESTORE} this node trusts revoked nodes until it syncs with another member",
+    ROSTER_LOG: f"{_RESTORE} this node knows no members until a seed responds",
+    HEADS: f"{_RESTORE} member versions are recovered from peers",
+    _LIMITS_LOG: f"{_RESTORE} temporary power limits are recovered from peers",
 }
 """Remedies for an unusable file."""
-_TO_CHECK = {
+_LOSS_ADVICE = {
     OPERATOR_LOG: "if no member is reachable, check `esnode cluster log` for missing commands, "
     "especially `revoke`, and repeat them",
     ROSTER_LOG: "if no member is reachable, check `esnode nodes` for missing nodes",
@@ -74,42 +74,48 @@ class ClusterStateStore:
         self._epoch = EpochFile(folder / EPOCH)
         self._operators = _log(folder, OPERATOR_LOG, "operator-log")
         self._roster = _log(folder, ROSTER_LOG, "roster")
-        self._heads = _log(folder, HEADS, "heads")
+        self._marks_log = _log(folder, HEADS, "heads")
         self._limits = _log(folder, _LIMITS_LOG, "limits")
         self._limit_records: tuple[SignedRecord, ...] = ()
 
     def begin(self, own: NodeId) -> PersistedClusterState:
         """Load state and persist a new incarnation number. Nothing may be sent if this fails."""
-        logs = (self._operators, self._roster, self._limits, self._heads)
-        loaded = [(log, log.load(may_lose_records=True)) for log in logs]
-        operators, roster, limits, heads_kept = (stored for _, stored in loaded)
-        records = decode_membership_records((*operators.records, *roster.records, *limits.records))
+        record_logs = (self._operators, self._roster, self._limits)
+        loaded = {log: log.load(may_lose_records=True) for log in (*record_logs, self._marks_log)}
+        records = decode_membership_records(
+            record for log in record_logs for record in loaded[log].records
+        )
         self._limit_records = tuple(
             record for record in records if isinstance(record, SignedRecord) and record.is_detached
         )
+        marks, addresses = _read_marks(loaded[self._marks_log].records)
+
         notes = [
-            f"{log.path}: truncated a damaged tail of {stored.cut_bytes} bytes, saved as .cut"
-            for log, stored in loaded
-            if stored.cut_bytes
+            f"{log.path}: truncated a damaged tail of {content.cut_bytes} bytes, saved as .cut"
+            for log, content in loaded.items()
+            if content.cut_bytes
         ]
-        heads, addresses = _read_heads(heads_kept.records)
-        if heads_kept.damaged_bytes:
-            notes.append(f"{self._heads.path}: is damaged; recovering member versions from peers")
+        if loaded[self._marks_log].damaged_bytes:
+            notes.append(
+                f"{self._marks_log.path}: is damaged; recovering member versions from peers"
+            )
         if self._epoch.is_damaged():
             notes.append(f"{self._epoch.path}: is damaged; recovering the incarnation from peers")
-        last = heads.get(own)
-        epoch = max(self._epoch.read(), 0 if last is None else last.member.epoch) + 1
+
+        own_mark = marks.pop(own, None)
+        addresses.pop(own, None)
+        epoch = max(self._epoch.read(), 0 if own_mark is None else own_mark.member.epoch) + 1
         self._epoch.write(epoch)
+
+        damaged = [log for log in record_logs if loaded[log].damaged_bytes]
         return PersistedClusterState(
             epoch=epoch,
-            heads={node_id: head for node_id, head in heads.items() if node_id != own},
-            addresses={node_id: at for node_id, at in addresses.items() if node_id != own},
+            heads=marks,
+            addresses=addresses,
             papers=records,
             notes=tuple(notes),
-            losses=tuple(
-                _repair(log, stored) for log, stored in loaded[:-1] if stored.damaged_bytes
-            ),
-            is_cut=any(stored.cut_bytes or stored.damaged_bytes for _, stored in loaded[:-1]),
+            losses=tuple(_repair(log, loaded[log]) for log in damaged),
+            is_cut=bool(damaged) or any(loaded[log].cut_bytes for log in record_logs),
         )
 
     def read_records(self) -> tuple[MembershipRecord, ...]:
@@ -121,8 +127,8 @@ class ClusterStateStore:
 
     def peek_members(self) -> tuple[dict[NodeId, Address], tuple[MembershipRecord, ...]]:
         """Return the addresses of members that have not left, and the roster. Writes nothing."""
-        heads, addresses = _read_heads(self._heads.peek())
-        present = {node: at for node, at in addresses.items() if not heads[node].has_left}
+        marks, addresses = _read_marks(self._marks_log.peek())
+        present = {node: address for node, address in addresses.items() if not marks[node].has_left}
         return present, decode_membership_records(self._roster.peek())
 
     def keep_epoch(self, epoch: int) -> None:
@@ -151,7 +157,7 @@ class ClusterStateStore:
         self, heads: Iterable[HighWaterMark], addresses: Mapping[NodeId, Address]
     ) -> None:
         """Atomically replace the stored high-water marks and addresses."""
-        self._heads.replace(_encode_head(head, addresses.get(head.node_id)) for head in heads)
+        self._marks_log.replace(_encode_mark(mark, addresses.get(mark.node_id)) for mark in heads)
 
 
 def _log(folder: Path, name: str, kind: str) -> RecordLog:
@@ -164,7 +170,7 @@ def _repair(log: RecordLog, stored: LoadedLog) -> str:
         log.mend(stored)
     return (
         f"{log.path}: {stored.damaged_bytes} bytes were damaged and their records are lost. They "
-        f"are recovered automatically from members that have them; {_TO_CHECK[log.path.name]}"
+        f"are recovered automatically from members that have them; {_LOSS_ADVICE[log.path.name]}"
     )
 
 
@@ -178,41 +184,54 @@ def delete_cluster_state(folder: Path) -> None:
             raise StorageError(f"{path}: {error.strerror or 'cannot be removed'}") from None
 
 
-def _encode_head(head: HighWaterMark, address: Address | None) -> bytes:
+def _encode_mark(mark: HighWaterMark, address: Address | None) -> bytes:
     return encode_document(
         (
             _FORMAT,
-            bytes(head.node_id),
-            head.member.epoch,
-            head.member.sequence,
-            head.state.epoch,
-            head.state.sequence,
+            bytes(mark.node_id),
+            mark.member.epoch,
+            mark.member.sequence,
+            mark.state.epoch,
+            mark.state.sequence,
             address,
-            head.has_left,
+            mark.has_left,
         )
     )
 
 
-def _read_heads(
+def _read_marks(
     records: Iterable[bytes],
 ) -> tuple[dict[NodeId, HighWaterMark], dict[NodeId, Address]]:
-    heads: dict[NodeId, HighWaterMark] = {}
+    """Return the stored marks and addresses, skipping records that cannot be read."""
+    marks: dict[NodeId, HighWaterMark] = {}
     addresses: dict[NodeId, Address] = {}
-    for record in records:
-        try:
-            match decode_document(record) if record else ():
-                case (1, bytes() as id_, int() as me, int() as ms, int() as se, int() as ss, *rest):
-                    node_id = NodeId.from_wire(id_)
-                    heads[node_id] = HighWaterMark(
-                        node_id=node_id,
-                        member=Version(epoch=me, sequence=ms),
-                        state=Version(epoch=se, sequence=ss),
-                        has_left=rest[1:2] == [True],
-                    )
-                    if rest and isinstance(rest[0], str):
-                        addresses[node_id] = Address(rest[0])
-                case _:
-                    continue
-        except Malformed:
-            continue
-    return heads, addresses
+    for record in filter(None, records):
+        with contextlib.suppress(Malformed):
+            mark, address = _decode_mark(record)
+            marks[mark.node_id] = mark
+            if address is not None:
+                addresses[mark.node_id] = address
+    return marks, addresses
+
+
+def _decode_mark(record: bytes) -> tuple[HighWaterMark, Address | None]:
+    match decode_document(record):
+        case (
+            1,
+            bytes() as node_id,
+            int() as member_epoch,
+            int() as member_sequence,
+            int() as state_epoch,
+            int() as state_sequence,
+            *optional_fields,
+        ):
+            mark = HighWaterMark(
+                node_id=NodeId.from_wire(node_id),
+                member=Version(epoch=member_epoch, sequence=member_sequence),
+                state=Version(epoch=state_epoch, sequence=state_sequence),
+                has_left=optional_fields[1:2] == [True],
+            )
+            address = optional_fields[0] if optional_fields else None
+            return mark, Address(address) if isinstance(address, str) else None
+        case _:
+            raise Malformed("invalid high-water mark")

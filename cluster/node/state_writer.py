@@ -30,17 +30,15 @@ class ClusterStateWriter:
     def __init__(self, keeping: ClusterStateStore, complain: Callable[[str], None]) -> None:
         """`complain` is called once when writes start failing."""
         self._state_store = keeping
-        self._complain = complain
-        self._records: list[MembershipRecord] = []
-        """Operator records, queued separately so a failure of one log cannot duplicate the
-        other.
-        """
-        self._pending_records: list[MembershipRecord] = []
-        self._heads: tuple[tuple[HighWaterMark, ...], Mapping[NodeId, Address]] | None = None
+        self._on_error = complain
+        # One queue for each log, so that a retry after one has failed cannot duplicate the other.
+        self._operator_records: list[MembershipRecord] = []
+        self._roster_records: list[MembershipRecord] = []
+        self._marks: tuple[tuple[HighWaterMark, ...], Mapping[NodeId, Address]] | None = None
         self._epoch: int | None = None
         self._has_work = trio.Event()
         self._is_urgent = trio.Event()
-        self._has_tried = trio.Event()
+        self._attempted = trio.Event()
         self.error: str | None = None
         """The current write error, if any."""
 
@@ -51,29 +49,31 @@ class ClusterStateWriter:
 
     def persist_records(self, papers: Iterable[MembershipRecord]) -> None:
         """Queue membership records."""
-        count = len(self._pending_records)
-        for paper in papers:
-            waiting = self._records if isinstance(paper, SignedRecord) else self._pending_records
-            if len(waiting) < QUEUED_RECORDS_MAX:
-                waiting.append(paper)
+        count_before = len(self._roster_records)
+        for record in papers:
+            queue = (
+                self._operator_records if isinstance(record, SignedRecord) else self._roster_records
+            )
+            if len(queue) < QUEUED_RECORDS_MAX:
+                queue.append(record)
         self._has_work.set()
-        if self._records or len(self._pending_records) - count < MASS_JOIN_COUNT:
+        if self._operator_records or len(self._roster_records) - count_before < MASS_JOIN_COUNT:
             self._is_urgent.set()
 
     async def kept(self) -> str | None:
         """Wait until queued records are persisted; return the error if that fails."""
-        while self._records or self._pending_records:
+        while self._operator_records or self._roster_records:
             if self.error is not None:
                 return self.error
             self._is_urgent.set()
-            await self._has_tried.wait()
+            await self._attempted.wait()
         return None
 
     def keep_heads(
         self, heads: tuple[HighWaterMark, ...], addresses: Mapping[NodeId, Address]
     ) -> None:
         """Queue new high-water marks, replacing any pending ones."""
-        self._heads = heads, addresses
+        self._marks = heads, addresses
         self._write_now()
 
     def keep_epoch(self, epoch: int) -> None:
@@ -89,13 +89,14 @@ class ClusterStateWriter:
             await self._has_work.wait()
             with trio.move_on_after(GATHER_SECONDS):
                 await self._is_urgent.wait()
-            self._has_work, self._is_urgent = trio.Event(), trio.Event()
+            self._has_work = trio.Event()
+            self._is_urgent = trio.Event()
             try:
                 await trio.to_thread.run_sync(self._write, abandon_on_cancel=True, limiter=limiter)
                 self.error = None
             except StorageError as error:
                 if self.error is None:
-                    self._complain(str(error))
+                    self._on_error(str(error))
                 self.error = str(error)
                 self._notify_attempted()
                 await trio.sleep(RETRY_SECONDS)
@@ -107,23 +108,23 @@ class ClusterStateWriter:
         self._is_urgent.set()
 
     def _notify_attempted(self) -> None:
-        tried = self._has_tried
-        self._has_tried = trio.Event()
-        tried.set()
+        attempted = self._attempted
+        self._attempted = trio.Event()
+        attempted.set()
 
     def _write(self) -> None:
         """Run in a worker thread. Items are dequeued only after they are persisted."""
         epoch = self._epoch
         if epoch is not None:
             self._state_store.keep_epoch(epoch)
-            if self._epoch == epoch:
+            if self._epoch == epoch:  # otherwise a newer one was queued meanwhile
                 self._epoch = None
-        for waiting in (self._records, self._pending_records):
-            records = list(waiting)
+        for queue in (self._operator_records, self._roster_records):
+            records = list(queue)
             self._state_store.persist_records(records)
-            del waiting[: len(records)]
-        heads = self._heads
-        if heads is not None:
-            self._state_store.keep_heads(*heads)
-            if self._heads is heads:
-                self._heads = None
+            del queue[: len(records)]
+        marks = self._marks
+        if marks is not None:
+            self._state_store.keep_heads(*marks)
+            if self._marks is marks:
+                self._marks = None

@@ -33,7 +33,11 @@ GATHER_SECONDS = 0.01
 
 
 class SyncRunner:
-    """Runs membership syncs, at most one per address."""
+    """Runs membership syncs, at most one per address.
+
+    Pending syncs to one address are merged. `run` starts them at the rate of a token bucket, and
+    may redirect one to a peer that is already connected.
+    """
 
     def __init__(
         self,
@@ -45,17 +49,17 @@ class SyncRunner:
 
         `near` returns an already connected peer, which is tried first to save a TLS handshake.
         """
-        self._near = near
+        self._connected_peer = near
         self._avoided: Address | None = None
         """A connected peer that could not satisfy a redirected sync."""
         self._run_one = run_one
         self._narrow = narrow
         self._pending: dict[Address, StartSync] = {}
         self._running: dict[Address, StartSync] = {}
-        self._places = trio.Semaphore(RUNNING_MAX)
-        self._allowance_count = 1.0
-        self._allowance_seconds = math.inf
-        self._is_patient = False
+        self._slots = trio.Semaphore(RUNNING_MAX)
+        self._tokens = 1.0
+        self._refilled_seconds = math.inf
+        self._prefers_full_sync = False
         self._has_more = trio.Event()
         self.failures_total = 0
         self.dropped_total = 0
@@ -67,81 +71,86 @@ class SyncRunner:
         running = self._running.get(exchange.ask)
         if running is not None and is_covered_by(running, exchange):
             return
-        held = self._pending.get(exchange.ask)
-        if held is None and len(self._pending) >= WANTED_MAX:
+        pending = self._pending.get(exchange.ask)
+        if pending is None and len(self._pending) >= WANTED_MAX:
             self.dropped_total += 1
             return
-        self._pending[exchange.ask] = exchange if held is None else merge_syncs(held, exchange)
+        self._pending[exchange.ask] = (
+            exchange if pending is None else merge_syncs(pending, exchange)
+        )
         self._has_more.set()
 
     async def run(self) -> None:
         """Run queued syncs until cancelled."""
-        self._allowance_seconds = trio.current_time()
+        self._refilled_seconds = trio.current_time()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._be_patient)
+            nursery.start_soon(self._prefer_full_sync)
             while True:
                 await self._has_more.wait()
                 self._has_more = trio.Event()
                 await trio.sleep(GATHER_SECONDS)
-                await self._wait_for_allowance()
-                await self._places.acquire()
+                await self._wait_for_token()
+                await self._slots.acquire()
                 request = pop_next_sync(
-                    self._pending, self._running, self._narrow, is_patient=self._is_patient
+                    self._pending, self._running, self._narrow, is_patient=self._prefers_full_sync
                 )
                 if request is None:
-                    self._places.release()
+                    self._slots.release()
                     continue
-                self._allowance_count -= 1.0
-                asked = self._nearest(request)
-                started = replace(request, ask=asked)
-                self._running[asked] = started
-                nursery.start_soon(self._serve, started, request)
+                self._tokens -= 1.0
+                address = self._choose_address(request)
+                started = replace(request, ask=address)
+                self._running[address] = started
+                nursery.start_soon(self._run_sync, started, request)
                 if self._pending:
                     self._has_more.set()
 
-    async def _wait_for_allowance(self) -> None:
+    async def _wait_for_token(self) -> None:
         now = trio.current_time()
-        earned = (now - self._allowance_seconds) / PACE_SECONDS
-        self._allowance_count = min(float(BURST_COUNT), self._allowance_count + earned)
-        self._allowance_seconds = now
-        if self._allowance_count < 1.0:
-            await trio.sleep((1.0 - self._allowance_count) * PACE_SECONDS)
-            self._allowance_count, self._allowance_seconds = 1.0, trio.current_time()
+        earned = (now - self._refilled_seconds) / PACE_SECONDS
+        self._tokens = min(float(BURST_COUNT), self._tokens + earned)
+        self._refilled_seconds = now
+        if self._tokens < 1.0:
+            await trio.sleep((1.0 - self._tokens) * PACE_SECONDS)
+            self._tokens = 1.0
+            self._refilled_seconds = trio.current_time()
 
-    async def _be_patient(self) -> None:
+    async def _prefer_full_sync(self) -> None:
         """Temporarily defer partial syncs in favour of the initial full sync."""
-        self._is_patient = True
+        self._prefers_full_sync = True
         await trio.sleep(PATIENCE_SECONDS)
-        self._is_patient = False
+        self._prefers_full_sync = False
         self._has_more.set()
 
-    def _nearest(self, request: StartSync) -> "Address":
-        near = self._near() if can_redirect(request) else None
-        is_free = near is not None and near not in self._running and near != self._avoided
-        return near if near is not None and is_free else request.ask
+    def _choose_address(self, request: StartSync) -> "Address":
+        connected = self._connected_peer() if can_redirect(request) else None
+        if connected is None or connected in self._running or connected == self._avoided:
+            return request.ask
+        return connected
 
-    async def _serve(self, request: StartSync, meant: StartSync) -> None:
+    async def _run_sync(self, request: StartSync, original: StartSync) -> None:
         try:
             await self._run_one(request)
             self.last_failure = None
-            self._is_patient = self._is_patient and not is_full_sync(request)
-            self._settle(request, meant)
+            if is_full_sync(request):
+                self._prefers_full_sync = False
+            self._requeue_remainder(request, original)
         except StreamFailed as error:
             self.failures_total += 1
             self.last_failure = str(error)
         finally:
-            self._places.release()
+            self._slots.release()
             self._running.pop(request.ask, None)
             if self._pending:
                 self._has_more.set()
 
-    def _settle(self, request: StartSync, meant: StartSync) -> None:
+    def _requeue_remainder(self, request: StartSync, original: StartSync) -> None:
         """Requeue what a redirected sync did not fetch, for its original target."""
-        if request.ask == meant.ask:
+        if request.ask == original.ask:
             self._avoided = None
             return
-        left = self._narrow(meant)
-        if left is not None:
+        remainder = self._narrow(original)
+        if remainder is not None:
             self._avoided = request.ask
-            self._allowance_count += 1.0  # refund the redirected attempt
-            self.want(left)
+            self._tokens += 1.0  # refund the redirected attempt
+            self.want(remainder)

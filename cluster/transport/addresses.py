@@ -15,24 +15,23 @@ from cluster.gossip.messages import Address
 SocketAddress: TypeAlias = tuple[str, int] | tuple[str, int, int, int]
 """An IPv4 or IPv6 address tuple of the `socket` module."""
 
-_WRITTEN = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:]+)):([0-9]{1,5})")
-_MAPPED = "::ffff:"
+_HOST_PORT = re.compile(r"(?:\[(?P<bracketed>[^\[\]]+)\]|(?P<host>[^\[\]:]+)):(?P<port>[0-9]{1,5})")
+_IPV4_MAPPED_PREFIX = "::ffff:"
 
 
 def split_address(text: str) -> tuple[str, int]:
     """Split HOST:PORT, removing IPv6 brackets, or raise `Malformed`."""
-    match = _WRITTEN.fullmatch(text)
-    port = int(match.group(3)) if match else 65_536
-    if match is None or port > 65_535:
+    match = _HOST_PORT.fullmatch(text)
+    if match is None or int(match["port"]) > 65_535:
         shown = text if len(text) <= 60 else text[:57] + "..."
         raise Malformed(f"{shown!r} is not HOST:PORT, e.g. 10.0.0.17:7947 or [fd00::17]:7947")
-    return match.group(1) or match.group(2), port
+    return match["bracketed"] or match["host"], int(match["port"])
 
 
 def join_address(host: str, port: int) -> Address:
     """Format a canonical HOST:PORT. Host names are left unchanged."""
-    if host.startswith(_MAPPED) and "." in host:
-        host = host.removeprefix(_MAPPED)
+    if host.startswith(_IPV4_MAPPED_PREFIX) and "." in host:
+        host = host.removeprefix(_IPV4_MAPPED_PREFIX)
     if ":" in host:
         try:
             host = f"[{ipaddress.IPv6Address(host)}]"
@@ -59,8 +58,9 @@ def read_socket_address(where: SocketAddress) -> Address:
     """Format a socket address, keeping any IPv6 scope ID."""
     host = where[0]
     port = where[1]
-    if len(where) == 4 and where[3] and "%" not in host:
-        host = f"{host}%{where[3]}"
+    scope_id = where[3] if len(where) == 4 else 0
+    if scope_id and "%" not in host:
+        host = f"{host}%{scope_id}"
     return join_address(host, port)
 
 
@@ -68,18 +68,16 @@ def to_socket_address(address: Address, family: int) -> SocketAddress | None:
     """Convert an address for a socket family; None for a host name or an unusable address."""
     try:
         host, port = split_address(address)
-        plain, _, link = host.partition("%")
-        ip = ipaddress.ip_address(plain)
-    except ValueError:
-        return None
-    except Malformed:
+        bare_host, _, scope_id = host.partition("%")
+        ip = ipaddress.ip_address(bare_host)
+    except (ValueError, Malformed):
         return None
     if port == 0:
         return None
     if family == socket.AF_INET:
-        return (plain, port) if ip.version == 4 else None
+        return (bare_host, port) if ip.version == 4 else None
     if ip.version == 4:
-        return (f"{_MAPPED}{ip}", port, 0, 0)
-    if link and not link.isdecimal():
+        return (f"{_IPV4_MAPPED_PREFIX}{ip}", port, 0, 0)
+    if scope_id and not scope_id.isdecimal():
         return None
-    return (str(ip), port, 0, int(link or 0))
+    return (str(ip), port, 0, int(scope_id or 0))

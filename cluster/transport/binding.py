@@ -48,7 +48,7 @@ def open_udp_socket(host: str, port: int) -> socket.socket:
         _raise_buffer(sock)
     except OSError as error:
         sock.close()
-        raise _explain(error, host, port, "UDP") from None
+        raise _bind_error(error, host, port, "UDP") from None
     return sock
 
 
@@ -59,18 +59,18 @@ def open_tcp_socket(host: str, port: int) -> socket.socket:
         sock.listen(STREAM_BACKLOG)
     except OSError as error:
         sock.close()
-        raise _explain(error, host, port, "TCP") from None
+        raise _bind_error(error, host, port, "TCP") from None
     return sock
 
 
 def open_both_sockets(host: str, port: int) -> tuple[socket.socket, socket.socket]:
     """Open UDP and TCP sockets on one port (0 selects a free one), or raise `BindError`."""
     for attempt in range(_PORT_TRIES):
-        datagrams = open_udp_socket(host, port)
+        udp_socket = open_udp_socket(host, port)
         try:
-            return datagrams, open_tcp_socket(host, datagrams.getsockname()[1])
+            return udp_socket, open_tcp_socket(host, udp_socket.getsockname()[1])
         except BindError as error:
-            datagrams.close()
+            udp_socket.close()
             is_taken = error.errno_number == errno.EADDRINUSE
             if port != 0 or not is_taken or attempt == _PORT_TRIES - 1:
                 raise
@@ -85,14 +85,14 @@ def _open(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
         raise BindError(f"{host!r} is not a host name") from None
     except OSError as error:
         raise BindError(f"cannot bind {host}: {error.strerror or error}") from None
-    family, _, _, _, where = candidates[0]
+    family, _, _, _, address = candidates[0]
     try:
-        return _bind(family, kind, where)  # type: ignore[arg-type]  # of IPv4 or IPv6, by its flags
+        return _bind(family, kind, address)  # type: ignore[arg-type]  # of IPv4 or IPv6, by its flags
     except OSError as error:
-        raise _explain(error, host, port, protocol) from None
+        raise _bind_error(error, host, port, protocol) from None
 
 
-def _bind(family: int, kind: socket.SocketKind, where: SocketAddress) -> socket.socket:
+def _bind(family: int, kind: socket.SocketKind, address: SocketAddress) -> socket.socket:
     sock = socket.socket(family, kind)
     try:
         if kind == socket.SOCK_STREAM:
@@ -102,7 +102,7 @@ def _bind(family: int, kind: socket.SocketKind, where: SocketAddress) -> socket.
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, WRITE_STALL_MILLISECONDS)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        sock.bind(where)
+        sock.bind(address)
         sock.setblocking(False)
     except OSError:
         sock.close()
@@ -118,7 +118,7 @@ def _raise_buffer(sock: socket.socket) -> None:
         sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
 
 
-def _explain(error: OSError, host: str, port: int, protocol: str) -> BindError:
+def _bind_error(error: OSError, host: str, port: int, protocol: str) -> BindError:
     number = error.errno or 0
     if number == errno.EADDRINUSE:
         line = f"{protocol} port {port} is in use; stop what holds it, or choose another port"
@@ -140,7 +140,7 @@ def open_same_sockets(host: str, port: int, folder: Path) -> tuple[socket.socket
     """Like `open_both_sockets`, but port 0 reuses the previous run's port if it is free."""
     if port != 0:
         return open_both_sockets(host, port)
-    stored = _read(folder / PORT)
+    stored = _read_port(folder / PORT)
     if stored is not None:
         with contextlib.suppress(BindError):
             return open_both_sockets(host, stored)
@@ -150,7 +150,7 @@ def open_same_sockets(host: str, port: int, folder: Path) -> tuple[socket.socket
     return sockets
 
 
-def _read(path: Path) -> int | None:
+def _read_port(path: Path) -> int | None:
     try:
         with path.open("rb") as file:
             text = file.read(_DIGITS_MAX + 1).strip()

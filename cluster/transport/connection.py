@@ -17,7 +17,7 @@ from cluster.transport.stream_frames import Frame, FrameReader, Hello, decode_fr
 HelloFactory = Callable[[Address], Hello]
 """Builds the local hello frame for a peer at the given address."""
 
-_SENT_TOGETHER_BYTES = 128 * 1024
+_BATCH_BYTES = 128 * 1024
 """Frames are batched up to this size, since each send costs a scheduler pass."""
 
 
@@ -71,10 +71,10 @@ class PeerConnection:
             StreamFailed: the certificate is untrusted or the connection failed.
             Malformed: the hello is missing or does not match the TLS certificate.
         """
-        own = introduce(self._peer_address)
-        with _one_line():
+        own_hello = introduce(self._peer_address)
+        with _translate_stream_errors():
             await handshake(self._stream)
-        await self.send(own)
+        await self.send(own_hello)
         hello = await self.receive()
         if hello is None:
             raise StreamFailed("connection closed during the handshake")
@@ -93,14 +93,14 @@ class PeerConnection:
         buffer = bytearray()
         for frame in frames:
             buffer += encode_frame(frame)
-            if len(buffer) >= _SENT_TOGETHER_BYTES:
+            if len(buffer) >= _BATCH_BYTES:
                 await self._send(buffer)
                 buffer.clear()
         if buffer:
             await self._send(buffer)
 
     async def _send(self, data: bytes | bytearray) -> None:
-        with _one_line():
+        with _translate_stream_errors():
             await self._stream.send_all(data)
         self._traffic.sent_bytes_total += len(data)
 
@@ -113,7 +113,7 @@ class PeerConnection:
                 if frame is not None:
                     return frame
                 continue
-            with _one_line():
+            with _translate_stream_errors():
                 data = await self._stream.receive_some()
             if not data:
                 if self._reader.is_within_frame:
@@ -140,7 +140,7 @@ async def handshake(stream: trio.SSLStream[trio.SocketStream]) -> None:
 
 
 @contextmanager
-def _one_line() -> Iterator[None]:
+def _translate_stream_errors() -> Iterator[None]:
     try:
         yield
     except trio.BrokenResourceError as error:
@@ -156,11 +156,9 @@ def _explain(cause: BaseException | None) -> str:
         return "connection closed during the handshake; the peer may have too many connections"
     if isinstance(cause, ssl.SSLError):
         reason = (cause.reason or "not TLS").lower().replace("_", " ")
-        return (
-            f"peer rejected this node's certificate ({reason})"
-            if "alert" in reason
-            else f"TLS: {reason}"
-        )
+        if "alert" in reason:
+            return f"peer rejected this node's certificate ({reason})"
+        return f"TLS: {reason}"
     if isinstance(cause, OSError) and cause.strerror:
         return cause.strerror.lower()
     return "connection lost"

@@ -60,7 +60,12 @@ class _Caller:
 
 
 class ConnectionLimiter:
-    """Tracks pending and idle connections, evicting the oldest first."""
+    """Tracks pending and idle connections, evicting the oldest first.
+
+    A connection passes `admits`, holds a handshake slot, and then an authenticated slot, within
+    which it is `idle` between requests. Each wait is a cancel scope, and cancelling that scope
+    evicts the connection.
+    """
 
     def __init__(
         self,
@@ -71,40 +76,42 @@ class ConnectionLimiter:
         """`is_at_member` reports whether a member advertises a host."""
         self._limits = limits or PeerConnectionLimits()
         self._is_at_member = is_at_member
-        self._waiting: dict[trio.CancelScope, _Caller] = {}
+        self._handshakes: dict[trio.CancelScope, _Caller] = {}
         self._idle: dict[trio.CancelScope, tuple[float, NodeId | None]] = {}
-        self._known: Counter[NodeId | None] = Counter()
-        self._paces: dict[str, _TokenBucket] = {}
-        self._all_strangers = _TokenBucket(self._limits.all_strangers)
+        self._authenticated: Counter[NodeId | None] = Counter()
+        self._network_buckets: dict[str, _TokenBucket] = {}
+        self._non_member_bucket = _TokenBucket(self._limits.all_strangers)
 
     @property
     def count(self) -> int:
         """The number of pending and authenticated connections."""
-        return len(self._waiting) + self._known.total()
+        return len(self._handshakes) + self._authenticated.total()
 
     @property
     def has_room(self) -> bool:
         """Whether the authenticated pool is less than three quarters full."""
-        return 4 * self._known.total() < 3 * self._limits.known_max
+        return 4 * self._authenticated.total() < 3 * self._limits.known_max
 
     def admits(self, host: str) -> bool:
         """Decide whether a host may start a handshake, evicting another if necessary."""
         caller = self._caller(host)
-        if not self._is_in_pace(caller):
+        if not self._is_within_rate(caller):
             return False
-        row = {
-            scope: one
-            for scope, one in self._waiting.items()
-            if one.is_at_member == caller.is_at_member and not scope.cancel_called
+        pool = {
+            scope: other
+            for scope, other in self._handshakes.items()
+            if other.is_at_member == caller.is_at_member and not scope.cancel_called
         }
-        if len(row) < self._limits.waiting_max:
+        if len(pool) < self._limits.waiting_max:
             return True
-        networks = Counter(caller.network for caller in row.values())
-        crowded, count = networks.most_common(1)[0]
-        has_most = count > networks[caller.network] + 1  # + 1 prevents mutual eviction
-        latest = caller.since_seconds - self._limits.patience_seconds
-        for scope, one in row.items():
-            if one.since_seconds <= latest or (has_most and one.network == crowded):
+        counts = Counter(other.network for other in pool.values())
+        [(busiest_network, busiest_count)] = counts.most_common(1)
+        # The margin of one keeps two networks from evicting each other in turn.
+        is_crowding = busiest_count > counts[caller.network] + 1
+        stalled_before = caller.since_seconds - self._limits.patience_seconds
+        for scope, other in pool.items():
+            is_stalled = other.since_seconds <= stalled_before
+            if is_stalled or (is_crowding and other.network == busiest_network):
                 scope.cancel()
                 return True
         return False
@@ -113,11 +120,11 @@ class ConnectionLimiter:
     def stand(self, host: str, seconds: float) -> Iterator[None]:
         """Hold a handshake slot. Raises `trio.TooSlowError` on timeout or eviction."""
         with trio.fail_after(seconds) as scope:
-            self._waiting[scope] = self._caller(host)
+            self._handshakes[scope] = self._caller(host)
             try:
                 yield
             finally:
-                del self._waiting[scope]
+                del self._handshakes[scope]
 
     @contextmanager
     def know(self, node_id: NodeId | None) -> Iterator[bool]:
@@ -126,17 +133,19 @@ class ConnectionLimiter:
         At the per-node or total limit, the longest-idle connection under that limit is evicted. If
         there is none, the new connection is rejected.
         """
-        if self._known[node_id] >= self._limits.known_per_node_max:
-            may_stay = self._send_away(node_id)
+        if self._authenticated[node_id] >= self._limits.known_per_node_max:
+            may_stay = self._evict_idle_of(node_id)
         else:
-            may_stay = self._known.total() < self._limits.known_max or self._send_idle_away()
-        self._known[node_id] += 1
+            may_stay = (
+                self._authenticated.total() < self._limits.known_max or self._evict_any_idle()
+            )
+        self._authenticated[node_id] += 1
         try:
             yield may_stay
         finally:
-            self._known[node_id] -= 1
-            if not self._known[node_id]:
-                del self._known[node_id]
+            self._authenticated[node_id] -= 1
+            if not self._authenticated[node_id]:
+                del self._authenticated[node_id]
 
     @contextmanager
     def idle(self, node_id: NodeId | None, seconds: float) -> Iterator[None]:
@@ -155,24 +164,26 @@ class ConnectionLimiter:
             since_seconds=trio.current_time(),
         )
 
-    def _is_in_pace(self, caller: _Caller) -> bool:
+    def _is_within_rate(self, caller: _Caller) -> bool:
         """Apply handshake rate limits. Member addresses are exempt from the shared limit."""
         now = caller.since_seconds
-        own = self._paces.pop(caller.network, None) or _TokenBucket(self._limits.per_network)
-        self._paces[caller.network] = own  # LRU order
-        if len(self._paces) > _NETWORKS_MAX:
-            del self._paces[next(iter(self._paces))]
-        return own.take(now) and (caller.is_at_member or self._all_strangers.take(now))
+        bucket = self._network_buckets.pop(caller.network, None) or _TokenBucket(
+            self._limits.per_network
+        )
+        self._network_buckets[caller.network] = bucket  # LRU order
+        if len(self._network_buckets) > _NETWORKS_MAX:
+            del self._network_buckets[next(iter(self._network_buckets))]
+        return bucket.take(now) and (caller.is_at_member or self._non_member_bucket.take(now))
 
-    def _send_idle_away(self) -> bool:
-        latest = trio.current_time() - self._limits.patience_seconds
+    def _evict_any_idle(self) -> bool:
+        idle_before = trio.current_time() - self._limits.patience_seconds
         for scope, (since, _) in self._idle.items():
-            if since <= latest and not scope.cancel_called:
+            if since <= idle_before and not scope.cancel_called:
                 scope.cancel()
                 return True
         return False
 
-    def _send_away(self, node_id: NodeId | None) -> bool:
+    def _evict_idle_of(self, node_id: NodeId | None) -> bool:
         for scope, (_, other_id) in self._idle.items():
             if other_id == node_id and not scope.cancel_called:
                 scope.cancel()
@@ -185,7 +196,7 @@ class MemberHosts:
 
     def __init__(self, places: Callable[[], Iterable[Address]]) -> None:
         """`places` returns all member addresses."""
-        self._places = places
+        self._addresses = places
         self._hosts: frozenset[str] = frozenset()
         self._until_seconds = -math.inf
 
@@ -195,7 +206,7 @@ class MemberHosts:
         if now >= self._until_seconds:
             self._until_seconds = now + _HOSTS_SECONDS
             self._hosts = frozenset(
-                address.rpartition(":")[0].strip("[]") for address in self._places()
+                address.rpartition(":")[0].strip("[]") for address in self._addresses()
             )
         return host in self._hosts
 
@@ -203,21 +214,21 @@ class MemberHosts:
 class _TokenBucket:
     """A token bucket."""
 
-    __slots__ = ("_at_seconds", "_left_count", "_pace")
+    __slots__ = ("_rate", "_refilled_seconds", "_tokens")
 
-    def __init__(self, pace: HandshakeRate) -> None:
-        self._pace = pace
-        self._left_count = pace.burst_count
-        self._at_seconds = 0.0
+    def __init__(self, rate: HandshakeRate) -> None:
+        self._rate = rate
+        self._tokens = rate.burst_count
+        self._refilled_seconds = 0.0
 
     def take(self, now: float) -> bool:
         """Consume a token if available."""
-        earned = (now - self._at_seconds) * self._pace.per_second
-        self._left_count = min(self._pace.burst_count, self._left_count + earned)
-        self._at_seconds = now
-        if self._left_count < 1.0:
+        earned = (now - self._refilled_seconds) * self._rate.per_second
+        self._tokens = min(self._rate.burst_count, self._tokens + earned)
+        self._refilled_seconds = now
+        if self._tokens < 1.0:
             return False
-        self._left_count -= 1.0
+        self._tokens -= 1.0
         return True
 
 

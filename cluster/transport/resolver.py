@@ -45,7 +45,7 @@ async def _addresses(host: str) -> tuple[str, ...]:
             answers = list(await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM))
         except (OSError, UnicodeError):
             return ()
-    hosts = dict.fromkeys(str(answer[4][0]) for answer in answers)
+    hosts = dict.fromkeys(str(socket_address[0]) for *_, socket_address in answers)
     return tuple(hosts)[:ADDRESSES_PER_NAME_MAX]
 
 
@@ -73,14 +73,19 @@ def own_address(bound: Address, advertised: Address | None, seeds: Sequence[Addr
         source = _source_towards(target)
         if source is not None:
             return join_address(source, port)
-    addresses = (join_address(one, port) for one in (*_interface_addresses(), "127.0.0.1"))
-    return next(one for one in addresses if is_served(one, bound))
+    addresses = (
+        join_address(candidate, port) for candidate in (*_interface_addresses(), "127.0.0.1")
+    )
+    return next(candidate for candidate in addresses if is_served(candidate, bound))
 
 
 def is_loopback(address: Address) -> bool:
     """Whether HOST:PORT leads to the machine that uses it, as loopback and wildcard hosts do."""
     host = split_address(address)[0].partition("%")[0]
-    return _is_ip(host) and ((ip := ipaddress.ip_address(host)).is_loopback or ip.is_unspecified)
+    if not _is_ip(host):
+        return False
+    ip = ipaddress.ip_address(host)
+    return ip.is_loopback or ip.is_unspecified
 
 
 def is_served(address: Address, bound: Address) -> bool:
@@ -96,7 +101,9 @@ class AdvertisedAddress:
         """`wanted` is HOST or HOST:PORT; the port defaults to the bound port."""
         self._resolver = find
         self._bound = bound
-        self._wanted = wanted if wanted is None or _has_port(wanted) else _with_port(wanted, bound)
+        if wanted is not None and not _has_port(wanted):
+            wanted = _with_port(wanted, bound)
+        self._configured = wanted
         self._latest: Address | None = None
         self.error: str | None = None
         """Why the configured address is currently unusable, if it is."""
@@ -106,35 +113,37 @@ class AdvertisedAddress:
 
         The previous address is kept if resolution fails or still includes it, in any order.
         """
-        if self._wanted is None:
+        if self._configured is None:
             address = own_address(self._bound, None, seeds)
             self.error = _ipv6_only_error(self._bound) if is_loopback(address) else None
             return address
-        every = await self._resolver((self._wanted,))
-        addresses = tuple(address for address in every if is_served(address, self._bound))
+        resolved = await self._resolver((self._configured,))
+        addresses = tuple(address for address in resolved if is_served(address, self._bound))
         self.error = None
-        host = split_address(self._wanted)[0]
+        host, _ = split_address(self._configured)
         if addresses and host not in _LOOPBACK_NAMES and not _is_loopback_ip(host):
-            addresses = tuple(a for a in addresses if not is_loopback(a)) or self._detect(seeds)
+            reachable = tuple(address for address in addresses if not is_loopback(address))
+            addresses = reachable or self._detect(seeds)
         if addresses and self._latest not in addresses:
             self._latest = addresses[0]
-        if not every:
-            self.error = f"cluster_advertise: {self._wanted} is not found; check the name"
+        if not resolved:
+            self.error = f"cluster_advertise: {self._configured} is not found; check the name"
         elif not addresses:
             self.error = (
-                f"cluster_advertise: {self._wanted} has no IPv4 address, but cluster_bind is IPv4 "
-                "only; bind [::] for both families"
+                f"cluster_advertise: {self._configured} has no IPv4 address, but cluster_bind is "
+                "IPv4 only; bind [::] for both families"
             )
         return own_address(self._bound, self._latest, seeds)
 
     def _detect(self, seeds: Sequence[Address]) -> tuple[Address]:
         """Replace a name that resolves to loopback, as Debian's /etc/hosts does with its own."""
-        assert self._wanted is not None
-        host = split_address(own_address(self._bound, None, seeds))[0]
-        address = join_address(host, split_address(self._wanted)[1])
+        assert self._configured is not None
+        host, _ = split_address(own_address(self._bound, None, seeds))
+        _, port = split_address(self._configured)
+        address = join_address(host, port)
         if is_loopback(address):
             self.error = (
-                f"cluster_advertise: {self._wanted} is a loopback address on this machine, so "
+                f"cluster_advertise: {self._configured} is a loopback address on this machine, so "
                 "other machines cannot reach it; set an IP address, or correct /etc/hosts"
             )
         return (address,)
@@ -160,14 +169,16 @@ class ObservedAddresses:
 
     def elsewhere(self, announced: Address) -> str | None:
         """Return the most commonly observed host, if it differs from the advertised one."""
-        seen = Counter(self._hosts.values()).most_common(1)
-        own, _ = split_address(announced)
-        if not seen or seen[0][0] == own:
+        own_host, _ = split_address(announced)
+        if not self._hosts:
             return None
-        is_unreachable = is_loopback(announced) and not _is_loopback_ip(seen[0][0])
-        if not is_unreachable and is_own_host(seen[0][0]) and is_own_host(own):
+        [(observed, _)] = Counter(self._hosts.values()).most_common(1)
+        if observed == own_host:
+            return None
+        is_unreachable = is_loopback(announced) and not _is_loopback_ip(observed)
+        if not is_unreachable and is_own_host(observed) and is_own_host(own_host):
             return None  # a multihomed host's source address depends on the route
-        return seen[0][0]
+        return observed
 
 
 def is_own_host(host: str) -> bool:
@@ -175,9 +186,9 @@ def is_own_host(host: str) -> bool:
     if not _is_ip(host):
         return False
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with socket.socket(family, socket.SOCK_DGRAM) as asking:
+    with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
-            asking.bind((host, 0))
+            probe.bind((host, 0))
         except (OSError, UnicodeError):  # the scope ID after `%` is untrusted
             return False
     return True
@@ -197,14 +208,14 @@ def _with_port(host: str, bound: Address) -> str:
 
 def _source_towards(host: str) -> str | None:
     """Return the local source address of the route to `host`."""
-    plain = host.partition("%")[0]
-    if not _is_ip(plain):
+    bare_host = host.partition("%")[0]
+    if not _is_ip(bare_host):
         return None
-    family = socket.AF_INET6 if ":" in plain else socket.AF_INET
-    with socket.socket(family, socket.SOCK_DGRAM) as asking:
+    family = socket.AF_INET6 if ":" in bare_host else socket.AF_INET
+    with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
-            asking.connect((plain, 9))  # nothing is sent: the kernel only chooses a route
-            return str(asking.getsockname()[0])
+            probe.connect((bare_host, 9))  # nothing is sent: the kernel only chooses a route
+            return str(probe.getsockname()[0])
         except OSError:
             return None
 
@@ -213,8 +224,10 @@ def _interface_addresses() -> list[str]:
     """Return the addresses that other machines may reach, IPv4 first."""
     import psutil  # rarely needed, and slow to import
 
-    found = [one for addresses in psutil.net_if_addrs().values() for one in addresses]
-    hosts = (one.address for one in found if one.family in (socket.AF_INET, socket.AF_INET6))
+    entries = [entry for addresses in psutil.net_if_addrs().values() for entry in addresses]
+    hosts = (
+        entry.address for entry in entries if entry.family in (socket.AF_INET, socket.AF_INET6)
+    )
     # An IPv6 address with a scope is valid on one link only.
     usable = (host for host in hosts if "%" not in host and not _is_loopback_ip(host))
     return sorted(usable, key=lambda host: ":" in host)
@@ -223,7 +236,10 @@ def _interface_addresses() -> list[str]:
 def _ipv6_only_error(bound: Address) -> str | None:
     """Explain a wildcard IPv4 address on a machine that peers can reach only through IPv6."""
     host, port = split_address(bound)
-    if host != "0.0.0.0" or {":" in one for one in _interface_addresses()} != {True}:
+    if host != "0.0.0.0":
+        return None
+    addresses = _interface_addresses()
+    if not addresses or not all(":" in address for address in addresses):
         return None
     return (
         "this machine has only IPv6 addresses, but cluster_bind is IPv4 only; "

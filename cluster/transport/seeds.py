@@ -17,16 +17,16 @@ class Seeds:
         """`names` are HOST:PORT."""
         self._names = tuple(dict.fromkeys(names))
         self._resolver = find
-        self._places: Mapping[NodeId, Address] = {}
-        self._remembered: tuple[Address, ...] = ()
+        self._stored_addresses: Mapping[NodeId, Address] = {}
+        self._fallback_seeds: tuple[Address, ...] = ()
         self.named: tuple[Address, ...] = ()
         """The last successfully resolved addresses."""
 
     def remember(self, places: Mapping[NodeId, Address], rng: random.Random) -> None:
         """Load persisted member addresses and sample some as fallback seeds."""
-        self._places = dict(places)
+        self._stored_addresses = dict(places)
         known = sorted(places.values())
-        self._remembered = tuple(rng.sample(known, min(REMEMBERED_SEEDS_MAX, len(known))))
+        self._fallback_seeds = tuple(rng.sample(known, min(REMEMBERED_SEEDS_MAX, len(known))))
 
     async def refresh(self) -> bool:
         """Resolve the names; return whether their addresses changed."""
@@ -39,8 +39,8 @@ class Seeds:
     @property
     def all(self) -> tuple[Address, ...]:
         """Resolved seeds followed by fallback seeds."""
-        return tuple(dict.fromkeys((*self.named, *self._remembered)))
+        return tuple(dict.fromkeys((*self.named, *self._fallback_seeds)))
 
     def places(self, met: Mapping[NodeId, Address]) -> Mapping[NodeId, Address]:
         """Merge current and previously persisted member addresses, for persistence."""
-        return {**self._places, **met}
+        return {**self._stored_addresses, **met}

@@ -93,7 +93,7 @@ class StreamServer:
         self._introduce = introduce
         self._handler = answer
         self._limits = limits or StreamLimits()
-        self._note = note
+        self._on_error = note
         self._limiter = ConnectionLimiter(self._limits.callers, is_at_member=is_at_member)
         self.traffic = StreamTraffic()
         self.connections_total: Counter[str] = Counter()
@@ -133,58 +133,56 @@ class StreamServer:
             self.connections_total["full"] += 1
             await trio.aclose_forcefully(stream)
             return
-        conversation = PeerConnection(
+        connection = PeerConnection(
             stream, self._context, peer_address=source, is_server=True, traffic=self.traffic
         )
         try:
-            await self._converse(conversation, host)
+            await self._serve_requests(connection, host)
         except trio.TooSlowError:
-            self._count("too-slow", source, "too slow")
+            self._count_failure("too-slow", source, "too slow")
         except Malformed as error:
-            self._count("malformed", source, str(error))
+            self._count_failure("malformed", source, str(error))
         except StreamFailed as error:
-            self._count("failed", source, str(error))
+            self._count_failure("failed", source, str(error))
         finally:
-            await conversation.cut()
+            await connection.cut()
 
-    def _count(self, what: str, source: Address, line: str) -> None:
-        self.connections_total[what] += 1
-        self._note(source, line)
+    def _count_failure(self, result: str, source: Address, line: str) -> None:
+        self.connections_total[result] += 1
+        self._on_error(source, line)
 
-    async def _converse(self, conversation: PeerConnection, host: str) -> None:
+    async def _serve_requests(self, connection: PeerConnection, host: str) -> None:
         with self._limiter.stand(host, self._limits.handshake_seconds):
-            peer = await conversation.begin(self._introduce)
+            peer = await connection.begin(self._introduce)
         node_id = node_id_of(peer.hello.certificate)
         with self._limiter.know(node_id) as may_stay:
             self.connections_total["met" if may_stay else "full"] += 1
             while may_stay:
-                request = await self._next_request(conversation, node_id)
+                request = await self._next_request(connection, node_id)
                 if request is None:
                     return
-                await self._respond(conversation, peer, request)
+                await self._respond(connection, peer, request)
 
     async def _next_request(
-        self, conversation: PeerConnection, node_id: NodeId | None
+        self, connection: PeerConnection, node_id: NodeId | None
     ) -> Request | None:
         with self._limiter.idle(node_id, self._limits.idle_seconds):
-            frame = await conversation.receive()
+            frame = await connection.receive()
             if frame is not None and not isinstance(frame, Request):
                 raise Malformed("expected a request frame")
             return frame
         return None
 
-    async def _respond(
-        self, conversation: PeerConnection, peer: PeerHello, request: Request
-    ) -> None:
+    async def _respond(self, connection: PeerConnection, peer: PeerHello, request: Request) -> None:
         try:
             with trio.fail_after(self._limits.answer_seconds):
                 try:
                     parts = await self._handler(peer, request.kind, request.body)
                     frames = (Part(body=part) for part in parts)
-                    await conversation.send_many(itertools.chain(frames, (End(),)))
+                    await connection.send_many(itertools.chain(frames, (End(),)))
                 except PeerFault as fault:
                     self.requests_total["refused"] += 1
-                    await conversation.send(Fault(line=str(fault)))
+                    await connection.send(Fault(line=str(fault)))
                     return
         except trio.TooSlowError:
             self.requests_total["too-slow"] += 1
@@ -194,7 +192,7 @@ class StreamServer:
 
 @dataclass(slots=True)
 class _PooledConnection:
-    conversation: PeerConnection
+    connection: PeerConnection
     peer: PeerHello
     since_seconds: float
 
@@ -204,7 +202,11 @@ class _ClosedMeanwhile(Exception):
 
 
 class StreamClient:
-    """Sends peer RPCs over pooled connections."""
+    """Sends peer RPCs over pooled connections.
+
+    Requests to one address take turns. A connection that has completed a response is kept for a few
+    seconds, and reused for the next request to that address.
+    """
 
     def __init__(
         self,
@@ -219,8 +221,8 @@ class StreamClient:
         self._introduce = introduce
         self._local_address = one_host(bind_host)
         self._limits = limits or StreamLimits()
-        self._turns: dict[Address, trio.Lock] = {}
-        self._places = trio.CapacityLimiter(self._limits.exchanges_max)
+        self._address_locks: dict[Address, trio.Lock] = {}
+        self._request_slots = trio.CapacityLimiter(self._limits.exchanges_max)
         self._pool: dict[Address, _PooledConnection] = {}
         self._has_pooled = trio.Event()
         self._may_pool = False
@@ -235,10 +237,13 @@ class StreamClient:
             while True:
                 await self._has_pooled.wait()
                 await trio.sleep(self._limits.kept_seconds / 4)
-                oldest = trio.current_time() - self._limits.kept_seconds
-                await self._drop(
-                    [a for a, connection in self._pool.items() if connection.since_seconds < oldest]
-                )
+                cutoff = trio.current_time() - self._limits.kept_seconds
+                expired = [
+                    address
+                    for address, pooled in self._pool.items()
+                    if pooled.since_seconds < cutoff
+                ]
+                await self._drop(expired)
         finally:
             self._may_pool = False
             await self._drop(list(self._pool))
@@ -258,8 +263,8 @@ class StreamClient:
         seconds = self._limits.ask_seconds
         try:
             with trio.fail_after(seconds):
-                async with self._turn(address), self._places:
-                    answer = await self._ask(address, Request(kind=kind, body=body))
+                async with self._lock_address(address), self._request_slots:
+                    response = await self._ask(address, Request(kind=kind, body=body))
         except trio.TooSlowError:
             self.exchanges_total["failed"] += 1
             raise StreamFailed(f"{address}: no answer within {seconds:g} s") from None
@@ -270,29 +275,29 @@ class StreamClient:
             self.exchanges_total["failed"] += 1
             raise StreamFailed(f"{address}: {error}") from None
         self.exchanges_total["answered"] += 1
-        return answer
+        return response
 
     @asynccontextmanager
-    async def _turn(self, address: Address) -> AsyncIterator[None]:
+    async def _lock_address(self, address: Address) -> AsyncIterator[None]:
         """Serialize requests to one address."""
-        lock = self._turns.setdefault(address, trio.Lock())
+        lock = self._address_locks.setdefault(address, trio.Lock())
         try:
             async with lock:
                 yield
         finally:
             if not lock.locked() and not lock.statistics().tasks_waiting:
-                self._turns.pop(address, None)
+                self._address_locks.pop(address, None)
 
     async def _ask(self, address: Address, request: Request) -> RpcResponse:
         pooled = self._pool.pop(address, None)
         if pooled is not None:
             try:
-                return await self._exchange(address, pooled.conversation, pooled.peer, request)
+                return await self._exchange(address, pooled.connection, pooled.peer, request)
             except _ClosedMeanwhile:
-                pass
-        conversation, peer = await self._connect(address)
+                pass  # the peer closed the idle connection, so retry on a new one
+        connection, peer = await self._connect(address)
         try:
-            return await self._exchange(address, conversation, peer, request)
+            return await self._exchange(address, connection, peer, request)
         except _ClosedMeanwhile as error:
             raise StreamFailed(
                 str(error.__cause__ or "connection closed without a response")
@@ -307,7 +312,7 @@ class StreamClient:
         try:
             with trio.fail_after(seconds):
                 stream = await trio.open_tcp_stream(host, port, local_address=self._local_address)
-                conversation = PeerConnection(
+                connection = PeerConnection(
                     stream,
                     self._context,
                     peer_address=address,
@@ -315,9 +320,9 @@ class StreamClient:
                     traffic=self.traffic,
                 )
                 try:
-                    return conversation, await conversation.begin(self._introduce)
+                    return connection, await connection.begin(self._introduce)
                 except BaseException:
-                    await conversation.cut()
+                    await connection.cut()
                     raise
         except trio.TooSlowError:
             raise StreamFailed(f"no connection within {seconds:g} s") from None
@@ -325,15 +330,15 @@ class StreamClient:
             raise StreamFailed(_explain(error)) from None
 
     async def _exchange(
-        self, address: Address, conversation: PeerConnection, peer: PeerHello, request: Request
+        self, address: Address, connection: PeerConnection, peer: PeerHello, request: Request
     ) -> RpcResponse:
         """Run one request, then pool the connection or close it on error."""
         parts: list[bytes] = []
-        is_whole = False
+        is_complete = False
         try:
             try:
-                await conversation.send(request)
-                frame = await conversation.receive()
+                await connection.send(request)
+                frame = await connection.receive()
             except StreamFailed as error:
                 raise _ClosedMeanwhile from error
             left_bytes = self._limits.answer_bytes_max
@@ -342,32 +347,30 @@ class StreamClient:
                 left_bytes -= len(frame.body)
                 if left_bytes < 0:
                     raise StreamFailed("response is too long")
-                frame = await conversation.receive()
-            is_whole = isinstance(frame, End | Fault)
+                frame = await connection.receive()
+            is_complete = isinstance(frame, End | Fault)
         finally:
-            if not is_whole:
-                await conversation.cut()
+            if not is_complete:
+                await connection.cut()
         if isinstance(frame, Fault):
-            await self._return_to_pool(address, conversation, peer)
+            await self._return_to_pool(address, connection, peer)
             raise StreamRefused(frame.line)
         if frame is None and not parts:
             raise _ClosedMeanwhile
+        if frame is None:
+            raise StreamFailed("connection closed during the response")
         if not isinstance(frame, End):
-            raise StreamFailed(
-                "connection closed during the response"
-                if frame is None
-                else "unexpected response frame"
-            )
-        await self._return_to_pool(address, conversation, peer)
+            raise StreamFailed("unexpected response frame")
+        await self._return_to_pool(address, connection, peer)
         return RpcResponse(peer=peer, parts=tuple(parts))
 
     async def _return_to_pool(
-        self, address: Address, conversation: PeerConnection, peer: PeerHello
+        self, address: Address, connection: PeerConnection, peer: PeerHello
     ) -> None:
         if not self._may_pool:
-            await conversation.cut()
+            await connection.cut()
             return
-        self._pool[address] = _PooledConnection(conversation, peer, trio.current_time())
+        self._pool[address] = _PooledConnection(connection, peer, trio.current_time())
         if len(self._pool) > self._limits.kept_max:
             await self._drop([next(iter(self._pool))])
         self._has_pooled.set()
@@ -376,7 +379,7 @@ class StreamClient:
         for address in addresses:
             pooled = self._pool.pop(address, None)
             if pooled is not None:
-                await pooled.conversation.cut()
+                await pooled.connection.cut()
         if not self._pool:
             self._has_pooled = trio.Event()
 
@@ -386,6 +389,7 @@ def _explain(error: OSError) -> str:
     cause = error.__cause__
     while isinstance(cause, BaseExceptionGroup):
         cause = cause.exceptions[0]
-    found = cause if isinstance(cause, OSError) else error
-    is_of_kernel = found.errno is not None and found.errno > 0
-    return (os.strerror(found.errno or 0) if is_of_kernel else str(found.strerror)).lower()
+    failure = cause if isinstance(cause, OSError) else error
+    if failure.errno is not None and failure.errno > 0:
+        return os.strerror(failure.errno).lower()
+    return str(failure.strerror).lower()

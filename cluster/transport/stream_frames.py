@@ -96,6 +96,7 @@ def decode_frame(data: bytes) -> Frame | None:
     if content is not None:
         return Part(body=content)
     document = decode_document(data)
+    # True equals 1, but is not a format number.
     if len(document) < 2 or document[0] is True or document[0] != FRAME_FORMAT:
         raise Malformed("frame has an unknown format")
     kind = read_printable(document[1], KIND_CHARACTERS_MAX)
@@ -113,7 +114,7 @@ def decode_frame(data: bytes) -> Frame | None:
             return End()
         case "fault":
             (line,) = _take(fields, 1)
-            return Fault(line=_one_line(line))
+            return Fault(line=_read_error_message(line))
         case _:
             return None
 
@@ -121,19 +122,19 @@ def decode_frame(data: bytes) -> Frame | None:
 class FrameReader:
     """Splits a byte stream into length-prefixed documents."""
 
-    __slots__ = ("_held",)
+    __slots__ = ("_buffer",)
 
     def __init__(self) -> None:
-        self._held = bytearray()
+        self._buffer = bytearray()
 
     @property
     def is_within_frame(self) -> bool:
         """Whether unconsumed bytes are buffered."""
-        return bool(self._held)
+        return bool(self._buffer)
 
     def feed(self, data: bytes) -> None:
         """Append received bytes."""
-        self._held += data
+        self._buffer += data
 
     def next_document(self) -> bytes | None:
         """Return the next complete document, or None.
@@ -141,16 +142,16 @@ class FrameReader:
         Raises:
             Malformed: the length is invalid; the stream is unusable afterwards.
         """
-        if len(self._held) < _LENGTH.size:
+        if len(self._buffer) < _LENGTH.size:
             return None
-        (length,) = _LENGTH.unpack_from(self._held)
+        (length,) = _LENGTH.unpack_from(self._buffer)
         if not 0 < length <= DOCUMENT_BYTES_MAX:
             raise Malformed(f"frame has {length} bytes; expected 1 to {DOCUMENT_BYTES_MAX}")
         end = _LENGTH.size + length
-        if len(self._held) < end:
+        if len(self._buffer) < end:
             return None
-        document = bytes(self._held[_LENGTH.size : end])
-        del self._held[:end]
+        document = bytes(self._buffer[_LENGTH.size : end])
+        del self._buffer[:end]
         return document
 
 
@@ -176,8 +177,8 @@ def _fields(frame: Hello | Request | End | Fault) -> Document:
 def _read_hello(fields: Document) -> Hello:
     certificate, issuer, advertised, observed, version = _take(fields, 5)
     return Hello(
-        certificate=_certificate(certificate),
-        issuer_certificate=_certificate(issuer),
+        certificate=_read_certificate(certificate),
+        issuer_certificate=_read_certificate(issuer),
         advertised=Address(read_printable(advertised, ADDRESS_CHARACTERS_MAX)),
         seen=Address(read_printable(observed, ADDRESS_CHARACTERS_MAX)),
         agent_version=read_printable(version, VERSION_CHARACTERS_MAX),
@@ -190,14 +191,14 @@ def _take(fields: Document, count: int) -> Document:
     return fields[:count]
 
 
-def _certificate(value: Value) -> bytes:
+def _read_certificate(value: Value) -> bytes:
     data = read_bytes(value)
     if not 0 < len(data) <= CERTIFICATE_BYTES_MAX:
         raise Malformed("hello has a missing or oversized certificate")
     return data
 
 
-def _one_line(value: Value) -> str:
+def _read_error_message(value: Value) -> str:
     """Truncate and sanitize a peer's error message."""
     if not isinstance(value, str):
         raise Malformed("error frame has no message")

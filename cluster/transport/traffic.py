@@ -31,7 +31,9 @@ _BY_TAG = {
     9: "operator",
     10: "application",
 }
+"""Traffic classes by the message's tag in `cluster.gossip.wire`."""
 _BY_KIND = {1: "member", 2: "state", 3: "summary", 4: "claim", 5: "claim", 6: "member"}
+"""Traffic classes of statements, by `StatementKind`."""
 
 CLASSES: Final = tuple(sorted({*_BY_TAG.values(), *_BY_KIND.values(), OTHER}))
 
@@ -43,11 +45,14 @@ def class_of(datagram: bytes) -> str:
     tag = datagram[_TAG_OFFSET]
     if tag != _STATEMENT_TAG:
         return _BY_TAG.get(tag, OTHER)
-    length = _BYTES_LENGTHS.get(int.from_bytes(datagram[_TAG_OFFSET + 1 : _TAG_OFFSET + 2]))
-    if length is None:
+    # The statement is a msgpack byte string: a marker, a length, and then the statement's kind.
+    # Slices, unlike indexes, are safe on a truncated datagram.
+    marker = int.from_bytes(datagram[_TAG_OFFSET + 1 : _TAG_OFFSET + 2])
+    length_width = _BYTES_LENGTHS.get(marker)
+    if length_width is None:
         return OTHER
-    begin = _TAG_OFFSET + 2 + length
-    return _BY_KIND.get(int.from_bytes(datagram[begin : begin + 1]), OTHER)
+    kind_offset = _TAG_OFFSET + 2 + length_width
+    return _BY_KIND.get(int.from_bytes(datagram[kind_offset : kind_offset + 1]), OTHER)
 
 
 @dataclass(slots=True)

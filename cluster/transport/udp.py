@@ -39,10 +39,10 @@ FRESH_SECONDS = 0.25
 """Newer datagrams survive a flush: peers paused with this node may have resumed first."""
 STALE_SECONDS = 1.0
 """Requests this old have already been retried."""
-_FORGOTTEN_MAX = 8192
+_DISCARDED_MAX = 8192
 """More than the socket's buffer holds."""
-_PLACES_MAX = 8192
-_TRIES = 3
+_CACHED_ADDRESSES_MAX = 8192
+_SEND_ATTEMPTS = 3
 
 _EXTENDED_ERROR = struct.Struct("=IBBBBII")
 """Number, origin, type, code, padding, info, data. Source: sock_extended_err, linux/errqueue.h."""
@@ -50,11 +50,11 @@ _ERROR_SPACE_BYTES = 256
 _TIME = struct.Struct("=qq")
 """Seconds and nanoseconds. Source: struct timespec on 64-bit machines."""
 _RECVERR_LEVELS = (socket.IPPROTO_IP, socket.IPPROTO_IPV6)
-_LOCAL = 1
+_ORIGIN_LOCAL = 1
 _PORT_UNREACHABLE = {(2, 3, 3), (3, 1, 4)}
 """Origin, type, code: of ICMP and of ICMPv6. Source: RFC 792; RFC 4443, section 3.1."""
 
-_ABOUT_THIS_ONE = (errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM, errno.EMSGSIZE, errno.EPERM)
+_OWN_SEND_ERRORS = (errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM, errno.EMSGSIZE, errno.EPERM)
 """`sendto` errors about the current datagram; others may concern an earlier one."""
 _EffectT = TypeVar("_EffectT")
 _CoreEffectT = TypeVar("_CoreEffectT", covariant=True)
@@ -97,13 +97,13 @@ class UdpDriver(Generic[_EffectT]):
         self._carry_out = carry_out
         self._clock = clock
         self._unix_clock = unix_clock
-        self._waiting = trio.CancelScope()
-        self._asked_seconds = math.inf
+        self._wait_scope = trio.CancelScope()
+        self._core_deadline = math.inf
         self._due_seconds = math.inf
         self._effects: deque[_EffectT] = deque()
-        self._is_busy = False
+        self._is_executing = False
         self._refused: deque[Address] = deque(maxlen=BATCH_COUNT)
-        self._places: dict[Address, SocketAddress | None] = {}
+        self._socket_addresses: dict[Address, SocketAddress | None] = {}
         self._sources: dict[SocketAddress, Address] = {}
         self._lag_max_seconds = 0.0
         self.address = read_socket_address(udp_socket.getsockname())
@@ -123,52 +123,53 @@ class UdpDriver(Generic[_EffectT]):
 
     def submit(self, effects: Iterable[_EffectT]) -> None:
         """Execute effects produced outside the loop and update the timer."""
-        self._do(effects)
-        self._arm()
+        self._execute(effects)
+        self._set_timer()
 
     async def run(self) -> None:
         """Run the loop until cancelled."""
         while True:
             # Reuse the scope across reads: creating one costs as much as reading a datagram.
-            with trio.CancelScope() as self._waiting:
+            with trio.CancelScope() as self._wait_scope:
                 while True:
-                    self._arm()
+                    self._set_timer()
                     await trio.lowlevel.wait_readable(self._socket)
-                    self._work()
-            self._work()
+                    self._process()
+            self._process()
 
-    def _work(self) -> None:
+    def _process(self) -> None:
         """Process input and due timers."""
         self._receive_batch()
         self._notify_refused()
         now = self._clock()
         if now >= self._due_seconds:
             self._note_lag(now - self._due_seconds)
-            self._do(self._core.advance(now))
+            self._execute(self._core.advance(now))
 
-    def _arm(self) -> None:
+    def _set_timer(self) -> None:
         """Set the timer to the next deadline, or to now if errors are pending."""
         deadline = self._core.deadline()
-        asked_seconds = math.inf if deadline is None else deadline
+        core_deadline = math.inf if deadline is None else deadline
         now = self._clock()
-        if asked_seconds != self._asked_seconds:
-            self._asked_seconds = asked_seconds
+        if core_deadline != self._core_deadline:
+            self._core_deadline = core_deadline
             # A deadline that was already past when set does not count as lag.
-            self._due_seconds = max(asked_seconds, now)
+            self._due_seconds = max(core_deadline, now)
         if self._refused:
-            self._waiting.deadline = -math.inf
+            self._wait_scope.deadline = -math.inf
         else:
-            self._waiting.deadline = trio.current_time() + max(0.0, self._due_seconds - now)
+            self._wait_scope.deadline = trio.current_time() + max(0.0, self._due_seconds - now)
 
     def _note_lag(self, late_seconds: float) -> None:
         self.lag_seconds = late_seconds
         self._lag_max_seconds = max(self._lag_max_seconds, late_seconds)
 
-    def _do(self, effects: Iterable[_EffectT]) -> None:
+    def _execute(self, effects: Iterable[_EffectT]) -> None:
+        """Execute effects in order. A reentrant call only queues its effects for the outer one."""
         self._effects.extend(effects)
-        if self._is_busy:
+        if self._is_executing:
             return
-        self._is_busy = True
+        self._is_executing = True
         try:
             while self._effects:
                 effect = self._effects.popleft()
@@ -176,17 +177,17 @@ class UdpDriver(Generic[_EffectT]):
                     self._send(effect.to, effect.datagram)
                     continue
                 if isinstance(effect, Paused):
-                    self._forget_waiting("slept-through")
+                    self._discard_stale("slept-through")
                 self._carry_out(effect)
         finally:
-            self._is_busy = False
+            self._is_executing = False
 
     def _receive_batch(self) -> None:
-        for taken in range(BATCH_COUNT):
+        for count in range(BATCH_COUNT):
             try:
-                data, where = self._read(is_oldest=taken == 0)
+                data, sender = self._read(is_oldest=count == 0)
             except BlockingIOError:
-                if taken == 0:
+                if count == 0:
                     # Woken by the error queue, or by a datagram whose checksum was wrong.
                     self._read_errors()
                 return
@@ -195,26 +196,26 @@ class UdpDriver(Generic[_EffectT]):
                 self._read_errors()
                 continue
             self.received.count(data)
-            received = Datagram(source=self._source(where), data=data)
-            self._do(self._core.receive(received, self._clock()))
+            received = Datagram(source=self._address_of(sender), data=data)
+            self._execute(self._core.receive(received, self._clock()))
 
     def _read(self, *, is_oldest: bool) -> tuple[bytes, SocketAddress]:
         """Read a datagram, measuring queueing delay on the first of a batch."""
         if not is_oldest:
             return self._socket.recvfrom(_RECEIVE_BYTES)
-        data, ancillary, _, where = self._socket.recvmsg(_RECEIVE_BYTES, _ERROR_SPACE_BYTES)
-        came_seconds = _arrival_seconds(ancillary)
-        waited_seconds = self._unix_clock() - came_seconds
-        if came_seconds and waited_seconds > FRESH_SECONDS:
-            self._do(self._core.receive(Backlog(waited_seconds=waited_seconds), self._clock()))
+        data, ancillary, _, sender = self._socket.recvmsg(_RECEIVE_BYTES, _ERROR_SPACE_BYTES)
+        arrival_seconds = _arrival_seconds(ancillary)
+        waited_seconds = self._unix_clock() - arrival_seconds
+        if arrival_seconds and waited_seconds > FRESH_SECONDS:
+            self._execute(self._core.receive(Backlog(waited_seconds=waited_seconds), self._clock()))
             if waited_seconds > STALE_SECONDS:
-                self._forget_waiting("too-late")
-        return data, where
+                self._discard_stale("too-late")
+        return data, sender
 
-    def _forget_waiting(self, reason: str) -> None:
+    def _discard_stale(self, reason: str) -> None:
         """Discard queued datagrams older than `FRESH_SECONDS`."""
         fresh_seconds = self._unix_clock() - FRESH_SECONDS
-        for _ in range(_FORGOTTEN_MAX):
+        for _ in range(_DISCARDED_MAX):
             try:
                 _, ancillary, _, _ = self._socket.recvmsg(0, _ERROR_SPACE_BYTES, socket.MSG_PEEK)
                 if _arrival_seconds(ancillary) >= fresh_seconds:
@@ -226,24 +227,24 @@ class UdpDriver(Generic[_EffectT]):
 
     def _notify_refused(self) -> None:
         for _ in range(len(self._refused)):
-            self._do(
+            self._execute(
                 self._core.receive(PortUnreachable(address=self._refused.popleft()), self._clock())
             )
 
     def _send(self, to: Address, datagram: bytes) -> None:
-        where = self._place(to)
-        if where is None:
+        destination = self._socket_address_of(to)
+        if destination is None:
             self.errors_total["send-no-address"] += 1
             return
-        for _ in range(_TRIES):
+        for _ in range(_SEND_ATTEMPTS):
             try:
-                self._socket.sendto(datagram, where)
+                self._socket.sendto(datagram, destination)
             except OSError as error:
                 number = error.errno or 0
-                was_earlier = self._read_errors() or number == errno.ECONNREFUSED
-                if was_earlier and number not in _ABOUT_THIS_ONE:
+                concerns_earlier_send = self._read_errors() or number == errno.ECONNREFUSED
+                if concerns_earlier_send and number not in _OWN_SEND_ERRORS:
                     continue
-                self.errors_total[f"send-{_name(number)}"] += 1
+                self.errors_total[f"send-{_error_name(number)}"] += 1
                 return
             self.sent.count(datagram)
             return
@@ -251,39 +252,39 @@ class UdpDriver(Generic[_EffectT]):
 
     def _read_errors(self) -> bool:
         """Drain the error queue; return whether it had entries."""
-        for read in range(BATCH_COUNT):
+        for count in range(BATCH_COUNT):
             try:
-                _, ancillary, _, where = self._socket.recvmsg(
+                _, ancillary, _, destination = self._socket.recvmsg(
                     0, _ERROR_SPACE_BYTES, socket.MSG_ERRQUEUE
                 )
             except OSError:
-                return read > 0
+                return count > 0
             for level, _, data in ancillary:
                 if level in _RECVERR_LEVELS and len(data) >= _EXTENDED_ERROR.size:
-                    self._note_error(data, where)
+                    self._note_error(data, destination)
         return True
 
-    def _note_error(self, data: bytes, where: SocketAddress) -> None:
+    def _note_error(self, data: bytes, destination: SocketAddress) -> None:
         number, origin, kind, code, *_ = _EXTENDED_ERROR.unpack_from(data)
-        if origin == _LOCAL:
+        if origin == _ORIGIN_LOCAL:
             return  # already reported by `sendto`
-        self.errors_total[f"icmp-{_name(number)}"] += 1
+        self.errors_total[f"icmp-{_error_name(number)}"] += 1
         if number == errno.ECONNREFUSED and (origin, kind, code) in _PORT_UNREACHABLE:
-            self._refused.append(self._source(where))
+            self._refused.append(self._address_of(destination))
 
-    def _place(self, address: Address) -> SocketAddress | None:
-        if address not in self._places:
-            if len(self._places) >= _PLACES_MAX:
-                self._places.clear()
-            self._places[address] = to_socket_address(address, self._socket.family)
-        return self._places[address]
+    def _socket_address_of(self, address: Address) -> SocketAddress | None:
+        if address not in self._socket_addresses:
+            if len(self._socket_addresses) >= _CACHED_ADDRESSES_MAX:
+                self._socket_addresses.clear()
+            self._socket_addresses[address] = to_socket_address(address, self._socket.family)
+        return self._socket_addresses[address]
 
-    def _source(self, where: SocketAddress) -> Address:
-        if where not in self._sources:
-            if len(self._sources) >= _PLACES_MAX:
+    def _address_of(self, socket_address: SocketAddress) -> Address:
+        if socket_address not in self._sources:
+            if len(self._sources) >= _CACHED_ADDRESSES_MAX:
                 self._sources.clear()
-            self._sources[where] = read_socket_address(where)
-        return self._sources[where]
+            self._sources[socket_address] = read_socket_address(socket_address)
+        return self._sources[socket_address]
 
 
 def _arrival_seconds(ancillary: Iterable[tuple[int, int, bytes]]) -> float:
@@ -295,5 +296,5 @@ def _arrival_seconds(ancillary: Iterable[tuple[int, int, bytes]]) -> float:
     return 0.0
 
 
-def _name(number: int) -> str:
+def _error_name(number: int) -> str:
     return errno.errorcode.get(number, "unknown").lower()
