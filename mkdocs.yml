@@ -5,11 +5,7 @@ strict: true
 extra_css:
   - extra.css
 exclude_docs: |
-  api.toml
-  figures.py
-  generate.py
-  openapi.py
-  screenshot.py
+  _tools/
 not_in_nav: |
   decisions/0*.md
 validation:

@@ -21,12 +21,12 @@ from tests.architecture.source_files import PACKAGES, ROOT, files
 
 @pytest.fixture(scope="module")
 def generator() -> ModuleType:
-    spec = importlib.util.spec_from_file_location("generate", ROOT / "docs" / "generate.py")
+    spec = importlib.util.spec_from_file_location("generate", ROOT / "docs/_tools/generate.py")
     assert spec is not None
     assert spec.loader is not None
     module = importlib.util.module_from_spec(spec)
     with pytest.MonkeyPatch.context() as patch:
-        patch.syspath_prepend(ROOT / "docs")  # as when it runs as a script
+        patch.syspath_prepend(ROOT / "docs/_tools")  # as when it runs as a script
         spec.loader.exec_module(module)
     return module
 
@@ -50,7 +50,7 @@ def generator() -> ModuleType:
 def test_generated_pages_are_up_to_date(generator: ModuleType, name: str) -> None:
     page = (ROOT / "docs" / name).read_text(encoding="utf-8")
 
-    assert page == generator.PAGES[name](), "run `python docs/generate.py`"
+    assert page == generator.PAGES[name](), "run `python docs/_tools/generate.py`"
 
 
 def configuration() -> str:
@@ -107,7 +107,9 @@ def test_http_reference_lists_exactly_the_registered_routes(generator: ModuleTyp
     documented = {route for part in generator.read_api()["routes"].values() for route in part}
     registered = set().union(*map(registered_routes, files("esnode/api", "esnode/daemon")))
 
-    assert documented == registered | {"GET /metrics"}, "edit docs/api.toml"  # bypasses routing
+    assert documented == registered | {"GET /metrics"}, (
+        "edit docs/_tools/api.toml"
+    )  # bypasses routing
 
 
 def test_openapi_description_is_valid_and_has_the_documented_parameters(
@@ -171,5 +173,5 @@ def test_chart_shows_the_figures_of_the_benchmark_table() -> None:
     charted = [figure for row in rows for figure in (*row[:2], *row[3:])]  # not the clairvoyant
 
     assert sorted(re.findall(r">(\d+\.\d)</text>", chart)) == sorted(charted), (
-        "run `python docs/figures.py`"
+        "run `python docs/_tools/figures.py`"
     )

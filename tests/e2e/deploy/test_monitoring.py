@@ -150,7 +150,7 @@ def test_every_alert_is_tested_has_a_runbook_and_uses_known_metrics():
 
 
 def test_the_dashboards_match_their_generator():
-    rendered = runpy.run_path(str(DASHBOARDS / "generate.py"))["render"]()
+    rendered = runpy.run_path(str(REPOSITORY / "docs/_tools/dashboards.py"))["render"]()
 
     assert rendered == {path.name: path.read_text() for path in DASHBOARDS.glob("*.json")}
 

@@ -1,7 +1,8 @@
 """Every family of the predecessor is served with a right value, or absent for a written reason.
 
-The names and reasons are those of `docs/predecessor.toml`, from which `docs/metrics.md` is made as
-well. `LIVE` says what each name is worth on a node on which everything changes (`changing_node`).
+The names and reasons are those of `docs/_tools/predecessor.toml`, from which `docs/metrics.md` is
+made as well. `LIVE` says what each name is worth on a node on which everything changes
+(`changing_node`).
 """
 
 import tomllib
@@ -14,7 +15,7 @@ from tests.architecture.source_files import ROOT
 from tests.support.builders.expositions import Series, samples_of
 from tests.support.harness.changing_node import ChangingNode
 
-PREDECESSOR = tomllib.loads((ROOT / "docs/predecessor.toml").read_text(encoding="utf-8"))
+PREDECESSOR = tomllib.loads((ROOT / "docs/_tools/predecessor.toml").read_text(encoding="utf-8"))
 TABLE = served_metrics(("esnode-core", "dcgm"), is_kubernetes=True)
 
 Row = tuple[tuple[float | None, ...], dict[str, str]]

@@ -1,4 +1,4 @@
-"""Regenerates the console's screenshot from the demo: `python docs/screenshot.py`."""
+"""Regenerates the console's screenshot from the demo: `python docs/_tools/screenshot.py`."""
 
 import asyncio
 import tempfile
@@ -34,7 +34,7 @@ def main() -> None:
         tour = _Tour(demo, folder, monotonic_seconds())
         tour.create_budget()
         image = asyncio.run(capture(demo, tour))
-    Path(__file__).with_name("console.svg").write_text(image, "utf-8")
+    (Path(__file__).parents[1] / "console.svg").write_text(image, "utf-8")
 
 
 if __name__ == "__main__":

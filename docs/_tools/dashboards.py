@@ -1,4 +1,4 @@
-"""Builds the Grafana dashboards in this directory: `python docs/dashboards/generate.py`.
+"""Builds the Grafana dashboards in `docs/dashboards`: `python docs/_tools/dashboards.py`.
 
 Racks come from `esnode_cluster_info`, so the queries work with any kind of service discovery.
 """
@@ -17,7 +17,9 @@ SOURCE = models.DataSourceRef(type_val="prometheus", uid="${datasource}")
 NODE = '{instance="$instance"}'
 CLUSTER = 'cluster="$cluster"'
 CLUSTERS = "label_values(esnode_cluster_info, cluster)"
-DESCRIPTIONS = tomllib.loads(Path(__file__).with_name("descriptions.toml").read_text("utf-8"))
+DESCRIPTIONS = tomllib.loads(
+    Path(__file__).with_name("dashboard_descriptions.toml").read_text("utf-8")
+)
 UNPROTECTED = (
     '(esnode_rack_power_grade{grade="C"} - ignoring (grade) '
     "(esnode_rack_power_shadow or 0 * esnode_rack_power_budget_watts))"
@@ -331,4 +333,4 @@ def render() -> dict[str, str]:
 
 if __name__ == "__main__":
     for file_name, text in render().items():
-        Path(__file__).with_name(file_name).write_text(text, encoding="utf-8")
+        (Path(__file__).parents[1] / "dashboards" / file_name).write_text(text, encoding="utf-8")

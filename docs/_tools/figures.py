@@ -1,4 +1,4 @@
-"""Draws the pictures in `docs/images`: `python docs/figures.py`. Needs the `figures` extra.
+"""Draws the pictures in `docs/images`: `python docs/_tools/figures.py`. Needs the `figures` extra.
 
 The chart's figures are read from `benchmarks.md`. Each picture has its own background, so that it
 is legible on light and dark pages.
@@ -13,7 +13,7 @@ from matplotlib.figure import Figure
 from cluster.rack.ledger.commands import MILLION
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 
-_FOLDER = Path(__file__).resolve().parent
+_FOLDER = Path(__file__).resolve().parents[1]
 _INK, _GREY, _PALE, _BLUE, _AMBER = "#1f2328", "#656d76", "#d8dee4", "#0b62c4", "#f2c166"
 _STYLE: dict[str, str | float] = {
     "font.size": 10.5,
