@@ -11,7 +11,7 @@ from simulations import replay
 from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import TraceRack
 from simulations.replay import demand, demand_score
-from tests.simulation.test_demand_replay import GPUS, budget_for, trace_of
+from tests.support.builders.demand_traces import GPUS, budget_for, trace_of
 
 
 def with_pause(at, gpu):

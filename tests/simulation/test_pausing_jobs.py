@@ -11,7 +11,7 @@ from simulations import replay
 from simulations.power.trace_rack import TraceRack
 from simulations.replay import demand, demand_score
 from simulations.replay._generated_demand import generate_demand
-from tests.simulation.test_demand_replay import GPUS, budget_for, trace_of
+from tests.support.builders.demand_traces import GPUS, budget_for, trace_of
 
 SENSORS = parse_sensors("realistic,gpu-mean=1,flicker=0.1")
 

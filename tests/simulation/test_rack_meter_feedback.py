@@ -12,7 +12,7 @@ from simulations.power.operator import SimulatedOperator
 from simulations.power.site_operator import Domain, rack_domain
 from simulations.power.trace_rack import TraceRack, TraceSite
 from simulations.replay import demand, demand_score
-from tests.simulation.test_demand_replay import GPUS, SHARED, budget_for, trace_of
+from tests.support.builders.demand_traces import GPUS, SHARED, budget_for, trace_of
 
 BUSY, IDLE = 690, 70
 STRICT_WATTS = 330

@@ -16,7 +16,7 @@ from simulations.power.site_operator import Domain, rack_domain, rack_name
 from simulations.power.trace_rack import TraceSite
 from simulations.replay import demand_score, site
 from simulations.replay.site_file import SiteLayout
-from tests.simulation.test_demand_replay import GPUS, budget_for, trace_of
+from tests.support.builders.demand_traces import GPUS, budget_for, trace_of
 
 ROW = PowerDomainId("row:a")
 WAKE_SECONDS = 50

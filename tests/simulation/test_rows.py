@@ -14,7 +14,7 @@ from simulations.power.machine import MAXIMUM_WATTS
 from simulations.power.nested_site import NestedSite
 from simulations.power.runner import RunRequest, play
 from simulations.power.trace_rack import node_watts
-from tests.simulation.test_demand_replay import GPUS, trace_of
+from tests.support.builders.demand_traces import GPUS, trace_of
 from tests.support.harness.slow_cases import slow_cases
 
 SITE = PowerDomainId("site:main")

@@ -16,7 +16,7 @@ from esnode.readings.snapshot import AppState
 from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack
 from simulations.replay import demand_score
-from tests.simulation.test_demand_replay import GPUS, activity, budget_for, trace_of
+from tests.support.builders.demand_traces import GPUS, activity, budget_for, trace_of
 
 APP = AppReading(endpoint="http://127.0.0.1:8000/metrics", engine="vllm")
 WORKER = GpuProcess(pid=1, kind="compute", name="VLLM::Worker", memory_used_bytes=None)

@@ -13,7 +13,7 @@ from simulations.replay import serving
 from simulations.replay.serving_plant import STEPS
 from simulations.replay.serving_rack import LAYOUT
 from simulations.replay.serving_scenarios import SCENARIOS, make_plant, read_recordings
-from tests.simulation.test_demand_replay import SHARED
+from tests.support.builders.demand_traces import SHARED
 
 HEADER = "seconds,prompt_tokens,output_tokens\n"
 REFERENCE = SHARED / "bench" / "serving_model.py"

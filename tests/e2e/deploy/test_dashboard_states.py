@@ -9,9 +9,14 @@ from string import Template
 import pytest
 
 from esnode.drivers.simulated.store import Store
-from tests.e2e.deploy.test_monitoring import DASHBOARDS, RULES, VARIABLES, discovering_prometheus
 from tests.support.harness.agents import esnode_command, wait_until
 from tests.support.harness.consoles import in_terminal
+from tests.support.harness.monitoring_stack import (
+    DASHBOARDS,
+    RULES,
+    VARIABLES,
+    discovering_prometheus,
+)
 from tests.support.harness.power_racks import NAMES, PowerRack
 
 pytestmark = [pytest.mark.peers, pytest.mark.slow]

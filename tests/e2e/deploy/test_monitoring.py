@@ -9,7 +9,6 @@ from contextlib import ExitStack
 from string import Template
 
 import pytest
-import yaml
 
 from tests.support.builders.meters import config_text, table
 from tests.support.fakes.redfish import linked_pdus, reading, redfish_service
@@ -21,35 +20,24 @@ from tests.support.harness.agents import (
     wait_until,
 )
 from tests.support.harness.job_agents import end_all, order
+from tests.support.harness.monitoring_stack import (
+    DASHBOARDS,
+    DOCKER,
+    RULES,
+    VARIABLES,
+    discovering_prometheus,
+)
 from tests.support.harness.paced_training import REPORTED_STEPS
 from tests.support.harness.peer_processes import find_program
 from tests.support.harness.programs import write_program
-from tests.support.harness.prometheus_server import prometheus_in
 from tests.support.harness.systemd_hosts import run
 
 pytestmark = pytest.mark.peers
-
-DASHBOARDS = REPOSITORY / "docs/dashboards"
-DOCKER = REPOSITORY / "deploy/docker"
-VARIABLES = {"instance": "n2", "cluster": "lab", "rack": "r01", "__rate_interval": "1m"}
-RULES = {
-    rule["alert"]: rule
-    for group in yaml.safe_load((DASHBOARDS / "alerts.yaml").read_text())["groups"]
-    for rule in group["rules"]
-}
 
 
 def agent(folder, name):
     flags = ("--hardware=simulated:h100x2", "--cluster-bind=127.0.0.1:0", "--scrape-interval=1s")
     return running_agent(folder, *flags, name=name, state_dir=folder / name)
-
-
-def discovering_prometheus(folder, url):
-    """Prometheus with the configuration of the compose file."""
-    config = (DOCKER / "prometheus.yml").read_text().replace("http://n1:9100", url)
-    (folder / "prometheus.yml").write_text(config.replace("5s", "1s"))
-    (folder / "alerts.yaml").symlink_to(DASHBOARDS / "alerts.yaml")
-    return prometheus_in(folder)
 
 
 def flickering_pdus():

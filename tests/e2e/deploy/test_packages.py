@@ -6,17 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.builders.package_config import CONFIG
 from tests.support.fakes.nvml_library.library import NvmlLibrary, uuid_of
 from tests.support.harness.agents import REPOSITORY
 from tests.support.harness.systemd_hosts import run, systemd_host
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
-CONFIG = """\
-hardware = "simulated:h100x2"
-listen_address = "127.0.0.1:0"
-cluster_bind = "127.0.0.1:0"
-"""
 SET_LIMIT = f"""
 from esnode.drivers.access import GpuAccess
 from esnode.power.enforce.setter import SetLimits, helper

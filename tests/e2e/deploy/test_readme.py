@@ -6,7 +6,7 @@ import shlex
 import pytest
 
 from esnode.runtime.clock import unix_seconds
-from tests.e2e.deploy.test_packages import CONFIG
+from tests.support.builders.package_config import CONFIG
 from tests.support.harness.agents import REPOSITORY, clean_environment
 from tests.support.harness.prometheus_server import backfill, prometheus_in
 from tests.support.harness.systemd_hosts import run, systemd_hosts

@@ -9,8 +9,8 @@ import tomllib
 import pytest
 
 from esnode.config.meters import parse_meters
-from tests.e2e.process.test_machines import Machine, agent_on
 from tests.support.harness.agents import REPOSITORY, wait_until
+from tests.support.harness.machine_agents import Machine, agent_on
 from tests.support.harness.manual import bash_blocks, run_script
 
 pytestmark = pytest.mark.process

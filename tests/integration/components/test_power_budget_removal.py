@@ -9,7 +9,7 @@ from esnode.power import controller
 from esnode.power.dependencies import NodePowerSettings
 from esnode.power.enforce.boot_records import has_budget_limits
 from esnode.power.plan.arbiter import ClaimSource
-from tests.integration.components.test_power_control import RACK, SETTLE_SECONDS, Rack
+from tests.support.harness.component_racks import RACK, SETTLE_SECONDS, Rack
 from tests.support.harness.hosts import until
 
 REMOVAL = BudgetSet(currency=RACK, budget_watts=WATTS_MAX)

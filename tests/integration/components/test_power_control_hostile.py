@@ -9,7 +9,7 @@ from cluster.base.codec import encode_document
 from cluster.gossip.messages import Application
 from cluster.rack.ledger.messages import OverloadReport, encode_message
 from esnode.power.governor import POWER_CHANNEL
-from tests.integration.components.test_power_control import RACK, Rack
+from tests.support.harness.component_racks import RACK, Rack
 from tests.support.harness.hosts import until
 
 

@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from esnode.control.cooling.limits import ThermalLimits
-from tests.integration.components.test_power_control import Rack
 from tests.support.fakes.limit_devices import MemoryDevice
+from tests.support.harness.component_racks import Rack
 from tests.support.harness.hosts import until
 
 

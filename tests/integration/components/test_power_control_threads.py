@@ -3,7 +3,7 @@
 import trio
 
 from cluster.rack.ledger.commands import BudgetSet, ChangePrepared, Slot
-from tests.integration.components.test_power_control import FLOOR_WATTS, RACK, Rack
+from tests.support.harness.component_racks import FLOOR_WATTS, RACK, Rack
 from tests.support.harness.hosts import until
 
 

@@ -20,14 +20,14 @@ from esnode.power.readiness import power_gate_of
 from esnode.power.report.status_rack import describe_power
 from esnode.power.view import power_status_of
 from esnode.readings.snapshot import Snapshot
-from tests.integration.components.test_power_control import (
+from tests.support.fakes.limit_devices import MemoryDevice
+from tests.support.harness.component_racks import (
     FLOOR_WATTS,
     RACK,
     SETTLE_SECONDS,
     Node,
     Rack,
 )
-from tests.support.fakes.limit_devices import MemoryDevice
 from tests.support.harness.hosts import until
 
 

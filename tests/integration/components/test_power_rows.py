@@ -9,7 +9,7 @@ from cluster.rack.units import PowerDomainId
 from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of, throttle_watts_of
 from esnode.readings.schemas.power import DomainStatus
-from tests.integration.components.test_power_control import Node, Rack
+from tests.support.harness.component_racks import Node, Rack
 from tests.support.harness.hosts import sees, until
 
 ROW = PowerDomainId("row:a")

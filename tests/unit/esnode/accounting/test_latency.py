@@ -15,9 +15,9 @@ from esnode.cli.why import _latency_line
 from esnode.display._usage import usage_table
 from esnode.readings.app import LatencyTotal
 from esnode.readings.snapshot import AppState
+from tests.support.builders.scraped_servers import scraped
 from tests.support.builders.server_metrics import SGLANG_RECORDED, VLLM_RECORDED
 from tests.support.harness.usage import HOUR, START, UsageNode, slurm
-from tests.unit.esnode.policy.test_serving_plan import scraped
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from esnode.federation.status import ReportedNodeState, describe_cluster
 from esnode.readings.snapshot import RatesState
 from esnode.telemetry.degradation import Thresholds, diagnose
 from tests.support.builders.cluster_known import R02, STATE, codes, known, member
-from tests.unit.esnode.workloads.placement.test_job_local_scheduler import gpu, machine
+from tests.support.builders.gpu_machines import gpu, machine
 
 
 @pytest.mark.parametrize(

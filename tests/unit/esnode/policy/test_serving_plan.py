@@ -21,20 +21,14 @@ from esnode.schedulers.jobs import TrackedJob
 from esnode.schedulers.kubernetes.objects import job_of
 from esnode.schedulers.model import SchedulerJob
 from esnode.schedulers.slurm.comments import parse_options, parse_reserve_option
-from esnode.telemetry.collectors.app import parse_exposition
-from esnode.telemetry.collectors.app_dialects import read_samples
 from esnode.workloads._inventory.current import Inventory
 from esnode.workloads._inventory.workloads import Workload, list_workloads
 from esnode.workloads._model.spec_parser import SpecRefused, spec_of
 from esnode.workloads._model.state import decode_stored_spec, encode_stored_spec
+from tests.support.builders.scraped_servers import URL, scraped
 from tests.support.builders.server_metrics import SGLANG_RECORDED, VLLM_RECORDED
 
-URL = "http://127.0.0.1:8000/metrics"
 LLAMACPP = "llamacpp:tokens_predicted_total 5"
-
-
-def scraped(text, url=URL, of=""):
-    return replace(read_samples(url, parse_exposition(url, text.encode())), of=of)
 
 
 def node(app, *users):

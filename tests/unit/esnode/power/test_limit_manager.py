@@ -13,13 +13,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from esnode.control.claimed_limits import ClaimedLimits
-from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter import PowerSetter
 from esnode.power.gate import PowerGate
 from esnode.power.limit_manager import LimitManager
 from esnode.power.plan.arbiter import ClaimSource
 from esnode.power.plan.device_limits import PowerDevices
 from tests.support.examples import examples
+from tests.support.fakes.inline_calls import InlineCalls, InlineCapWriter
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 
 GPU = "gpu0"
@@ -30,25 +30,6 @@ THERMAL, POLICY, CALIBRATION = SOURCES = (
 )
 sources = st.sampled_from(SOURCES)
 limits = st.sampled_from([200, 300, 450, 565, 600, 700])
-
-
-class InlineCalls:
-    def __init__(self, deadline_seconds):
-        pass
-
-    def run(self, calls):
-        results = {}
-        for key, call in calls.items():
-            try:
-                results[key] = call()
-            except Exception as error:
-                results[key] = error
-        return results
-
-
-class InlineCapWriter(CapWriter):
-    async def _call_setter(self, request):
-        return self._setter.ask(request)
 
 
 class LimitMachine(RuleBasedStateMachine):

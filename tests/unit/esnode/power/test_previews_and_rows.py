@@ -14,8 +14,8 @@ from esnode.sdk._demand import NodeReading, _meter_line, _Node, _read_present, k
 from esnode.sdk._predictions import _effect
 from esnode.sdk._slowdown import predict_setting, slowdown_ratio
 from esnode.workloads.scheduler._job_curve import job_curve
+from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
-from tests.unit.esnode.power.capacity.test_capacity import layout, node
 
 OWN = node_id(1)
 OTHER = node_id(2)

@@ -10,8 +10,8 @@ import trio
 from esnode.workloads import engine_health
 from esnode.workloads._model.spec_parser import spec_notes
 from esnode.workloads._process import draining
+from tests.support.builders.running_jobs import JOB_HERE, SPEC
 from tests.support.fakes.metrics_servers import send, serve
-from tests.unit.esnode.workloads.process.test_job_launch import JOB_HERE, SPEC
 
 
 def server_job(url):

@@ -30,7 +30,7 @@ from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.interpolation import interpolate
 from esnode.readings.power import IpmiReading
 from esnode.workloads.scheduler._job_curve import job_curve
-from tests.unit.esnode.control.calibration.test_calibration import Machine, finish
+from tests.support.fakes.calibrated_machines import Machine, finish
 
 LINEAR = ((0, 0), (1, 1))
 

@@ -4,8 +4,8 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.control.cooling.monitor import ThermalMonitor
-from tests.unit.esnode.telemetry.derive.test_node_meters import bmc
-from tests.unit.esnode.workloads.placement.test_job_local_scheduler import gpu, machine
+from tests.support.builders.bmc_readings import bmc
+from tests.support.builders.gpu_machines import gpu, machine
 
 
 def watched(rules: str, *, margin: float) -> tuple[ThermalMonitor, list[str]]:

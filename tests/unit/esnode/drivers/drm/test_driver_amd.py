@@ -17,16 +17,7 @@ from esnode.drivers.limits import GpuLimits
 from esnode.readings.gpu import GpuProcess, GpuReading
 from tests.support.builders.drm_trees import MIB, metrics_1_3, metrics_1_5, write_amd
 from tests.support.builders.host_trees import write_tree
-
-
-def driver_of(root: Path, **more: object) -> DrmDriver:
-    vendor = Amd(sysfs=root / "sys", procfs=root / "proc")
-    return DrmDriver(vendor, sysfs=root / "sys", procfs=root / "proc", **more)  # type: ignore[arg-type]
-
-
-def read(root: Path) -> GpuReading:
-    driver = driver_of(root)
-    return driver.read(driver.discover().gpus[0])
+from tests.support.harness.amd_drivers import driver_of, read
 
 
 def reasons(reading: GpuReading) -> dict[str, str]:

@@ -18,7 +18,7 @@ from esnode.telemetry.derive.gpu import GpuDeriver, total_draw_watts
 from tests.support.builders.drm_trees import metrics_1_3, write_amd
 from tests.support.builders.host_trees import write_tree
 from tests.support.builders.samples import gpus_at
-from tests.unit.esnode.drivers.drm.test_driver_amd import driver_of, read
+from tests.support.harness.amd_drivers import driver_of, read
 
 
 def test_a_reset_never_changes_a_cards_identity(tmp_path):

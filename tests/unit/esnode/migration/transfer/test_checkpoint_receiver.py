@@ -16,26 +16,12 @@ from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.records import Ended, JobExpired, Result
 from esnode.workloads._process.adapters import AdapterFailed
 from tests.support.builders.checkpoint_trees import content_of
+from tests.support.builders.saved_checkpoints import owned, saved
 from tests.support.harness.agents import needs_root
 from tests.support.harness.checkpoint_nodes import CURRENT_USER, NOBODY, Node, Wire, fetch_of, read
 from tests.support.harness.hosts import until
 
 BELOW = {"checkpoint": {"class": "app", "path": "a/b"}}
-
-
-def owned(folder: Path, owner: Owner) -> None:
-    for path in (folder, *folder.rglob("*")):
-        os.chown(path, owner.uid, owner.gid, follow_symlinks=False)
-
-
-def saved(node: Node, job: Job, files: dict[str, str], owner: Owner = CURRENT_USER) -> Path:
-    """What a job has left in its work folder."""
-    work = node.folder(job) / "work"
-    for name, text in files.items():
-        (work / name).parent.mkdir(parents=True, exist_ok=True)
-        (work / name).write_text(text)
-    owned(work, owner)
-    return work
 
 
 async def moved(

@@ -8,9 +8,9 @@ import pytest
 from esnode.migration._transfer import checkpoint_receiver as receiver_module
 from esnode.migration._transfer import verified_checkpoints
 from esnode.migration.checkpoints.blocking import DiskTimeout
+from tests.support.builders.saved_checkpoints import saved
 from tests.support.harness.checkpoint_nodes import Node, Wire
 from tests.support.harness.hosts import until
-from tests.unit.esnode.migration.transfer.test_checkpoint_receiver import saved
 
 
 async def test_disk_unresponsive_at_startup_is_retried(

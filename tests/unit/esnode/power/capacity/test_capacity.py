@@ -12,24 +12,14 @@ from cluster.rack.ledger.layout import Layout
 from esnode.cli.power.capacity_screen import render_capacity
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity.demand import GpuSample, estimate_demand, fit_meter
-from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand, predict
+from esnode.power.capacity.model import DemandStep, MeterLine, predict
 from esnode.power.capacity.rack import predict_rack, predict_rack_caps, thinned, with_room_for
 from esnode.power.capacity.sampling import WINDOW_MS, choose_instants, choose_windows, resample
 from esnode.power.report._held_demand import demand_steps
 from esnode.sdk._capacity_document import describe_capacity
 from esnode.sdk._demand import NodeReading, _job_key
+from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
-
-
-def node(*demand, floor_watts=1000):
-    """One GPU behind a power supply that is 80 % efficient."""
-    gpu = GpuDemand(lowest_watts=200, highest_watts=700, steps=[DemandStep(w, w) for w in demand])
-    return NodeDemand(floor_watts=floor_watts, lowest_watts=1000, highest_watts=1625, gpus=(gpu,))
-
-
-def layout(*node_ids):
-    slots = (Slot(name=f"u{at}", floor_watts=1000, node_id=one) for at, one in enumerate(node_ids))
-    return Layout(margin_ppm=0, slots=tuple(slots))
 
 
 @pytest.mark.parametrize("floor_watts", [800, 1000, 1100])

@@ -21,8 +21,8 @@ from esnode.power.plan.arbiter import ClaimSource
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.report.status import describe_devices
 from esnode.power.view import _device_facts
+from tests.support.fakes.inline_calls import InlineCalls, InlineCapWriter
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
-from tests.unit.esnode.power.test_limit_manager import InlineCalls, InlineCapWriter
 
 AMPLE = 5000
 

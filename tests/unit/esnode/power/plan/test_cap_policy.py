@@ -3,7 +3,7 @@
 import pytest
 
 from esnode.power.plan._policy import CapPolicy
-from tests.simulation.test_power_defects import rack_of
+from tests.support.harness.demand_racks import rack_of
 
 
 @pytest.fixture

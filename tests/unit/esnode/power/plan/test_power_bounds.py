@@ -8,9 +8,9 @@ from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.readings.limits import EnforcedLimit
+from tests.support.builders.load_snapshots import snapshot
+from tests.support.fakes.limited_machines import EXACT, Machine, limits_of
 from tests.support.harness.setter_bench import SetterBench, at
-from tests.unit.esnode.power.measure.test_power_loads import snapshot
-from tests.unit.esnode.power.plan.test_power_devices import EXACT, Machine, limits_of
 
 
 def idle_for(devices: PowerDevices, seconds: int) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from esnode.power.plan.external_writers import ExternallyLowered
 from esnode.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWritten
-from tests.unit.esnode.power.plan.test_power_devices import BUSY, IDLE, Machine
+from tests.support.fakes.limited_machines import BUSY, IDLE, Machine
 
 
 def test_delayed_limit_settles_from_the_write_reply() -> None:

@@ -6,48 +6,26 @@ import pytest
 
 from esnode.readings.power import (
     ChassisPowerReading,
-    DcmiPowerReading,
     IpmiReading,
     PowerReading,
-    PowerSensorReading,
 )
 from esnode.readings.sample import Reading
-from esnode.readings.snapshot import PowerState
 from esnode.telemetry.derive.power import (
     EnergyPrice,
     PowerDeriver,
     choose_node_power,
     supply_input_watts,
 )
+from tests.support.builders.power_readings import METER, dcmi, fold_once, sensor
 from tests.support.builders.samples import cpu_at, sample, zone, zones_at
 
-NO_PRICE = EnergyPrice()
 RANGE = 262_143_328_850
-
-
-def dcmi(watts: float, *, is_active: bool = True) -> DcmiPowerReading:
-    return DcmiPowerReading(
-        power_watts=watts,
-        minimum_watts=None,
-        maximum_watts=None,
-        average_watts=None,
-        is_active=is_active,
-    )
-
-
-def sensor(name: str, watts: float, *, driver: str = "") -> PowerSensorReading:
-    return PowerSensorReading(
-        chip="bmc", sensor=name, label=name, power_watts=watts, chip_driver=driver
-    )
 
 
 SUPPLIES = (
     sensor("PS1 Input Power", 300.0),
     sensor("PS2 Input Power", 250.0),
     sensor("PS1 Output Power", 280.0),
-)
-METER = PowerReading(
-    sensors=(sensor("power1", 90.0, driver="nvme"), sensor("power1", 520.0, driver="power_meter"))
 )
 CHASSIS = ChassisPowerReading(power_watts=8000.0)
 
@@ -135,26 +113,6 @@ def test_the_inputs_of_supplies_are_summed_and_nothing_else(
     sensors = tuple(sensor(name, 10.0 * (i + 1)) for i, name in enumerate(names))
 
     assert supply_input_watts(sensors) == expected
-
-
-def fold_once(
-    fold: PowerDeriver,
-    reading: Reading,
-    now: float,
-    *,
-    cpu_ratio: float | None = None,
-    gpu_watts: float | None = 0.0,
-    price: EnergyPrice = NO_PRICE,
-    envelope: float | None = None,
-) -> PowerState:
-    return fold.derive(
-        reading,
-        cpu_utilization_ratio=cpu_ratio,
-        gpu_watts=gpu_watts,
-        price=price,
-        envelope_watts=envelope,
-        now=now,
-    )
 
 
 def test_model_estimates_node_power_without_a_meter() -> None:

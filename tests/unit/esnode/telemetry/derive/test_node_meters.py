@@ -3,33 +3,15 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.drivers.ipmi import DCMI_COMMAND, SENSORS_COMMAND, ProcessOutcome
 from esnode.readings.host import Absence
 from esnode.readings.power import IpmiReading, PowerReading
 from esnode.readings.sample import Reading
-from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.collectors.power import PowerCollector
 from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
+from tests.support.builders.bmc_readings import bmc
 from tests.support.builders.host_trees import root_of, write_tree
+from tests.support.builders.power_readings import METER, dcmi, fold_once
 from tests.support.builders.samples import bare_gpu, cpu_at, sample, zone
-from tests.unit.esnode.telemetry.derive.test_derive_power import METER, dcmi, fold_once
-
-
-def elist(rows):
-    """Expand ``name|entity|reading;...`` to the output of `sdr elist`."""
-    return "".join(
-        f"{name:<16} | 3Ah | {'ns' if value == 'No Reading' else 'ok'}  | {entity:>4} | "
-        f"{value}{' Watts' * value.isdigit()}\n"
-        for name, entity, value in (row.split("|") for row in rows.split(";") if row)
-    )
-
-
-def bmc(sensors, supplies="", **options):
-    def run(command, deadline):
-        rows = {DCMI_COMMAND: "", SENSORS_COMMAND: sensors}.get(command[1:], supplies)
-        return ProcessOutcome(exit_status=0, output=elist(rows), errors="")
-
-    return IpmiCollector(run=run, **options).read()
 
 
 def derive(gpu_watts=0.0, **parts):

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading
+from esnode.readings.gpu import GpuProcess
 from esnode.readings.gpu_detail import GpuDetail, GpuNeighbour
 from esnode.readings.host import CpuReading, CpuTimes
-from esnode.readings.snapshot import CpuUsage, GpuState, Snapshot
+from esnode.readings.snapshot import CpuUsage, GpuState
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import StopPurpose
@@ -17,6 +17,7 @@ from esnode.workloads._placement.local_scheduler import LocalScheduler
 from esnode.workloads._placement.machine import NodeName, PowerHeadroom, extra_watts
 from esnode.workloads.scheduler.patience import NodeSpeed
 from esnode.workloads.scheduler.preemption import Preemption, PreemptionPolicy
+from tests.support.builders.gpu_machines import gpu, machine
 from tests.support.builders.job_records import (
     JOB,
     NOW,
@@ -30,32 +31,6 @@ from tests.support.builders.job_records import (
 
 WAITER = replace(SPEC, name="waiter", priority=8)
 VICTIM = replace(SPEC, name="victim", priority=2, is_preemptible=True, is_idempotent=True)
-
-
-def gpu(number: int, **more) -> GpuState:
-    identity = GpuIdentity(
-        uuid=f"GPU-{number}", index=number, name="NVIDIA H100 80GB HBM3", vendor="nvidia"
-    )
-    given = {
-        "memory_total_bytes": 80 << 30,
-        "memory_used_bytes": 0,
-        "utilization_ratio": 0.0,
-        "power_limit_min_watts": 200.0,
-        "power_limit_max_watts": 700.0,
-        "processes": (),
-        **more,
-    }
-    return GpuState(
-        uuid=identity.uuid,
-        index=number,
-        is_up=True,
-        age_seconds=1.0,
-        reading=GpuReading(identity=identity, **given),
-    )
-
-
-def machine(*gpus: GpuState) -> Snapshot:
-    return Snapshot(taken_at_seconds=0.0, sequence=1, gpus=gpus)
 
 
 def placer(*, power: PowerHeadroom | None = None, **more) -> LocalScheduler:

@@ -5,8 +5,6 @@ from dataclasses import replace
 import pytest
 
 from esnode.drivers.drm import DrmDriver, Intel
-from esnode.readings.gpu import GpuInventory
-from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads._placement.machine import (
     NodeName,
     PowerHeadroom,
@@ -17,16 +15,11 @@ from esnode.workloads._placement.machine import (
 from esnode.workloads._process.adapters import JobAllocation
 from esnode.workloads._process.gpu_environment import gpu_environment
 from esnode.workloads.scheduler.filters import _taken, _unsuitable
+from tests.support.builders.driver_snapshots import snapshot_of
 from tests.support.builders.drm_trees import split_amd, write_amd, write_xe
+from tests.support.builders.running_jobs import JOB_HERE, SPEC
 from tests.support.builders.samples import bare_gpu
-from tests.unit.esnode.drivers.drm.test_driver_amd import driver_of
-from tests.unit.esnode.workloads.process.test_job_launch import JOB_HERE, SPEC
-
-
-def snapshot_of(*readings, lost=0):
-    gpus = tuple(GpuState(uuid=one.identity.uuid, is_up=True, reading=one) for one in readings)
-    inventory = GpuInventory(driver="", found_count=len(gpus) + lost)
-    return Snapshot(taken_at_seconds=0, sequence=1, gpus=gpus, gpu_inventory=inventory)
+from tests.support.harness.amd_drivers import driver_of
 
 
 def all_variables(snapshot, **options):

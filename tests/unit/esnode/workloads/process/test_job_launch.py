@@ -6,8 +6,6 @@ from math import inf
 
 import pytest
 
-from esnode.workloads._model.job import Job, Owner, Phase
-from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
 from esnode.workloads._process.launch import (
     LAUNCH_SCHEMA,
@@ -18,16 +16,8 @@ from esnode.workloads._process.launch import (
     visible_devices,
 )
 from tests.support.builders.job_records import JOB
+from tests.support.builders.running_jobs import JOB_HERE, SPEC
 
-SPEC = JobSpec(name="work", command=("python", "train.py"), environment=(("A", "b"),))
-JOB_HERE = Job(
-    id=JOB,
-    epoch=2,
-    phase=Phase.RUNNING,
-    spec=SPEC,
-    owner=Owner(uid=1000, gid=100, groups=(100, 44), user="alice"),
-    attempt=3,
-)
 GIVEN = JobAllocation(gpus=("GPU-a", "GPU-b"), cpus=(0, 1), boot_id="b1")
 STATE = {
     "schema": "esnode.job_state/1",

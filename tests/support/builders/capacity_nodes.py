@@ -1,0 +1,16 @@
+"""Nodes and layouts for capacity predictions."""
+
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.layout import Layout
+from esnode.power.capacity.model import DemandStep, GpuDemand, NodeDemand
+
+
+def node(*demand, floor_watts=1000):
+    """One GPU behind a power supply that is 80 % efficient."""
+    gpu = GpuDemand(lowest_watts=200, highest_watts=700, steps=[DemandStep(w, w) for w in demand])
+    return NodeDemand(floor_watts=floor_watts, lowest_watts=1000, highest_watts=1625, gpus=(gpu,))
+
+
+def layout(*node_ids):
+    slots = (Slot(name=f"u{at}", floor_watts=1000, node_id=one) for at, one in enumerate(node_ids))
+    return Layout(margin_ppm=0, slots=tuple(slots))

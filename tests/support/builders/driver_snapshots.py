@@ -1,0 +1,10 @@
+"""A snapshot of given GPU readings."""
+
+from esnode.readings.gpu import GpuInventory
+from esnode.readings.snapshot import GpuState, Snapshot
+
+
+def snapshot_of(*readings, lost=0):
+    gpus = tuple(GpuState(uuid=one.identity.uuid, is_up=True, reading=one) for one in readings)
+    inventory = GpuInventory(driver="", found_count=len(gpus) + lost)
+    return Snapshot(taken_at_seconds=0, sequence=1, gpus=gpus, gpu_inventory=inventory)

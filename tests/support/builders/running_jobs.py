@@ -1,0 +1,15 @@
+"""A job that runs on this node."""
+
+from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec import JobSpec
+from tests.support.builders.job_records import JOB
+
+SPEC = JobSpec(name="work", command=("python", "train.py"), environment=(("A", "b"),))
+JOB_HERE = Job(
+    id=JOB,
+    epoch=2,
+    phase=Phase.RUNNING,
+    spec=SPEC,
+    owner=Owner(uid=1000, gid=100, groups=(100, 44), user="alice"),
+    attempt=3,
+)

@@ -1,0 +1,16 @@
+"""The DRM driver, opened on a tree of AMD GPUs."""
+
+from pathlib import Path
+
+from esnode.drivers.drm import Amd, DrmDriver
+from esnode.readings.gpu import GpuReading
+
+
+def driver_of(root: Path, **more: object) -> DrmDriver:
+    vendor = Amd(sysfs=root / "sys", procfs=root / "proc")
+    return DrmDriver(vendor, sysfs=root / "sys", procfs=root / "proc", **more)  # type: ignore[arg-type]
+
+
+def read(root: Path) -> GpuReading:
+    driver = driver_of(root)
+    return driver.read(driver.discover().gpus[0])
