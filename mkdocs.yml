@@ -76,6 +76,7 @@ nav:
       - State directory: state-directory.md
   - Internals:
       - Architecture: architecture.md
+      - Compatibility: compatibility.md
       - Power safety: power-safety.md
       - Protocol: protocol.md
       - Identity: identity.md

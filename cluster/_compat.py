@@ -171,7 +171,8 @@ def _alias_members(cls: Any, renames: Mapping[str, str]) -> None:
         _link_overrides(subclass, renames)
 
     for old, new in renames.items():
-        setattr(cls, old, _OldMember(new, vars(cls).get(new)))
+        definition = next((vars(base)[new] for base in cls.__mro__ if new in vars(base)), None)
+        setattr(cls, old, _OldMember(new, definition))
     _link_overrides(cls, renames)
     cls.__init_subclass__ = classmethod(init_subclass)
 

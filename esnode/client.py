@@ -140,7 +140,7 @@ def _as_endpoint(target: str | AgentEndpoint) -> AgentEndpoint:
 
 
 def request_document(
-    door: AgentEndpoint,
+    endpoint: AgentEndpoint,
     path: str,
     *,
     schema: str,
@@ -156,19 +156,19 @@ def request_document(
         AgentRefused: the status is not 200, or the schema does not match.
     """
     is_order = order is not None
-    if door.wrap is not None:
-        path, order, timeout_seconds = FORWARD_PATH, door.wrap(path, order), FORWARD_SECONDS
-    if door.relay is not None:
-        return door.relay(
+    if endpoint.wrap is not None:
+        path, order, timeout_seconds = FORWARD_PATH, endpoint.wrap(path, order), FORWARD_SECONDS
+    if endpoint.relay is not None:
+        return endpoint.relay(
             {"path": path, "schema": schema, "order": order, "timeout_seconds": timeout_seconds}
         )
-    with _one_line_errors(door, timeout_seconds, is_order=is_order):
+    with _one_line_errors(endpoint, timeout_seconds, is_order=is_order):
         response = _send(
-            door, "GET" if order is None else "POST", path,
+            endpoint, "GET" if order is None else "POST", path,
             order=order, timeout_seconds=timeout_seconds,
         )  # fmt: skip
-    _check_response(door, path, response)
-    return _read_document(door, response, schema)
+    _check_response(endpoint, path, response)
+    return _read_document(endpoint, response, schema)
 
 
 def _problems_path(*names: str) -> str:
@@ -179,14 +179,16 @@ def _problems_path(*names: str) -> str:
     return f"/v1/cluster?nodes=problems{named}"
 
 
-def follow(door: AgentEndpoint, path: str, *, last_event_id: str = "") -> Iterator[ServerSentEvent]:
+def follow(
+    endpoint: AgentEndpoint, path: str, *, last_event_id: str = ""
+) -> Iterator[ServerSentEvent]:
     """Yield server-sent events until the stream ends.
 
     Raises:
         AgentUnreachable, AgentRefused: as `ask`, or the stream stalled.
     """
-    if door.relay_stream is not None:
-        for fields in door.relay_stream({"path": path, "last_event_id": last_event_id}):
+    if endpoint.relay_stream is not None:
+        for fields in endpoint.relay_stream({"path": path, "last_event_id": last_event_id}):
             yield ServerSentEvent(event_id=fields["event_id"], data=fields["data"])
         return
     headers = {"Accept": "text/event-stream"}
@@ -194,13 +196,13 @@ def follow(door: AgentEndpoint, path: str, *, last_event_id: str = "") -> Iterat
         headers["Last-Event-ID"] = last_event_id
     ends_at = monotonic_seconds() + TIMEOUT_SECONDS
     with (
-        _one_line_errors(door, STREAM_SILENT_SECONDS),
-        _client(door, lambda: ends_at - monotonic_seconds()) as client,
-        client.stream("GET", door.base_url + path, headers=headers) as response,
+        _one_line_errors(endpoint, STREAM_SILENT_SECONDS),
+        _client(endpoint, lambda: ends_at - monotonic_seconds()) as client,
+        client.stream("GET", endpoint.base_url + path, headers=headers) as response,
     ):
         if response.status_code != 200:
             response.read()
-            _check_response(door, path, response)
+            _check_response(endpoint, path, response)
         event_id, data = "", []
         for line in response.iter_lines():
             ends_at = monotonic_seconds() + STREAM_SILENT_SECONDS

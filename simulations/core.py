@@ -54,7 +54,7 @@ def make_core(
         own=node.identity,
         signer=node.signer,
         verifier=verifier,
-        judge_chain=office.validate_chain,
+        validate_chain=office.validate_chain,
         read_certificate=read_certificate,
     )
     roster.learn((node.chain, *node.records))

@@ -88,7 +88,7 @@ def clone(fleet: Fleet, node: Node, address: Address) -> Node:
         clock=Clock(),
         epoch=node.epoch - 1,
         heads=dict(node.heads),
-        papers=list(node.records),
+        records=list(node.records),
         enrolment=node.enrolment,
         known=dict(node.known),
         seeds=node.seeds,

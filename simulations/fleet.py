@@ -111,7 +111,7 @@ class Fleet:
         settings: GossipSettings | None = None,
         has_states: bool = True,
         has_real_keys: bool = False,
-        has_papers: bool = False,
+        has_records: bool = False,
         drift_ppm: float = 0.0,
     ) -> None:
         self.world = World(seed)
@@ -139,7 +139,7 @@ class Fleet:
             drift_ppm=drift_ppm,
         )
         self.office = (
-            SimulatedAuthority(self.world.chance("office").randbytes) if has_papers else None
+            SimulatedAuthority(self.world.chance("office").randbytes) if has_records else None
         )
         if self.office is not None:
             enrol_all(self.nodes, self.office)
@@ -371,7 +371,7 @@ class Fleet:
                 node.epoch = epoch
             case StartSync():
                 self.streams.want(node, effect)
-            case PersistRecords(papers=records):
+            case PersistRecords(records=records):
                 node.records.extend(records)
                 for hook in self.hooks.learned:
                     hook(node)

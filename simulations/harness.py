@@ -77,7 +77,7 @@ class ScenarioContext:
             has_states=has_states,
             drift_ppm=_DRIFT_PPM,
             settings=_settings(self.count),
-            has_papers=self.count <= FULL_PEERS_MAX,
+            has_records=self.count <= FULL_PEERS_MAX,
         )
         self._checkers = MembershipChecker(self._fleet)
         if self._progress is not None:

@@ -6,7 +6,6 @@ from collections import Counter, deque
 from collections.abc import Mapping
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
 from cluster.base.structs import dataclass
@@ -81,9 +80,9 @@ class Node:
     """The core's gossip layer, for inspection only."""
 
     epoch: int = 0
-    """Survives restarts, like `heads`, `papers` and `known`."""
+    """Survives restarts, like `heads`, `records` and `known`."""
     heads: dict[NodeId, HighWaterMark] = field(default_factory=dict)
-    papers: list[MembershipRecord] = field(default_factory=list)
+    records: list[MembershipRecord] = field(default_factory=list)
     known: dict[NodeId, MemberIdentity] = field(default_factory=dict)
     enrolment: tuple[NodeIdentity, Chain] | None = None
     """Identity and certificates; None in gossip-only fleets."""
@@ -107,7 +106,7 @@ class Node:
     """Members considered alive at startup, without a change event."""
     statuses: dict[NodeId, MemberStatus] = field(default_factory=dict)
     """Latest reported status of each member since startup."""
-    told: EffectLog = field(default_factory=EffectLog)
+    effect_log: EffectLog = field(default_factory=EffectLog)
     sent_total: int = 0
     sent_bytes: int = 0
     received_total: int = 0
@@ -116,8 +115,6 @@ class Node:
     """Datagrams dropped because the queue was full or they were stale."""
     withdrawn: str | None = None
     """Reason for this node's revocation or removal, once received."""
-    effect_log = FieldAlias[EffectLog]("told")
-    records = FieldAlias[list[MembershipRecord]]("papers")
 
     def end(self) -> None:
         """Terminate the process."""

@@ -22,7 +22,7 @@ def play(
     started_at = wall_seconds()
     context = ScenarioContext(count, seed, progress=progress)
     try:
-        scenario.tell(context)
+        scenario.script(context)
         context.checkers.check_all()
     except Exception as error:
         context.checkers.accuse("all", describe_exception(error))

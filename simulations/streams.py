@@ -97,13 +97,13 @@ class _SyncState:
     guests: list["_Call"] = field(default_factory=list)
     """Join requests waiting to be admitted as a batch."""
 
-    def nearest(self, wish: StartSync, now: float) -> Address:
+    def nearest(self, request: StartSync, now: float) -> Address:
         """Choose the peer to ask, preferring an open connection for bulk requests."""
         self.kept = {at: since for at, since in self.kept.items() if now - since < _KEPT_SECONDS}
         near = next(reversed(self.kept), None)
         if near is None or near in self.running or near == self.avoided:
-            return wish.ask
-        return near if can_redirect(wish) else wish.ask
+            return request.ask
+        return near if can_redirect(request) else request.ask
 
     def wait_seconds(self, now: float) -> float:
         """Return the delay until the rate limit allows another exchange."""
@@ -158,16 +158,16 @@ class Streams:
         self._sync_states[node.number] = sync_state
         self._world.after(PATIENCE_SECONDS, self._remind, node, sync_state)
 
-    def want(self, node: Node, wish: StartSync) -> None:
+    def want(self, node: Node, request: StartSync) -> None:
         """Queue a sync request."""
         sync_state = self._sync_states[node.number]
-        running = sync_state.running.get(wish.ask)
-        if running is not None and is_covered_by(running, wish):
+        running = sync_state.running.get(request.ask)
+        if running is not None and is_covered_by(running, request):
             return
-        held = sync_state.pending.get(wish.ask)
+        held = sync_state.pending.get(request.ask)
         if held is None and len(sync_state.pending) >= WANTED_MAX:
             return
-        sync_state.pending[wish.ask] = wish if held is None else merge_syncs(held, wish)
+        sync_state.pending[request.ask] = request if held is None else merge_syncs(held, request)
         self._go_on(node, sync_state)
 
     def want_introductions(

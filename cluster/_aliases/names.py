@@ -5,28 +5,16 @@ NAMES: dict[str, dict[str, str]] = {
         "bytes_behind": "read_trailing_bytes",
         "put_behind": "append_bytes_field",
     },
-    "cluster.base.durable": {
-        "DurableFailed": "StorageError",
-        "Kept": "LoadedLog",
-    },
-    "cluster.base.files": {
-        "IdentityUnusable": "CredentialsError",
-        "write_whole": "write_all",
-    },
-    "cluster.base.log_records": {
-        "Found": "ParsedRecords",
-    },
-    "cluster.base.signatures": {
-        "RememberingVerifier": "CachingVerifier",
-    },
+    "cluster.base.durable": {"DurableFailed": "StorageError", "Kept": "LoadedLog"},
+    "cluster.base.files": {"IdentityUnusable": "CredentialsError", "write_whole": "write_all"},
+    "cluster.base.log_records": {"Found": "ParsedRecords"},
+    "cluster.base.signatures": {"RememberingVerifier": "CachingVerifier"},
     "cluster.gossip.broadcast_queue": {
         "News": "BroadcastQueue",
         "Urgency": "BroadcastPriority",
         "copies": "retransmit_limit",
     },
-    "cluster.gossip.contacts": {
-        "Contacts": "Reconnector",
-    },
+    "cluster.gossip.contacts": {"Contacts": "Reconnector"},
     "cluster.gossip.effects": {
         "ChainsWanted": "FetchCertificates",
         "Head": "HighWaterMark",
@@ -34,11 +22,7 @@ NAMES: dict[str, dict[str, str]] = {
         "PersistHeads": "PersistHighWaterMarks",
         "Status": "MemberStatus",
     },
-    "cluster.gossip.entry": {
-        "Held": "VersionedEntry",
-        "Slot": "RecordSlot",
-        "hold": "make_entry",
-    },
+    "cluster.gossip.entry": {"Held": "VersionedEntry", "Slot": "RecordSlot", "hold": "make_entry"},
     "cluster.gossip.envelope": {
         "Door": "DatagramAuthenticator",
         "Reason": "DropReason",
@@ -55,25 +39,12 @@ NAMES: dict[str, dict[str, str]] = {
         "read_array": "cluster.base.fields:read_array",
         "read_bytes": "cluster.base.fields:read_bytes",
     },
-    "cluster.gossip.graceful_leave": {
-        "Farewell": "GracefulLeave",
-    },
-    "cluster.gossip.handlers": {
-        "Answers": "GossipHandlers",
-    },
-    "cluster.gossip.high_water_marks": {
-        "HeadsKept": "HighWaterMarkWriter",
-    },
-    "cluster.gossip.inputs": {
-        "Refused": "PortUnreachable",
-    },
-    "cluster.gossip.local_node": {
-        "Identity": "LocalIdentity",
-        "Own": "LocalMember",
-    },
-    "cluster.gossip.member_identity": {
-        "Introduction": "MemberIdentity",
-    },
+    "cluster.gossip.graceful_leave": {"Farewell": "GracefulLeave"},
+    "cluster.gossip.handlers": {"Answers": "GossipHandlers"},
+    "cluster.gossip.high_water_marks": {"HeadsKept": "HighWaterMarkWriter"},
+    "cluster.gossip.inputs": {"Refused": "PortUnreachable"},
+    "cluster.gossip.local_node": {"Identity": "LocalIdentity", "Own": "LocalMember"},
+    "cluster.gossip.member_identity": {"Introduction": "MemberIdentity"},
     "cluster.gossip.members": {
         "Flaps": "FlapScore",
         "Members": "MemberList",
@@ -86,55 +57,28 @@ NAMES: dict[str, dict[str, str]] = {
         "Page": "DigestPage",
         "Summary": "BucketSummary",
     },
-    "cluster.gossip.outbox": {
-        "news_key": "broadcast_key",
-    },
-    "cluster.gossip.probe_targets": {
-        "Targets": "ProbeTargetSelector",
-    },
-    "cluster.gossip.queries": {
-        "Outlook": "GossipQueries",
-    },
-    "cluster.gossip.records": {
-        "Outcome": "MergeOutcome",
-        "Records": "StatementTable",
-    },
-    "cluster.gossip.refutation": {
-        "Defence": "Refuter",
-        "Rebirth": "IncarnationBackoff",
-    },
-    "cluster.gossip.sampling": {
-        "Roll": "IndexedNodeSet",
-        "Turns": "ShuffledRoundRobin",
-    },
+    "cluster.gossip.outbox": {"news_key": "broadcast_key"},
+    "cluster.gossip.probe_targets": {"Targets": "ProbeTargetSelector"},
+    "cluster.gossip.queries": {"Outlook": "GossipQueries"},
+    "cluster.gossip.records": {"Outcome": "MergeOutcome", "Records": "StatementTable"},
+    "cluster.gossip.refutation": {"Defence": "Refuter", "Rebirth": "IncarnationBackoff"},
+    "cluster.gossip.sampling": {"Roll": "IndexedNodeSet", "Turns": "ShuffledRoundRobin"},
     "cluster.gossip.shared_baseline": {
         "BARE": "EMPTY_BASELINE",
         "Ground": "SharedBaseline",
         "lay_ground": "build_baseline",
     },
-    "cluster.gossip.state_merge": {
-        "Beliefs": "StateMerger",
-    },
-    "cluster.gossip.states": {
-        "States": "StateExchange",
-    },
-    "cluster.gossip.suspicions": {
-        "Doubts": "SuspicionTracker",
-    },
-    "cluster.gossip.view": {
-        "Standing": "LocalGossipStatus",
-    },
+    "cluster.gossip.state_merge": {"Beliefs": "StateMerger"},
+    "cluster.gossip.states": {"States": "StateExchange"},
+    "cluster.gossip.suspicions": {"Doubts": "SuspicionTracker"},
+    "cluster.gossip.view": {"Standing": "LocalGossipStatus"},
     "cluster.identity.admission_rules": {
         "Flagged": "FlaggedAdmission",
         "Settlement": "AdmissionResults",
         "settle": "evaluate_admissions",
     },
-    "cluster.identity.batch_admission": {
-        "take_turns": "batch_by_distinct_key",
-    },
-    "cluster.identity.certificate_selection": {
-        "standing_identities": "valid_identities",
-    },
+    "cluster.identity.batch_admission": {"take_turns": "batch_by_distinct_key"},
+    "cluster.identity.certificate_selection": {"standing_identities": "valid_identities"},
     "cluster.identity.certificates": {
         "CertificateFacts": "ParsedCertificate",
         "CertificatePlan": "CertificateTemplate",
@@ -156,28 +100,15 @@ NAMES: dict[str, dict[str, str]] = {
         "NotAccepted": "CredentialRejected",
         "found_cluster": "create_authority",
     },
-    "cluster.identity.extensions": {
-        "Kind": "CertificateKind",
-        "Terms": "CertificateTerms",
-    },
-    "cluster.identity.merkle": {
-        "climb": "root_from_proof",
-        "plant": "build_tree",
-    },
-    "cluster.identity.names": {
-        "lies_below": "is_in_subtree",
-    },
-    "cluster.identity.operator_log": {
-        "gather": "merge_records",
-    },
+    "cluster.identity.extensions": {"Kind": "CertificateKind", "Terms": "CertificateTerms"},
+    "cluster.identity.merkle": {"climb": "root_from_proof", "plant": "build_tree"},
+    "cluster.identity.names": {"lies_below": "is_in_subtree"},
+    "cluster.identity.operator_log": {"gather": "merge_records"},
     "cluster.identity.operator_records": {
         "Other": "OpaqueCommand",
         "Statement": "OperatorStatement",
     },
-    "cluster.identity.refusals": {
-        "Refused": "ValidationFailure",
-        "Rule": "ValidationRule",
-    },
+    "cluster.identity.refusals": {"Refused": "ValidationFailure", "Rule": "ValidationRule"},
     "cluster.identity.templates": {
         "plan_authority": "authority_template",
         "plan_invite": "invite_template",
@@ -185,17 +116,13 @@ NAMES: dict[str, dict[str, str]] = {
         "plan_node": "node_template",
         "plan_operator": "operator_template",
     },
-    "cluster.identity.tokens": {
-        "print_token": "format_token",
-    },
+    "cluster.identity.tokens": {"print_token": "format_token"},
     "cluster.identity.validity": {
         "Standing": "CertificateStatus",
         "judge_standing": "certificate_status",
         "judge_validity": "validity_at",
     },
-    "cluster.membership.admission_store": {
-        "Countersigned": "AdmissionStore",
-    },
+    "cluster.membership.admission_store": {"Countersigned": "AdmissionStore"},
     "cluster.membership.certificate_store": {
         "JudgeChain": "ChainValidator",
         "STRANGERS_MAX": "UNADMITTED_MAX",
@@ -212,9 +139,7 @@ NAMES: dict[str, dict[str, str]] = {
         "read_said": "parse_statements",
         "send_on": "build_push_requests",
     },
-    "cluster.membership.record_store": {
-        "Dossiers": "RecordStore",
-    },
+    "cluster.membership.record_store": {"Dossiers": "RecordStore"},
     "cluster.membership.records": {
         "MARKS_MAX": "FINGERPRINTS_MAX",
         "MARK_BYTES": "FINGERPRINT_BYTES",
@@ -241,9 +166,7 @@ NAMES: dict[str, dict[str, str]] = {
         "narrow_wish": "narrow_sync",
         "take_wish": "pop_next_sync",
     },
-    "cluster.node.factory": {
-        "judge_with": "make_chain_validator",
-    },
+    "cluster.node.factory": {"judge_with": "make_chain_validator"},
     "cluster.node.host": {
         "Answer": "MemberRpcHandler",
         "Gate": "EpochGate",
@@ -255,9 +178,7 @@ NAMES: dict[str, dict[str, str]] = {
         "PAPERS_AT_ONCE": "SYNC_BATCH_MAX",
         "unless_mute": "drop_blocked_sends",
     },
-    "cluster.node.join_batcher": {
-        "Reception": "JoinBatcher",
-    },
+    "cluster.node.join_batcher": {"Reception": "JoinBatcher"},
     "cluster.node.lifecycle": {
         "EntryRefused": "EnrolmentRefused",
         "enter": "enrol_node",
@@ -275,21 +196,17 @@ NAMES: dict[str, dict[str, str]] = {
         "PAPERS_MAX": "QUEUED_RECORDS_MAX",
         "Writing": "ClusterStateWriter",
     },
-    "cluster.node.sync": {
-        "Exchanges": "SyncRunner",
-    },
-    "cluster.rack.actuator": {
-        "DISOBEY_SECONDS": "NONCOMPLIANCE_SECONDS",
-        "LOOK_SECONDS_MAX": "POLL_AGE_SECONDS_MAX",
-    },
-    "cluster.rack.conservation": {
-        "Sum": "ConservationMonitor",
-    },
+    "cluster.node.sync": {"Exchanges": "SyncRunner"},
     "cluster.rack._legacy.demand": {
         "Demand": "DemandTracker",
         "Estimate": "DemandEstimate",
         "Load": "PowerSample",
     },
+    "cluster.rack.actuator": {
+        "DISOBEY_SECONDS": "NONCOMPLIANCE_SECONDS",
+        "LOOK_SECONDS_MAX": "POLL_AGE_SECONDS_MAX",
+    },
+    "cluster.rack.conservation": {"Sum": "ConservationMonitor"},
     "cluster.rack.emergency": {
         "Disputed": "UnconfirmedOverload",
         "Emergency": "EmergencyThrottle",
@@ -306,17 +223,9 @@ NAMES: dict[str, dict[str, str]] = {
         "add_what_is_left": "distribute_surplus",
         "hand_out": "split_among_members",
     },
-    "cluster.rack.ledger.account": {
-        "Keep": "AppendEntry",
-        "Say": "SendLedgerMessage",
-    },
-    "cluster.rack.ledger.closing": {
-        "Closings": "EpochCloser",
-        "Outcome": "EpochOutcome",
-    },
-    "cluster.rack.ledger.closing_statements": {
-        "Words": "ClosingStatementStore",
-    },
+    "cluster.rack.ledger.account": {"Keep": "AppendEntry", "Say": "SendLedgerMessage"},
+    "cluster.rack.ledger.closing": {"Closings": "EpochCloser", "Outcome": "EpochOutcome"},
+    "cluster.rack.ledger.closing_statements": {"Words": "ClosingStatementStore"},
     "cluster.rack.ledger.commands": {
         "Decree": "PowerCommand",
         "Founded": "GenesisCommand",
@@ -342,15 +251,14 @@ NAMES: dict[str, dict[str, str]] = {
         "Statement": "ClosingStatement",
         "Told": "AccountUpdate",
     },
-    "cluster.rack.ledger.rollback_detection": {
-        "Recollections": "RollbackDetector",
-    },
+    "cluster.rack.ledger.rollback_detection": {"Recollections": "RollbackDetector"},
     "cluster.rack.ledger.state": {
         "Book": "LedgerState",
         "Debt": "OutboxTransfer",
         "Entry": "LedgerEntry",
         "Summed": "LedgerSnapshot",
     },
+    "cluster.rack.ledger.transfers": {"CREDIT_TOLD_SECONDS": "CREDIT_REPORT_SECONDS"},
     "cluster.rack.migration.commands": {
         "WorkDecree": "WorkloadCommand",
         "WorkDecrees": "WorkloadCommands",
@@ -404,16 +312,9 @@ NAMES: dict[str, dict[str, str]] = {
         "SAY_SECONDS": "RETRY_SECONDS",
         "SAY_SECONDS_MAX": "RETRY_SECONDS_MAX",
     },
-    "cluster.rack.model": {
-        "RackPower": "RackBudgetSummary",
-    },
-    "cluster.rack.power_domain": {
-        "Part": "PowerDomain",
-    },
-    "cluster.rack.power_effects": {
-        "EntryKept": "EntryPersisted",
-        "KeepEntry": "PersistEntry",
-    },
+    "cluster.rack.model": {"RackPower": "RackBudgetSummary"},
+    "cluster.rack.power_domain": {"Part": "PowerDomain"},
+    "cluster.rack.power_effects": {"EntryKept": "EntryPersisted", "KeepEntry": "PersistEntry"},
     "cluster.rack.rebalancing": {
         "Aim": "AllocationPolicy",
         "Gift": "ProposedTransfer",
@@ -425,17 +326,9 @@ NAMES: dict[str, dict[str, str]] = {
         "Row": "AccountReport",
         "Wants": "PowerDemand",
     },
-    "cluster.rack.summary": {
-        "Heard": "ObservedNode",
-        "UNDECREED": "NO_RACK_BUDGET",
-    },
-    "cluster.rack.units": {
-        "CurrencyId": "PowerDomainId",
-    },
-    "cluster.transport.connection": {
-        "Conversation": "PeerConnection",
-        "Introduce": "HelloFactory",
-    },
+    "cluster.rack.summary": {"Heard": "ObservedNode", "UNDECREED": "NO_RACK_BUDGET"},
+    "cluster.rack.units": {"CurrencyId": "PowerDomainId"},
+    "cluster.transport.connection": {"Conversation": "PeerConnection", "Introduce": "HelloFactory"},
     "cluster.transport.connection_limiter": {
         "Doorstep": "ConnectionLimiter",
         "DoorstepLimits": "PeerConnectionLimits",
@@ -450,10 +343,6 @@ NAMES: dict[str, dict[str, str]] = {
         "Answerer": "RpcHandler",
         "Note": "ErrorCallback",
     },
-    "cluster.transport.traffic": {
-        "Direction": "TrafficCounters",
-    },
-    "cluster.transport.udp": {
-        "Datagrams": "UdpDriver",
-    },
+    "cluster.transport.traffic": {"Direction": "TrafficCounters"},
+    "cluster.transport.udp": {"Datagrams": "UdpDriver"},
 }

@@ -107,7 +107,7 @@ class FailureDetector:
         settings: GossipSettings,
         outbox: Outbox,
         members: MemberList,
-        doubts: SuspicionTracker,
+        suspicions: SuspicionTracker,
         records: StatementTable,
         own_id: NodeId,
         rng: random.Random,
@@ -115,7 +115,7 @@ class FailureDetector:
         self._settings = settings
         self._outbox = outbox
         self._members = members
-        self._suspicions = doubts
+        self._suspicions = suspicions
         self._records = records
         self._rng = rng
         self.health = LocalHealth(settings.health_max_score)

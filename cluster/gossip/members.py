@@ -15,7 +15,6 @@ import random
 from collections.abc import Iterable, Iterator
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import HighWaterMark, MemberChanged, MemberStatus
@@ -90,12 +89,12 @@ class FlapScore:
 class Member:
     """One member as this node sees it."""
 
-    introduction: MemberIdentity
+    identity: MemberIdentity
     record: MemberRecord
     version: Version
     status: MemberStatus
     changed_seconds: float
-    heard_seconds: float | None = None
+    last_contact_seconds: float | None = None
     """Time of the last ack or new state from the member."""
     suspicion: Suspicion | None = None
     claims: dict[NodeId, Statement] = field(default_factory=dict, repr=False)
@@ -113,8 +112,6 @@ class Member:
     """When anti-entropy with the member last started."""
     warned_seconds: float = -math.inf
     """When the member was last sent a correction, such as the claims against it."""
-    identity = FieldAlias[MemberIdentity]("introduction")
-    last_contact_seconds = FieldAlias[float | None]("heard_seconds")
 
     @property
     def node_id(self) -> NodeId:
@@ -145,7 +142,7 @@ class Member:
 def missing_member(introduction: MemberIdentity, since_seconds: float) -> Member:
     """Build a failed member for a node that has a certificate but has sent no record."""
     return Member(
-        introduction=introduction,
+        identity=introduction,
         record=MemberRecord(name=introduction.name, rack=introduction.rack, addresses=()),
         version=NEVER,
         status=MemberStatus.FAILED,
@@ -335,7 +332,7 @@ class MemberList:
     def _from_baseline(self, node_id: NodeId) -> Member:
         baseline = self._baseline
         return Member(
-            introduction=baseline.introductions[node_id],
+            identity=baseline.introductions[node_id],
             record=baseline.bodies[node_id],
             version=baseline.held[node_id].version,
             status=MemberStatus.ALIVE,

@@ -110,7 +110,7 @@ class GossipQueries:
             self._own,
             self._members,
             self._merger.records,
-            heard_seconds=self._merger.summary_seconds,
+            last_contact_seconds=self._merger.summary_seconds,
             now=now,
         )
 

@@ -40,9 +40,13 @@ class Reconciler:
     """Synchronizes member records with peers."""
 
     def __init__(
-        self, records: StatementTable, outbox: Outbox, doubts: SuspicionTracker, rng: random.Random
+        self,
+        records: StatementTable,
+        outbox: Outbox,
+        suspicions: SuspicionTracker,
+        rng: random.Random,
     ) -> None:
-        self._suspicions = doubts
+        self._suspicions = suspicions
         self._records = records
         self._outbox = outbox
         self._rng = rng

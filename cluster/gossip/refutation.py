@@ -76,7 +76,7 @@ class Refuter:
         settings: GossipSettings,
         outbox: Outbox,
         beliefs: StateMerger,
-        doubts: SuspicionTracker,
+        suspicions: SuspicionTracker,
         detector: FailureDetector,
         contacts: Reconnector,
         rng: random.Random,
@@ -85,7 +85,7 @@ class Refuter:
         self._settings = settings
         self._outbox = outbox
         self._merger = beliefs
-        self._suspicions = doubts
+        self._suspicions = suspicions
         self._detector = detector
         self._reconnector = contacts
         self._rng = rng

@@ -61,7 +61,7 @@ class StateMerger:
         own: LocalMember,
         settings: GossipSettings,
         outbox: Outbox,
-        doubts: SuspicionTracker,
+        suspicions: SuspicionTracker,
         verifier: Verifier,
         heads: Mapping[NodeId, HighWaterMark],
         ground: SharedBaseline = EMPTY_BASELINE,
@@ -73,8 +73,8 @@ class StateMerger:
         self.floors = dict(heads)
         """The versions that were seen before this start. Anything lower is a replay."""
         self.records = StatementTable(ground)
-        self.members = doubts.members
-        self._suspicions = doubts
+        self.members = suspicions.members
+        self._suspicions = suspicions
         self._baseline = ground
         self._identities = {own.node_id: own.introduction}
         self._awaiting_record: dict[NodeId, float] = {}
@@ -343,7 +343,7 @@ class StateMerger:
         self.authenticator.floor(statement.signer, statement.version.epoch)
         if member is None:
             member = Member(
-                introduction=identity,
+                identity=identity,
                 record=record,
                 version=statement.version,
                 status=MemberStatus.ALIVE,

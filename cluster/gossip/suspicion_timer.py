@@ -67,7 +67,7 @@ def ends_seconds(
     *,
     own_id: NodeId,
     others_count: int,
-    heard_seconds: float | None,
+    last_contact_seconds: float | None,
 ) -> float | None:
     """Return when to declare the member failed, or None while evidence is insufficient.
 
@@ -84,6 +84,6 @@ def ends_seconds(
     confirmations = len(suspicion.accusers) - 1
     timeout = suspicion_seconds(confirmations, settings, possible=others_count - 1)
     ends = suspicion.began_seconds + timeout
-    if heard_seconds is not None:
-        ends = max(ends, heard_seconds + settings.suspicion_min_seconds)
+    if last_contact_seconds is not None:
+        ends = max(ends, last_contact_seconds + settings.suspicion_min_seconds)
     return ends

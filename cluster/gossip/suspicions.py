@@ -233,7 +233,7 @@ class SuspicionTracker:
             self._settings,
             own_id=self._own.node_id,
             others_count=self.members.here_count,
-            heard_seconds=member.last_contact_seconds,
+            last_contact_seconds=member.last_contact_seconds,
         )
 
     def _declare_failed(self, member: Member, now: float) -> None:

@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.base.structs import base_dataclass, dataclass
@@ -30,7 +29,7 @@ class MemberView:
     version: Version
     status: MemberStatus
     status_age_seconds: float
-    heard_age_seconds: float | None
+    contact_age_seconds: float | None
     """Time since the last ack or new state; None if there was none."""
     accusers: tuple[NodeId, ...]
     flaps_ratio: float
@@ -40,7 +39,6 @@ class MemberView:
     state: bytes | None = field(repr=False)
     state_age_seconds: float | None
     state_version: Version
-    contact_age_seconds = FieldAlias[float | None]("heard_age_seconds")
 
     @property
     def is_here(self) -> bool:
@@ -120,7 +118,7 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
         version=member.version,
         status=member.shown(now, settings),
         status_age_seconds=now - member.changed_seconds,
-        heard_age_seconds=_age(member.last_contact_seconds, now),
+        contact_age_seconds=_age(member.last_contact_seconds, now),
         accusers=() if suspicion is None else tuple(suspicion.accusers),
         flaps_ratio=member.flaps.score(now, settings.flap_half_life_seconds),
         is_quarantined=member.is_quarantined,
@@ -145,7 +143,7 @@ def view_racks(
     members: MemberList,
     records: StatementTable,
     *,
-    heard_seconds: Mapping[NodeId, float],
+    last_contact_seconds: Mapping[NodeId, float],
     now: float,
 ) -> dict[RackId, RackView]:
     """Return each other rack's summary, preferring the live origin with the lowest ID."""
@@ -162,7 +160,7 @@ def view_racks(
                 speaker=node_id,
                 version=entry.version,
                 payload=summary.payload,
-                age_seconds=now - heard_seconds.get(node_id, now),
+                age_seconds=now - last_contact_seconds.get(node_id, now),
             )
     return dict(sorted(views.items()))
 

@@ -162,33 +162,33 @@ def add_operator(
 
 def issue_invite(
     keys: AuthorityKeys,
-    wish: InviteOptions,
+    options: InviteOptions,
     *,
     seeds: Sequence[str] = (),
     now_unix_seconds: int,
     random_bytes: RandomBytes,
 ) -> InviteToken:
     """Issue an invite token, which holds the only copy of the invite's private key."""
-    if wish.may_found and wish.uses != 1:
+    if options.may_found and options.uses != 1:
         raise Misuse("a founding invite must have exactly one use")
-    if wish.ttl_seconds <= 0:
+    if options.ttl_seconds <= 0:
         raise Misuse("invite TTL must be positive")
     signer = Ed25519Signer.generate(random_bytes)
     root = keys.authority.certificate
     template = invite_template(
-        wish.rack,
+        options.rack,
         terms=CertificateTerms(
             kind=CertificateKind.INVITE,
-            roles=tuple(sorted(set(wish.roles))),
-            name_prefix=wish.name_prefix,
-            admit_until_unix_seconds=now_unix_seconds + wish.ttl_seconds,
-            uses=wish.uses,
-            needs_approval=wish.needs_approval,
-            may_found=wish.may_found,
+            roles=tuple(sorted(set(options.roles))),
+            name_prefix=options.name_prefix,
+            admit_until_unix_seconds=now_unix_seconds + options.ttl_seconds,
+            uses=options.uses,
+            needs_approval=options.needs_approval,
+            may_found=options.may_found,
         ),
         public_key=signer.public_key,
         serial=new_serial(random_bytes),
-        window=window_within(window_from(now_unix_seconds, wish.lifetime_days), root.window),
+        window=window_within(window_from(now_unix_seconds, options.lifetime_days), root.window),
     )
     certificate = keys.signer.issue(template, root)
     _assert_valid(validate_issuer(certificate, keys.authority, _VERIFIER))

@@ -28,8 +28,8 @@ ChainValidator = Callable[[Chain], NodeIdentity | ValidationFailure]
 class CertificateStore:
     """Validated certificate chains by node."""
 
-    def __init__(self, judge: ChainValidator) -> None:
-        self._validate = judge
+    def __init__(self, validate_chain: ChainValidator) -> None:
+        self._validate = validate_chain
         self.by_node: dict[NodeId, dict[bytes, ValidatedChain]] = {}
         """Keyed by chain hash, because an invite holder can choose any serial number."""
         self.invites: dict[int, IssuingRights] = {}

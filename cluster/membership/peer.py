@@ -110,7 +110,7 @@ class StartSync:
 class PersistRecords:
     """Persist new membership records."""
 
-    papers: tuple[MembershipRecord, ...] = field(repr=False)
+    records: tuple[MembershipRecord, ...] = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -329,7 +329,7 @@ class Peer:
         request = build_sync_request(
             exchange.node_ids,
             marks=marks,
-            papers=(*statements, *exchange.offered, *self._roster.local_records()),
+            records=(*statements, *exchange.offered, *self._roster.local_records()),
         )
         return replace(request, digests=digests, buckets=self._roster.record_store.buckets())
 
@@ -366,9 +366,9 @@ class Peer:
                 effects.append(StartSync(ask=address, node_ids=own_ids, offered=records))
         return effects, None
 
-    def push_records(self, papers: Iterable[MembershipRecord], now: float) -> list[Effect]:
+    def push_records(self, records: Iterable[MembershipRecord], now: float) -> list[Effect]:
         """Push local records, such as a renewed certificate, to several members."""
-        delta = self._roster.learn(papers)
+        delta = self._roster.learn(records)
         effects = self._apply_delta(delta, None, now)
         return effects + self._sync_with_random_members(
             self._roster.local_records(), _PUSH_FANOUT, now
@@ -445,7 +445,7 @@ class Peer:
         """Apply a roster change, exclusions before additions."""
         effects: list[Effect] = []
         if delta.membership_records:
-            effects.append(PersistRecords(papers=delta.membership_records))
+            effects.append(PersistRecords(records=delta.membership_records))
             self._announce_log()
         for record in delta.records:
             effects += self._relay(record, now)
@@ -492,12 +492,12 @@ class Peer:
 
 
 def build_sync_request(
-    node_ids: tuple[NodeId, ...], *, marks: tuple[bytes, ...], papers: Iterable[bytes]
+    node_ids: tuple[NodeId, ...], *, marks: tuple[bytes, ...], records: Iterable[bytes]
 ) -> SyncRequest:
     """Build a request with as many of the leading records as fit."""
     offered: list[bytes] = []
     left_bytes = OFFERED_BYTES_MAX
-    for record in dict.fromkeys(papers):
+    for record in dict.fromkeys(records):
         left_bytes -= len(record)
         if left_bytes < 0:
             break  # the peer can request the rest
@@ -505,11 +505,11 @@ def build_sync_request(
     return SyncRequest(node_ids=node_ids, marks=marks, offered=tuple(offered))
 
 
-def build_push_requests(papers: Iterable[bytes], own_id: NodeId) -> list[SyncRequest]:
+def build_push_requests(records: Iterable[bytes], own_id: NodeId) -> list[SyncRequest]:
     """Split records across as many requests as needed."""
     batches: list[list[bytes]] = []
     left_bytes = 0
-    for record in papers:
+    for record in records:
         if not batches or len(batches[-1]) >= OFFER_MAX or len(record) > left_bytes:
             batches.append([])
             left_bytes = OFFERS_BYTES_MAX

@@ -77,17 +77,17 @@ class Roster:
         own: NodeIdentity,
         signer: Signer,
         verifier: Verifier,
-        judge_chain: ChainValidator,
+        validate_chain: ChainValidator,
         read_certificate: CertificateReader,
     ) -> None:
         self._authority = authority
         self._own = own
         self._signer = signer
         self._verifier = CachingVerifier(verifier)
-        self._validate_chain = judge_chain
+        self._validate_chain = validate_chain
         self._read_certificate = read_certificate
         self._record_store = RecordStore()
-        self._certificate_store = CertificateStore(judge_chain)
+        self._certificate_store = CertificateStore(validate_chain)
         self._chains = self._certificate_store.by_node
         self._admissions = AdmissionStore(
             cluster_id=authority.cluster_id,
@@ -244,14 +244,14 @@ class Roster:
         return self._record_store.about((self._own.node_id,))
 
     def learn(
-        self, papers: Iterable[MembershipRecord], *, are_welcome: bool = False
+        self, records: Iterable[MembershipRecord], *, are_welcome: bool = False
     ) -> RosterDelta:
         """Merge membership records and return the changes.
 
         `are_welcome` exempts nodes about to be admitted from the limit on unadmitted nodes.
         """
         change = _Change()
-        by_encoding = {encode_membership_record(record): record for record in papers}
+        by_encoding = {encode_membership_record(record): record for record in records}
         new = {
             encoded: record
             for encoded, record in by_encoding.items()
@@ -282,7 +282,7 @@ class Roster:
         # A logged record can add or revoke the key that signed a limit.
         detached = [record for record in signed if record.is_detached]
         if (detached or logged) and (limits := self._store_limits(detached)):
-            delta = delta.joined(RosterDelta(papers=limits, records=limits))
+            delta = delta.joined(RosterDelta(membership_records=limits, records=limits))
         return delta
 
     def welcome(
@@ -446,7 +446,7 @@ class Roster:
             introduced=members.introduced,
             readmitted=members.readmitted,
             excluded=members.excluded,
-            papers=tuple(change.records),
+            membership_records=tuple(change.records),
             records=change.accepted,
             alarms=self._new_alarms(),
         )

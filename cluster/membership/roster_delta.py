@@ -1,6 +1,5 @@
 """Changes to the roster."""
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.gossip.members import MemberIdentity
@@ -16,12 +15,11 @@ class RosterDelta:
     introduced: tuple[MemberIdentity, ...] = ()
     excluded: tuple[tuple[NodeId, str], ...] = ()
     readmitted: tuple[MemberIdentity, ...] = ()
-    papers: tuple[MembershipRecord, ...] = ()
+    membership_records: tuple[MembershipRecord, ...] = ()
     """New records to persist."""
     records: tuple[SignedRecord, ...] = ()
     """New valid operator records to relay and apply."""
     alarms: tuple[str, ...] = ()
-    membership_records = FieldAlias[tuple[MembershipRecord, ...]]("papers")
 
     def joined(self, other: "RosterDelta") -> "RosterDelta":
         """Return these changes followed by `other`."""
@@ -29,7 +27,7 @@ class RosterDelta:
             introduced=(*self.introduced, *other.introduced),
             excluded=(*self.excluded, *other.excluded),
             readmitted=(*self.readmitted, *other.readmitted),
-            papers=(*self.membership_records, *other.membership_records),
+            membership_records=(*self.membership_records, *other.membership_records),
             records=(*self.records, *other.records),
             alarms=(*self.alarms, *other.alarms),
         )

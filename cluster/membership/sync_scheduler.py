@@ -40,29 +40,29 @@ def merge_syncs(first: StartSync, second: StartSync) -> StartSync:
     )
 
 
-def narrow_sync(wish: StartSync, peer: Peer, own_id: NodeId) -> StartSync | None:
+def narrow_sync(request: StartSync, peer: Peer, own_id: NodeId) -> StartSync | None:
     """Reduce a sync to what is still missing, or None if nothing is.
 
     The local ID requests operator records and is never dropped.
     """
-    if wish.offered:
-        return wish
+    if request.offered:
+        return request
     roster = peer.roster
-    if not wish.node_ids:
+    if not request.node_ids:
         # Gossip contact is not enough: certificates are presented only over a stream.
-        is_done = peer.gossip.reconnector.is_here_at(wish.ask) and roster.is_own_accepted
-        return None if is_done else wish
+        is_done = peer.gossip.reconnector.is_here_at(request.ask) and roster.is_own_accepted
+        return None if is_done else request
     missing = tuple(
         node_id
-        for node_id in wish.node_ids
+        for node_id in request.node_ids
         if node_id == own_id or roster.identity_of(node_id) is None
     )
-    return replace(wish, node_ids=missing) if missing else None
+    return replace(request, node_ids=missing) if missing else None
 
 
-def is_full_sync(wish: StartSync) -> bool:
+def is_full_sync(request: StartSync) -> bool:
     """Whether this is a pull-only full sync."""
-    return not wish.node_ids and not wish.offered
+    return not request.node_ids and not request.offered
 
 
 def pop_next_sync(
@@ -104,14 +104,14 @@ def pop_next_sync(
     return chosen
 
 
-def can_redirect(wish: StartSync) -> bool:
+def can_redirect(request: StartSync) -> bool:
     """Whether a sync may be redirected to an already connected peer."""
-    return not wish.offered and len(wish.node_ids) >= MANY_COUNT
+    return not request.offered and len(request.node_ids) >= MANY_COUNT
 
 
-def is_covered_by(running: StartSync, wish: StartSync) -> bool:
+def is_covered_by(running: StartSync, request: StartSync) -> bool:
     """Whether a running sync covers a new one to the same peer. Gossip retries on failure."""
-    return not running.node_ids and not wish.node_ids and not wish.offered
+    return not running.node_ids and not request.node_ids and not request.offered
 
 
 class JoinBatchTimer:

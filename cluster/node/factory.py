@@ -42,7 +42,7 @@ def make_peer(
     """Build a peer that is ready to start."""
     identity = keys.identity
     verifier = Ed25519Verifier()
-    roster = make_roster(keys, remembered.papers)
+    roster = make_roster(keys, remembered.records)
     swim = Swim(
         identity=LocalIdentity(
             cluster_id=identity.cluster_id,
@@ -63,17 +63,17 @@ def make_peer(
     return peer
 
 
-def make_roster(keys: NodeKeys, papers: Iterable[MembershipRecord]) -> Roster:
+def make_roster(keys: NodeKeys, records: Iterable[MembershipRecord]) -> Roster:
     """Build a roster from the local chain and the given records."""
     roster = Roster(
         authority=keys.authority,
         own=keys.identity,
         signer=keys.signer,
         verifier=Ed25519Verifier(),
-        judge_chain=make_chain_validator(keys),
+        validate_chain=make_chain_validator(keys),
         read_certificate=keyring.read_certificate,
     )
-    roster.learn((chain_of(keys), *papers))
+    roster.learn((chain_of(keys), *records))
     return roster
 
 

@@ -152,21 +152,23 @@ class ClusterHost:
         clock: Callable[[], float],
         unix_clock: Callable[[], float],
         rng: random.Random,
-        hear: Callable[[Effect], None],
+        on_effect: Callable[[Effect], None],
         answers: Mapping[str, MemberRpcHandler] | None = None,
     ) -> None:
-        """`sockets` is the (UDP, TCP) pair; `hear` observes effects."""
+        """`sockets` is the (UDP, TCP) pair; `on_effect` observes effects."""
         self.keys = keys
         self._settings = settings
         self._clock = clock
         self._unix_clock = unix_clock
         self._rng = rng
-        self._on_effect = hear
+        self._on_effect = on_effect
         self._rpc_handlers = dict(answers or {})
         self._udp_socket, self._tcp_socket = sockets
         self._state_store = ClusterStateStore(state_folder)
         self._seeds = Seeds((*settings.seeds, *keys.seeds))
-        self._writer = ClusterStateWriter(self._state_store, lambda line: hear(Alarm(line=line)))
+        self._writer = ClusterStateWriter(
+            self._state_store, lambda line: on_effect(Alarm(line=line))
+        )
         self._left = trio.Event()
         self.informed_count = 0
         self.withdrawn: str | None = None
@@ -313,9 +315,9 @@ class ClusterHost:
         if summary is not None:
             self.submit(self.peer.publish_summary(summary, now))
 
-    def show(self, papers: Iterable[MembershipRecord]) -> None:
+    def show(self, records: Iterable[MembershipRecord]) -> None:
         """Push local records, such as a renewed certificate, to peers."""
-        self.submit(self.peer.push_records(papers, self._clock()))
+        self.submit(self.peer.push_records(records, self._clock()))
 
     def submit_operator_record(self, record: SignedRecord) -> str | None:
         """Submit an operator record; return the rejection message, or None."""
@@ -344,7 +346,7 @@ class ClusterHost:
         match effect:
             case StartSync():
                 self._sync_runner.want(effect)
-            case PersistRecords(papers=records):
+            case PersistRecords(records=records):
                 self._writer.persist_records(records)
             case PersistHighWaterMarks(heads=heads):
                 self._writer.keep_heads(heads, self._seeds.places(self._member_addresses()))

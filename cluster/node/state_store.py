@@ -58,7 +58,7 @@ class PersistedClusterState:
     heads: Mapping[NodeId, HighWaterMark] = field(repr=False)
     addresses: Mapping[NodeId, Address] = field(repr=False)
     """Last known member addresses, used as fallback seeds."""
-    papers: tuple[MembershipRecord, ...] = field(repr=False)
+    records: tuple[MembershipRecord, ...] = field(repr=False)
     notes: tuple[str, ...] = ()
     """Messages about recoverable damage."""
     losses: tuple[str, ...] = ()
@@ -112,7 +112,7 @@ class ClusterStateStore:
             epoch=epoch,
             heads=marks,
             addresses=addresses,
-            papers=records,
+            records=records,
             notes=tuple(notes),
             losses=tuple(_repair(log, loaded[log]) for log in damaged),
             is_cut=bool(damaged) or any(loaded[log].cut_bytes for log in record_logs),
@@ -135,9 +135,9 @@ class ClusterStateStore:
         """Persist an incarnation number, which must not be used unless this succeeds."""
         self._epoch.write(epoch)
 
-    def persist_records(self, papers: Iterable[MembershipRecord]) -> None:
+    def persist_records(self, records: Iterable[MembershipRecord]) -> None:
         """Append membership records. The caller retries on failure."""
-        records = list(papers)
+        records = list(records)
         signed = [record for record in records if isinstance(record, SignedRecord)]
         # Replaced first: unlike an append, this can be repeated after a later write fails.
         if detached := [record for record in signed if record.is_detached]:

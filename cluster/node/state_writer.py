@@ -47,10 +47,10 @@ class ClusterStateWriter:
         """Whether sends are blocked by a pending incarnation write."""
         return self._epoch is not None
 
-    def persist_records(self, papers: Iterable[MembershipRecord]) -> None:
+    def persist_records(self, records: Iterable[MembershipRecord]) -> None:
         """Queue membership records."""
         count_before = len(self._roster_records)
-        for record in papers:
+        for record in records:
             queue = (
                 self._operator_records if isinstance(record, SignedRecord) else self._roster_records
             )

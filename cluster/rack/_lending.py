@@ -143,5 +143,5 @@ def divide_energy(domains: Sequence[LendingDomain], joules: int, now: float) -> 
         for domain in domains:
             if to := tuple(peer for peer in peers if short_peers[peer] is domain):
                 loan = AllowanceLoan(stamp=stamp, joules=loan_joules)
-                messages.append(SendMessage(to=to, currency=domain.domain_id, message=loan))
+                messages.append(SendMessage(to=to, domain_id=domain.domain_id, message=loan))
     return messages

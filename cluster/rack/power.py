@@ -81,8 +81,8 @@ class RackPower:
         self,
         *,
         own: NodeId,
-        rack_currency: PowerDomainId,
-        books: Mapping[PowerDomainId, LedgerState],
+        rack_domain_id: PowerDomainId,
+        ledgers: Mapping[PowerDomainId, LedgerState],
         may_found: bool,
         actuator: Actuator,
         signer: Signer,
@@ -95,20 +95,20 @@ class RackPower:
     ) -> None:
         """Start from the persisted ledgers.
 
-        `decide_seconds` batches demand changes. `rack_currency` applies to every machine in the
+        `decide_seconds` batches demand changes. `rack_domain_id` applies to every machine in the
         rack, member or not. `may_found` is False if an expected ledger is missing. With
         `awaits_configs`, no cap is chosen until `apply_configs`: the ledgers alone do not show a
         domain that has yet to admit this node. `confirmations` were persisted before this start.
         """
         self._own = own
-        self._rack_domain_id = rack_currency
+        self._rack_domain_id = rack_domain_id
         self._may_open = may_found
         self._actuator = actuator
         self._signer = signer
         self._verifier = verifier
         self._public_key_of = public_key_of
         self._rng = rng
-        self._stored_ledgers = dict(books)
+        self._stored_ledgers = dict(ledgers)
         self._domains: dict[PowerDomainId, PowerDomain] = {}
         self._demand = NO_DEMAND
         self._constraint: Constraint | None = None
@@ -160,10 +160,10 @@ class RackPower:
         return self._settle(now)
 
     def receive(
-        self, sender: NodeId, currency: PowerDomainId, message: Message, now: float
+        self, sender: NodeId, domain_id: PowerDomainId, message: Message, now: float
     ) -> list[Effect]:
         """Handle a message from an authenticated sender."""
-        domain = self._domains.get(currency)
+        domain = self._domains.get(domain_id)
         if domain is None:
             return []
         row = row_of(message)
@@ -428,14 +428,16 @@ class RackPower:
         domain = self._domains.get(domain_id)
         return [] if domain is None else domain.exchange.nodes_of(sender, report)
 
-    def row_of(self, currency: PowerDomainId, node_id: NodeId) -> AccountReport | None:
+    def row_of(self, domain_id: PowerDomainId, node_id: NodeId) -> AccountReport | None:
         """Return a member's latest account report, regardless of age."""
-        domain = self._domains.get(currency)
+        domain = self._domains.get(domain_id)
         return None if domain is None else domain.rebalancer.row(node_id)
 
-    def row_age_seconds(self, currency: PowerDomainId, node_id: NodeId, now: float) -> float | None:
+    def row_age_seconds(
+        self, domain_id: PowerDomainId, node_id: NodeId, now: float
+    ) -> float | None:
         """Return the age of a member's latest report, or None without one."""
-        domain = self._domains.get(currency)
+        domain = self._domains.get(domain_id)
         return None if domain is None else domain.rebalancer.age_seconds(node_id, now)
 
     def rows(self, now: float) -> tuple[tuple[PowerDomainId, AccountReport], ...]:
@@ -459,7 +461,7 @@ class RackPower:
 
     def apply_configs(
         self,
-        charters: Mapping[PowerDomainId, DomainConfig],
+        configs: Mapping[PowerDomainId, DomainConfig],
         now: float,
         *,
         are_kept: bool = True,
@@ -475,11 +477,11 @@ class RackPower:
         rack = domain_argument(self._rack_domain_id)
         self._required_domains = [
             domain_id
-            for domain_id, config in charters.items()
+            for domain_id, config in configs.items()
             if domain_id == self._rack_domain_id or rack in contained_racks(config, self._racks)
         ]
         self._required_domains += circuits
-        for domain_id, config in charters.items():
+        for domain_id, config in configs.items():
             if domain_id not in self._domains:
                 if not _includes_node(config, self._own):
                     continue
@@ -488,7 +490,7 @@ class RackPower:
                 self._retired_from = domain_id
             self._domains[domain_id].apply_config(config, now, is_kept=are_kept)
             self._domains[domain_id].divide_budget(self.older_peers, now)
-        slots = (slot for config in charters.values() for slot in config.slots)
+        slots = (slot for config in configs.values() for slot in config.slots)
         floors = (slot.floor_watts for slot in slots if slot.node_id == self._own)
         self._floor_watts = min(floors, default=0)
 
@@ -526,11 +528,11 @@ class RackPower:
             self._report_demand(now)
         return self._settle(now)
 
-    def kept(self, currency: PowerDomainId, number: int, now: float) -> list[Effect]:
+    def kept(self, domain_id: PowerDomainId, number: int, now: float) -> list[Effect]:
         """Confirm that a ledger entry is durable."""
-        domain = self._domains[currency]
+        domain = self._domains[domain_id]
         entry, effects = domain.ledger.kept(number, now)
-        self._effects.append(EntryPersisted(currency=currency, entry=entry))
+        self._effects.append(EntryPersisted(domain_id=domain_id, entry=entry))
         domain.take(effects)
         if isinstance(entry, Credited | Switched | BudgetTaken | Opened):
             domain.announce_soon(now)
@@ -705,16 +707,16 @@ class RackPower:
         domain = self._regulated_domain
         return None if domain is None else domain.allowance_watts(self._floor_watts, self._demand)
 
-    def is_witness(self, currency: PowerDomainId, now: float) -> bool:
+    def is_witness(self, domain_id: PowerDomainId, now: float) -> bool:
         """Whether this node should read the rack meter."""
-        domain = self._domains.get(currency)
+        domain = self._domains.get(domain_id)
         return domain is not None and domain.is_witness(now)
 
     def measured(
-        self, currency: PowerDomainId, watts: float | None, age_seconds: float, now: float
+        self, domain_id: PowerDomainId, watts: float | None, age_seconds: float, now: float
     ) -> list[Effect]:
         """Handle a reading of total rack draw, including floors; None if unavailable."""
-        domain = self._domains.get(currency)
+        domain = self._domains.get(domain_id)
         if domain is not None:
             domain.measured(watts, age_seconds, now)
         return self._settle(now)
@@ -872,7 +874,7 @@ class RackPower:
     def _begin(self, domain_id: PowerDomainId, now: float) -> None:
         """Start a domain from its stored ledger, or from an empty one."""
         state = self._stored_ledgers.get(
-            domain_id, LedgerState(node_id=self._own, currency=domain_id)
+            domain_id, LedgerState(node_id=self._own, domain_id=domain_id)
         )
         ledger = self._open_ledger(state)
         ledger.want(self._demand)
@@ -893,7 +895,7 @@ class RackPower:
 
     def _open_ledger(self, state: LedgerState) -> Ledger:
         return Ledger(
-            book=state,
+            state=state,
             signer=self._signer,
             verifier=self._verifier,
             public_key_of=self._public_key_of,

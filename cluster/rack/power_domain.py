@@ -108,7 +108,7 @@ class PowerDomain:
 
     def __init__(
         self,
-        currency: PowerDomainId,
+        domain_id: PowerDomainId,
         ledger: Ledger,
         *,
         effects: list[Effect],
@@ -117,10 +117,10 @@ class PowerDomain:
         settle_seconds: float = 0.0,
     ) -> None:
         """Effects are appended to `effects` in order."""
-        self.domain_id = currency
+        self.domain_id = domain_id
         self.ledger = ledger
         self.rebalancer = Rebalancer()
-        self.is_rack = is_rack_domain(currency)
+        self.is_rack = is_rack_domain(domain_id)
         self.exchange = RackExchange(ledger.state.node_id, self.rebalancer)
         self._relay_seconds = 0.0
         """How much later than the rack's own reports those of other racks arrive."""
@@ -154,7 +154,7 @@ class PowerDomain:
             state.node_id,
             first_stamp=(state.incarnation + 1) << STAMP_BITS,  # the incarnation about to start
             rng=rng,
-            noun=domain_kind(currency),
+            noun=domain_kind(domain_id),
         )
         self._effects = effects
         self._rng = rng
@@ -182,11 +182,11 @@ class PowerDomain:
             has_effects = True
             match effect:
                 case AppendEntry(number=number, entry=entry):
-                    write = PersistEntry(currency=self.domain_id, number=number, entry=entry)
+                    write = PersistEntry(domain_id=self.domain_id, number=number, entry=entry)
                     self._effects.append(write)
                 case SendLedgerMessage(to=to, message=message, copies=copies):
                     self._effects.append(
-                        SendMessage(to=to, currency=self.domain_id, message=message, copies=copies)
+                        SendMessage(to=to, domain_id=self.domain_id, message=message, copies=copies)
                     )
                 case LedgerAlarm(line=line):
                     self._effects.append(PowerAlarm(line=line, is_listed=True))
@@ -203,7 +203,10 @@ class PowerDomain:
                 case CutChanged(cut_parts_per_million=cut_ppm, reason=reason, witness=witness):
                     self._effects.append(
                         EmergencyChanged(
-                            currency=self.domain_id, cut_ppm=cut_ppm, reason=reason, witness=witness
+                            domain_id=self.domain_id,
+                            cut_ppm=cut_ppm,
+                            reason=reason,
+                            witness=witness,
                         )
                     )
                 case UnconfirmedOverload(line=line):
@@ -219,7 +222,7 @@ class PowerDomain:
             others = tuple(member for member in others if not self.exchange.is_reached(member))
         if others:
             self._effects.append(
-                SendMessage(to=others, currency=self.domain_id, message=message, copies=copies)
+                SendMessage(to=others, domain_id=self.domain_id, message=message, copies=copies)
             )
 
     def advance(self, now: float) -> None:
@@ -235,15 +238,15 @@ class PowerDomain:
         """Return the deadlines of all timers."""
         return self._announce_due_seconds, self.ledger.deadline(), self.emergency.deadline()
 
-    def apply_config(self, charter: DomainConfig, now: float, *, is_kept: bool = True) -> None:
+    def apply_config(self, config: DomainConfig, now: float, *, is_kept: bool = True) -> None:
         """Apply the domain configuration."""
-        if self.config is None or charter.version != self.config.version:
+        if self.config is None or config.version != self.config.version:
             self._version_seconds = now
-            self._is_resumed = self.config is None and charter.version == self.ledger.state.complied
-            self._note_planned_cut(charter, now)
-        self.config = charter
-        self.take(self.ledger.apply_config(charter, now, is_kept=is_kept))
-        for line in charter.alarms:
+            self._is_resumed = self.config is None and config.version == self.ledger.state.complied
+            self._note_planned_cut(config, now)
+        self.config = config
+        self.take(self.ledger.apply_config(config, now, is_kept=is_kept))
+        for line in config.alarms:
             if line not in self._alarmed:
                 self._alarmed[line] = None
                 self._effects.append(PowerAlarm(line=f"{self.domain_id}: {line}", is_listed=True))
@@ -333,7 +336,7 @@ class PowerDomain:
         is_spread = any(map(self.exchange.is_remote, members))
         self._relay_seconds = RELAY_SECONDS if is_spread else 0.0
         for to, report in self.exchange.reports(row, members, loads, metered, now):
-            self._effects.append(SendMessage(to=to, currency=self.domain_id, message=report))
+            self._effects.append(SendMessage(to=to, domain_id=self.domain_id, message=report))
 
     def handle_rack_report(self, sender: NodeId, report: RackReport, now: float) -> None:
         """Handle another rack's report."""

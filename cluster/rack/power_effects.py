@@ -2,7 +2,6 @@
 
 from typing import TypeAlias
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.actuator import ActuatorView, GateClosed, GateOpened, HardwareRefused
@@ -18,7 +17,7 @@ from cluster.rack.units import PowerDomainId
 class PersistEntry:
     """Durably append an entry to the domain's ledger, then confirm its number."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     number: int
     entry: LedgerEntry
 
@@ -28,11 +27,10 @@ class SendMessage:
     """Send a best-effort ledger message to each recipient."""
 
     to: tuple[NodeId, ...]
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     message: Message
     copies: int = 1
     """Transmissions, a few milliseconds apart."""
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +45,7 @@ class SetCap:
 class EntryPersisted:
     """A ledger entry became durable; used for auditing and metrics."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     entry: LedgerEntry
 
 
@@ -55,7 +53,7 @@ class EntryPersisted:
 class EmergencyChanged:
     """The emergency throttle changed."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     cut_ppm: int
     """Relative to the rack's dynamic watts; 0 when fully released."""
     reason: str

@@ -45,16 +45,16 @@ class Transfer(NamedTuple):
     shares: int
 
 
-def pair(donors: Mapping[NodeId, int], takers: Mapping[NodeId, int]) -> tuple[Transfer, ...]:
+def pair(donors: Mapping[NodeId, int], recipients: Mapping[NodeId, int]) -> tuple[Transfer, ...]:
     """Match surpluses to deficits in node ID order, leaving any remainder unmatched.
 
     The north-west corner rule yields fewer transfers than participants (G. B. Dantzig, Linear
     Programming and Extensions, chapter 14).
     """
     transfers: list[Transfer] = []
-    recipients = iter(sorted(takers))
-    to = next(recipients, None)
-    deficit = 0 if to is None else takers[to]
+    waiting = iter(sorted(recipients))
+    to = next(waiting, None)
+    deficit = 0 if to is None else recipients[to]
     for donor in sorted(donors):
         surplus = donors[donor]
         while to is not None and surplus > 0:
@@ -64,8 +64,8 @@ def pair(donors: Mapping[NodeId, int], takers: Mapping[NodeId, int]) -> tuple[Tr
             surplus -= shares
             deficit -= shares
             if deficit <= 0:
-                to = next(recipients, None)
-                deficit = 0 if to is None else takers[to]
+                to = next(waiting, None)
+                deficit = 0 if to is None else recipients[to]
     return tuple(transfers)
 
 

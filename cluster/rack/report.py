@@ -23,7 +23,7 @@ class NodeReport:
     node_id: NodeId
     status: str
     status_age_seconds: float | None = None
-    heard_age_seconds: float | None = None
+    contact_age_seconds: float | None = None
     state: bytes | None = field(repr=False, default=None)
     """The encoded gossip state; see `wire.decode_node_state`."""
     state_age_seconds: float | None = None
@@ -39,7 +39,7 @@ def encode_report(report: NodeReport) -> bytes:
             bytes(report.node_id),
             report.status,
             _encode_age(report.status_age_seconds),
-            _encode_age(report.heard_age_seconds),
+            _encode_age(report.contact_age_seconds),
             report.state,
             _encode_age(report.state_age_seconds),
             report.view_digest,
@@ -68,7 +68,7 @@ def decode_report(part: bytes) -> NodeReport:
                 node_id=NodeId.from_wire(node_id),
                 status=status,
                 status_age_seconds=_read_age(status_age),
-                heard_age_seconds=_read_age(contact_age),
+                contact_age_seconds=_read_age(contact_age),
                 state=state,
                 state_age_seconds=_read_age(state_age),
                 view_digest=digest if isinstance(digest, int) else None,

@@ -1,6 +1,5 @@
 """Power account reports (rows). A stale report can make allocation unfair but never unsafe."""
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.units import BudgetVersion, Epoch
@@ -28,9 +27,8 @@ class PendingTransfer:
 class Credit:
     """The last transfer credited from a sender, reported briefly to prevent double counting."""
 
-    giver: NodeId
+    donor: NodeId
     sequence: int
-    donor = FieldAlias[NodeId]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +85,7 @@ class AccountReport:
     """The balance minus reservations."""
     version: BudgetVersion
     """The newest budget that the node's hardware enforces."""
-    wants: PowerDemand = NO_DEMAND
+    demand: PowerDemand = NO_DEMAND
     is_refusing: bool = False
     """Whether the node cannot lower its cap, which excludes it from rebalancing."""
     is_frozen: bool = False
@@ -96,7 +94,6 @@ class AccountReport:
     """The node's open outgoing transfers."""
     credits: tuple[Credit, ...] = ()
     """The node's recent incoming transfers."""
-    demand = FieldAlias[PowerDemand]("wants")
 
     @property
     def incarnation(self) -> int:

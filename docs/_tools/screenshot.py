@@ -30,7 +30,7 @@ async def capture(demo: DemoCluster, tour: _Tour) -> str:
 def main() -> None:
     """Run the demo, and write the image beside this file."""
     folder = Path(tempfile.mkdtemp(prefix="esnode-demo-"))
-    with running_demo(folder, nodes=3, racks=1, hardware="h100x2", tell=print) as demo:
+    with running_demo(folder, nodes=3, racks=1, hardware="h100x2", show_progress=print) as demo:
         tour = _Tour(demo, folder, monotonic_seconds())
         tour.create_budget()
         image = asyncio.run(capture(demo, tour))

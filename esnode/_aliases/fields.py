@@ -1,3 +1,190 @@
 """Per module and dataclass: released fields, and the names that the source declares."""
 
-FIELDS: dict[str, dict[str, dict[str, str]]] = {}
+FIELDS: dict[str, dict[str, dict[str, str]]] = {
+    "esnode.api.endpoints": {
+        "Endpoints": {
+            "acting": "executor",
+            "board": "snapshots",
+            "moves": "migration",
+            "peering": "cluster_service",
+        },
+    },
+    "esnode.cli.cluster.screen": {
+        "StatusOptions": {"look": "style"},
+    },
+    "esnode.cli.demo.budget_checker": {
+        "GpuLimitHistory": {"board": "spec"},
+    },
+    "esnode.control.capabilities": {
+        "HostCapability": {"why_not": "reason"},
+    },
+    "esnode.control.conditions": {
+        "ConditionMonitor": {"neighbours": "peers"},
+    },
+    "esnode.control.cooling.policy": {
+        "ThermalDecision": {"look": "sample"},
+    },
+    "esnode.drivers.release": {
+        "GpuReleaseStatus": {"trouble": "error"},
+    },
+    "esnode.federation.status": {
+        "ClusterSnapshot": {"told": "reported", "troubles": "faults"},
+    },
+    "esnode.federation.status_rows": {
+        "NodeRow": {"heard_age_seconds": "contact_age_seconds"},
+    },
+    "esnode.metrics.model": {
+        "JobStats": {"has_trouble": "has_error"},
+        "RackPowerStats": {"has_disk_trouble": "has_disk_error"},
+    },
+    "esnode.migration._placement.blocked": {
+        "BlockedJobs": {"neighbours": "peers"},
+    },
+    "esnode.migration._placement.cluster_scheduler": {
+        "ClusterScheduler": {
+            "mover": "outbound",
+            "neighbours": "peers",
+            "placer": "local_scheduler",
+        },
+    },
+    "esnode.migration._placement.evacuation": {
+        "Evacuator": {"mover": "outbound", "seeker": "scheduler"},
+    },
+    "esnode.migration._queries.forwarding": {
+        "ForwardedRequests": {"judge": "admission", "neighbours": "peers"},
+    },
+    "esnode.migration._queries.listing": {
+        "JobLister": {"neighbours": "peers"},
+        "NodeJobs": {"trouble": "error"},
+    },
+    "esnode.migration._queries.tracing": {
+        "Trace": {"trouble": "error"},
+    },
+    "esnode.migration._recovery.reclaim": {
+        "OwnershipMonitor": {"neighbours": "peers", "tell": "notify"},
+    },
+    "esnode.migration._transfer.admission": {
+        "JobAdmission": {"placer": "scheduler"},
+    },
+    "esnode.migration._transfer.checkpoint_receiver": {
+        "CheckpointReceiver": {"neighbours": "peers"},
+    },
+    "esnode.migration._transfer.inbound": {
+        "InboundMigrations": {
+            "judge": "admission",
+            "neighbours": "peers",
+            "placer": "scheduler",
+            "tell": "notify",
+        },
+    },
+    "esnode.migration._transfer.outbound": {
+        "MigrationDependencies": {"neighbours": "peers", "tell": "notify"},
+        "OutboundMigration": {
+            "is_told": "is_reported",
+            "last_trouble": "last_error",
+            "means": "deps",
+        },
+    },
+    "esnode.migration._transfer.outbound_manager": {
+        "OutboundManager": {"neighbours": "peers", "tell": "notify", "trips": "migrations"},
+    },
+    "esnode.migration._transfer.replacement": {
+        "Replacer": {"neighbours": "peers", "tell": "notify"},
+    },
+    "esnode.migration.checkpoints.server": {
+        "CheckpointOffer": {"taker_id": "destination_id"},
+    },
+    "esnode.migration.service": {
+        "MigrationService": {
+            "answering": "inbound",
+            "luggage": "receiver",
+            "mover": "outbound",
+            "neighbours": "peers",
+            "seeker": "scheduler",
+            "standing": "ownership",
+        },
+    },
+    "esnode.power.admin.budgets": {
+        "BudgetPlan": {"decree": "command"},
+    },
+    "esnode.power.admin.genesis": {
+        "GenesisPlan": {"founded": "genesis"},
+    },
+    "esnode.power.admin.genesis_file": {
+        "RackSpec": {"currency": "domain_id"},
+    },
+    "esnode.power.admin.inventory": {
+        "InventoryDomain": {"currency": "domain_id"},
+        "InventoryNode": {"heard_seconds": "last_contact_seconds"},
+    },
+    "esnode.power.admin.memberships": {
+        "RetirePlan": {"decree": "command"},
+    },
+    "esnode.power.admin.proposal": {
+        "RackProposal": {"wish": "spec"},
+    },
+    "esnode.power.dependencies": {
+        "PowerDependencies": {
+            "heard": "rack_state",
+            "is_let_go": "is_released",
+            "logs": "ledger_store",
+            "tell": "notify",
+            "terms": "settings",
+            "wishes": "demand_estimator",
+        },
+    },
+    "esnode.power.rack.ledger_store": {
+        "LoadedLedgers": {"books": "ledgers"},
+    },
+    "esnode.power.report.status": {
+        "PowerStatus": {
+            "charters": "domain_configs",
+            "has_disk_trouble": "has_disk_error",
+            "mates": "peer_reports",
+        },
+    },
+    "esnode.readings.gpu": {
+        "GpuProcess": {"keeper": "owner"},
+    },
+    "esnode.readings.sample": {
+        "Reading": {"troubles": "faults"},
+    },
+    "esnode.readings.snapshot": {
+        "Snapshot": {"troubles": "faults"},
+    },
+    "esnode.sdk._context": {
+        "PowerContext": {"charters": "domain_configs", "currencies": "domains", "said": "log"},
+    },
+    "esnode.sdk._job_search": {
+        "JobNode": {"door": "endpoint"},
+    },
+    "esnode.telemetry.event_watch.state_store": {
+        "StoredEventState": {"book": "state"},
+    },
+    "esnode.telemetry.event_watch.watch": {
+        "EventWatchDependencies": {"tell": "notify"},
+    },
+    "esnode.telemetry.events.state": {
+        "EventTrackerState": {"troubles": "faults"},
+    },
+    "esnode.workloads._inventory.external": {
+        "ExternalWorkload": {"keeper": "owner"},
+    },
+    "esnode.workloads._placement.decisions": {
+        "JobActionPermit": {"why_not": "refusal"},
+        "PreemptionRequest": {"makings": "victims"},
+        "SchedulingResult": {"rooms": "preemptions"},
+    },
+    "esnode.workloads._process.adapters": {
+        "AttemptStatus": {"trouble": "error"},
+    },
+    "esnode.workloads._process.launch": {
+        "SupervisorState": {"trouble": "error"},
+    },
+    "esnode.workloads.dependencies": {
+        "WorkloadDependencies": {"placer": "scheduler", "tell": "notify"},
+    },
+    "esnode.workloads.document": {
+        "JobView": {"trouble": "error"},
+    },
+}

@@ -2,7 +2,7 @@
 
 MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.cli.cluster.admission": {
-        "OperatorSession": {"say": "submit"},
+        "OperatorSession": {"door": "endpoint", "folder": "keys", "say": "submit"},
     },
     "esnode.cli.demo.budget_checker": {
         "BudgetChecker": {"look": "poll"},
@@ -38,7 +38,12 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         "ThermalMonitor": {"cares": "decisions"},
     },
     "esnode.control.executor": {
-        "ActionExecutor": {"judge": "authorize", "look": "reload_pauses", "trouble": "error"},
+        "ActionExecutor": {
+            "judge": "authorize",
+            "look": "reload_pauses",
+            "more": "status_sections",
+            "trouble": "error",
+        },
     },
     "esnode.control.guardrails.rules": {
         "Guardrails": {"judge": "evaluate"},
@@ -67,15 +72,9 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.federation.service": {
         "ClusterService": {
             "hear_operator": "submit_operator_record",
+            "more_answers": "rpc_handlers",
             "renewing": "renewer",
             "trouble": "error",
-        },
-    },
-    "esnode.migration._transfer.admission": {
-        "JobAdmission": {
-            "look_for_files": "check_files",
-            "look_for_room": "check_disk_space",
-            "look_up": "resolve_user",
         },
     },
     "esnode.migration._placement.cluster_scheduler": {
@@ -83,6 +82,13 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.migration._queries.listing": {
         "JobLister": {"look": "list_jobs"},
+    },
+    "esnode.migration._transfer.admission": {
+        "JobAdmission": {
+            "look_for_files": "check_files",
+            "look_for_room": "check_disk_space",
+            "look_up": "resolve_user",
+        },
     },
     "esnode.migration._transfer.outbound_manager": {
         "OutboundManager": {"why_not": "refusal_reason"},
@@ -100,9 +106,6 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.power.admin.inventory": {
         "InventoryNode": {"is_heard": "is_reporting"},
     },
-    "esnode.power.enforce.cap_writer": {
-        "CapWriter": {"look": "poll", "trouble": "error"},
-    },
     "esnode.power.controller": {
         "PowerController": {
             "dress": "with_power_state",
@@ -113,16 +116,8 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "trouble": "error",
         },
     },
-    "esnode.power.plan._device_states": {
-        "DeviceStates": {"foreign": "external_writers", "may_show": "upper_bound_watts"},
-    },
-    "esnode.power.measure.device_draws": {
-        "DrawTracker": {
-            "has_news": "has_changed",
-            "obedience": "compliance",
-            "told": "snapshot_loads",
-            "told_watts": "total_watts",
-        },
+    "esnode.power.enforce.cap_writer": {
+        "CapWriter": {"look": "poll", "trouble": "error"},
     },
     "esnode.power.governor": {
         "PowerGovernor": {
@@ -132,17 +127,29 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "hear_set_back": "handle_newer_incarnation",
         },
     },
-    "esnode.power.rack.ledger_store": {
-        "LedgerStore": {"trouble": "error"},
-    },
     "esnode.power.measure.compliance": {
         "ComplianceMonitor": {"told": "alarms"},
+    },
+    "esnode.power.measure.device_draws": {
+        "DrawTracker": {
+            "has_news": "has_changed",
+            "obedience": "compliance",
+            "told": "snapshot_loads",
+            "told_watts": "total_watts",
+        },
+    },
+    "esnode.power.plan._device_states": {
+        "DeviceStates": {"foreign": "external_writers", "may_show": "upper_bound_watts"},
     },
     "esnode.power.plan.external_writers": {
         "ExternalWriters": {"judge": "detect"},
     },
+    "esnode.power.rack.ledger_store": {
+        "LedgerStore": {"trouble": "error"},
+    },
     "esnode.power.rack.rack_state": {
         "RackStateCache": {
+            "charters": "domain_configs",
             "hear_own": "record_local_state",
             "hear_row": "handle_report",
             "hear_states": "record_peer_states",
@@ -182,14 +189,20 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.telemetry.event_watch.watch": {
         "EventWatch": {"dress": "with_events", "trouble": "error"},
     },
+    "esnode.telemetry.events.state": {
+        "EventTracker": {"troubles": "faults"},
+    },
     "esnode.telemetry.worker": {
         "Call": {"begun_at_seconds": "started_at_seconds"},
+    },
+    "esnode.workloads._model.journal": {
+        "JobJournal": {"book": "table"},
     },
     "esnode.workloads._placement.decisions": {
         "PreemptionRequest": {"told": "pending_reason"},
     },
-    "esnode.workloads._model.journal": {
-        "JobJournal": {"book": "table"},
+    "esnode.workloads._process.runner": {
+        "JobRunner": {"trouble": "error"},
     },
     "esnode.workloads.manager": {
         "WorkloadManager": {
@@ -199,9 +212,6 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "tenders": "runners",
             "trouble": "error",
         },
-    },
-    "esnode.workloads._process.runner": {
-        "JobRunner": {"trouble": "error"},
     },
     "esnode.workloads.scheduler.reservations": {
         "NodeReservations": {"yielding": "being_preempted"},

@@ -6,19 +6,10 @@ NAMES: dict[str, dict[str, str]] = {
         "Guarded": "AuthMiddleware",
         "door_of": "auth_policy_of",
     },
-    "esnode.api.certificate": {
-        "LOOK_SECONDS": "POLL_SECONDS",
-    },
-    "esnode.api.endpoints": {
-        "AGAIN_SECONDS": "RETRY_SECONDS",
-        "Doors": "Endpoints",
-    },
-    "esnode.api.events": {
-        "add_event_orders": "add_event_controls",
-    },
-    "esnode.api.gpus": {
-        "add_gpu_orders": "add_gpu_controls",
-    },
+    "esnode.api.certificate": {"LOOK_SECONDS": "POLL_SECONDS"},
+    "esnode.api.endpoints": {"AGAIN_SECONDS": "RETRY_SECONDS", "Doors": "Endpoints"},
+    "esnode.api.events": {"add_event_orders": "add_event_controls"},
+    "esnode.api.gpus": {"add_gpu_orders": "add_gpu_controls"},
     "esnode.api.guardrails": {
         "add_rules_orders": "add_guardrail_controls",
         "add_rules_view": "add_guardrail_views",
@@ -34,10 +25,7 @@ NAMES: dict[str, dict[str, str]] = {
         "add_move_orders": "add_migration_controls",
         "add_move_views": "add_migration_views",
     },
-    "esnode.api.publisher": {
-        "Counts": "AgentCounters",
-        "Serving": "SnapshotPublisher",
-    },
+    "esnode.api.publisher": {"Counts": "AgentCounters", "Serving": "SnapshotPublisher"},
     "esnode.api.request_body": {
         "BODY_BYTES_MAX": "esnode.api.web:BODY_BYTES_MAX",
         "BadOrder": "BadRequest",
@@ -46,28 +34,15 @@ NAMES: dict[str, dict[str, str]] = {
         "order_of": "json_body",
         "text_of": "required_string",
     },
-    "esnode.api.responses": {
-        "answer": "json_response",
-        "problem": "error_response",
-    },
+    "esnode.api.responses": {"answer": "json_response", "problem": "error_response"},
     "esnode.api.server": {
         "CONTROL_PLACES_MAX": "CONTROL_CONNECTIONS_MAX",
         "OWN_FILES": "RESERVED_FILES",
     },
-    "esnode.api.snapshot_cache": {
-        "Board": "SnapshotCache",
-        "Posted": "CachedSnapshot",
-    },
-    "esnode.api.status.gpu": {
-        "Document": "esnode.runtime.documents:Document",
-    },
-    "esnode.cli": {
-        "Program": "RootGroup",
-    },
-    "esnode.cli.audit": {
-        "shown": "format_entry",
-        "telling_unreadable": "exit_if_unreadable",
-    },
+    "esnode.api.snapshot_cache": {"Board": "SnapshotCache", "Posted": "CachedSnapshot"},
+    "esnode.api.status.gpu": {"Document": "esnode.runtime.documents:Document"},
+    "esnode.cli": {"Program": "RootGroup"},
+    "esnode.cli.audit": {"shown": "format_entry", "telling_unreadable": "exit_if_unreadable"},
     "esnode.cli.cluster.admission": {
         "Speaker": "OperatorSession",
         "speaker": "operator_session",
@@ -78,9 +53,7 @@ NAMES: dict[str, dict[str, str]] = {
         "FIRST_OPERATOR": "esnode.sdk._authority:FIRST_OPERATOR",
         "SEEDS_OF_A_TOKEN": "TOKEN_SEEDS_MAX",
     },
-    "esnode.cli.cluster.certificate": {
-        "Shown": "CertificateView",
-    },
+    "esnode.cli.cluster.certificate": {"Shown": "CertificateView"},
     "esnode.cli.cluster.drain": {
         "COUNTED": "esnode.sdk._drains:COUNTED",
         "DRAINED": "esnode.sdk._drains:DRAINED",
@@ -101,9 +74,7 @@ NAMES: dict[str, dict[str, str]] = {
         "save_stopped_return": "esnode.cli._legacy:save_stopped_return",
         "waiting_line": "approval_hint",
     },
-    "esnode.cli.cluster.issuer": {
-        "ISSUER_DAYS": "esnode.sdk._authority:ISSUER_DAYS",
-    },
+    "esnode.cli.cluster.issuer": {"ISSUER_DAYS": "esnode.sdk._authority:ISSUER_DAYS"},
     "esnode.cli.job.routing": {
         "JobNode": "esnode.sdk._job_search:JobNode",
         "LOCATE_SECONDS": "esnode.sdk._job_search:LOCATE_SECONDS",
@@ -114,19 +85,13 @@ NAMES: dict[str, dict[str, str]] = {
         "TRIES": "esnode.sdk._job_control:TRIES",
         "WATCH_SECONDS": "esnode.sdk._jobs:WATCH_SECONDS",
     },
-    "esnode.cli.job.views": {
-        "SHORT": "esnode.display.jobs:SHORT",
-    },
+    "esnode.cli.job.views": {"SHORT": "esnode.display.jobs:SHORT"},
     "esnode.cli.power.changes": {
         "apply_change": "esnode.cli._legacy:apply_change",
         "fetch_domain": "esnode.cli._legacy:fetch_domain",
     },
-    "esnode.cli.power.genesis": {
-        "enforcement": "esnode.cli._legacy:enforcement",
-    },
-    "esnode.cli.power.limit_preview": {
-        "shortfalls": "esnode.sdk._limit_warnings:shortfalls",
-    },
+    "esnode.cli.power.genesis": {"enforcement": "esnode.cli._legacy:enforcement"},
+    "esnode.cli.power.limit_preview": {"shortfalls": "esnode.sdk._limit_warnings:shortfalls"},
     "esnode.cli.power.limit_report": {
         "fetch_limits": "esnode.sdk._limit_status:fetch_limits",
         "find_limit": "esnode.cli._legacy:find_limit",
@@ -135,40 +100,25 @@ NAMES: dict[str, dict[str, str]] = {
         "layout_of": "esnode.sdk._capacity:layout_of",
         "read_domain": "esnode.sdk._capacity:read_domain",
     },
-    "esnode.cli.power.shadow": {
-        "predict_period": "esnode.sdk._predictions:predict_period",
-    },
-    "esnode.cli.shared.forwarding": {
-        "STATUS_SECONDS": "esnode.sdk._session:STATUS_SECONDS",
-    },
+    "esnode.cli.power.shadow": {"predict_period": "esnode.sdk._predictions:predict_period"},
+    "esnode.cli.shared.forwarding": {"STATUS_SECONDS": "esnode.sdk._session:STATUS_SECONDS"},
     "esnode.console.screens.common": {
-        "is_intended_capping": "esnode.readings.older_agents:is_intended_capping",
+        "is_intended_capping": "esnode.readings.older_agents:is_intended_capping"
     },
     "esnode.display.alerts": {
         "ROUTINE_KINDS": "esnode.sdk._alerts:ROUTINE_KINDS",
         "list_alerts": "esnode.sdk._alerts:list_alerts",
         "standalone_alerts": "esnode.sdk._alerts:standalone_alerts",
     },
-    "esnode.display.filter": {
-        "Order": "SortOrder",
-    },
-    "esnode.cli.cluster.screen": {
-        "Wish": "StatusOptions",
-    },
+    "esnode.display.filter": {"Order": "SortOrder"},
+    "esnode.cli.cluster.screen": {"Wish": "StatusOptions"},
     "esnode.cli.cluster.status": {
         "wish_of": "parse_status_options",
         "with_looks": "with_table_options",
     },
-    "esnode.display.table": {
-        "Look": "TableStyle",
-    },
-    "esnode.cli.control": {
-        "word_line": "verdict_line",
-    },
-    "esnode.cli.demo": {
-        "OneWish": "SingleNodeOptions",
-        "told_in_one_line": "exit_on_demo_error",
-    },
+    "esnode.display.table": {"Look": "TableStyle"},
+    "esnode.cli.control": {"word_line": "verdict_line"},
+    "esnode.cli.demo": {"OneWish": "SingleNodeOptions", "told_in_one_line": "exit_on_demo_error"},
     "esnode.cli.demo.budget_checker": {
         "Board": "GpuPowerSpec",
         "Gpu": "GpuLimitHistory",
@@ -176,26 +126,12 @@ NAMES: dict[str, dict[str, str]] = {
         "Verdict": "BudgetCheckResult",
         "Witness": "BudgetChecker",
     },
-    "esnode.cli.demo.cluster": {
-        "Demo": "DemoCluster",
-        "Machine": "DemoNode",
-    },
-    "esnode.cli.demo.job": {
-        "Traveller": "MigrationScenario",
-    },
-    "esnode.cli.demo.load": {
-        "play": "apply_load",
-    },
-    "esnode.cli.demo.power": {
-        "RackNow": "DemoRackState",
-        "Racks": "DemoRacks",
-    },
-    "esnode.cli.demo.screen": {
-        "ClusterWish": "ClusterDemoOptions",
-    },
-    "esnode.cli.job.client": {
-        "LETTERS_MIN": "ID_CHARACTERS_MIN",
-    },
+    "esnode.cli.demo.cluster": {"Demo": "DemoCluster", "Machine": "DemoNode"},
+    "esnode.cli.demo.job": {"Traveller": "MigrationScenario"},
+    "esnode.cli.demo.load": {"play": "apply_load"},
+    "esnode.cli.demo.power": {"RackNow": "DemoRackState", "Racks": "DemoRacks"},
+    "esnode.cli.demo.screen": {"ClusterWish": "ClusterDemoOptions"},
+    "esnode.cli.job.client": {"LETTERS_MIN": "ID_CHARACTERS_MIN"},
     "esnode.cli.job.migrate": {
         "COPY_OVER": "esnode.sdk._migration:COPY_OVER",
         "FOLLOW_SECONDS": "esnode.sdk._migration:FOLLOW_SECONDS",
@@ -246,16 +182,9 @@ NAMES: dict[str, dict[str, str]] = {
         "join_progress": "esnode.cli._legacy:join_progress",
         "retire_progress": "esnode.cli._legacy:retire_progress",
     },
-    "esnode.cli.power.wizard": {
-        "ask_all": "prompt_rack_spec",
-        "ask_wish": "run_wizard",
-    },
-    "esnode.cli.release": {
-        "others_than": "other_gpu_holders",
-    },
-    "esnode.display.cluster_text": {
-        "printable": "cell_text",
-    },
+    "esnode.cli.power.wizard": {"ask_all": "prompt_rack_spec", "ask_wish": "run_wizard"},
+    "esnode.cli.release": {"others_than": "other_gpu_holders"},
+    "esnode.display.cluster_text": {"printable": "cell_text"},
     "esnode.cli.shared.completion": {
         "Names": "NameCompleter",
         "STANDING_FOR": "METAVAR_TYPES",
@@ -268,9 +197,7 @@ NAMES: dict[str, dict[str, str]] = {
         "config_of_asker": "client_config",
         "options_again": "agent_options",
     },
-    "esnode.cli.shared.interrupts": {
-        "saying_what_goes_on": "message_on_interrupt",
-    },
+    "esnode.cli.shared.interrupts": {"saying_what_goes_on": "message_on_interrupt"},
     "esnode.cli.shared.options": {
         "ask_first": "confirm",
         "control_door": "control_endpoint",
@@ -293,9 +220,7 @@ NAMES: dict[str, dict[str, str]] = {
         "say_over": "echo_progress",
         "say_painted": "echo_colored",
     },
-    "esnode.cli.simulated.selection": {
-        "told_in_one_line": "exit_on_store_error",
-    },
+    "esnode.cli.simulated.selection": {"told_in_one_line": "exit_on_store_error"},
     "esnode.client": {
         "Door": "AgentEndpoint",
         "ServedEvent": "ServerSentEvent",
@@ -303,22 +228,11 @@ NAMES: dict[str, dict[str, str]] = {
         "socket_door": "socket_endpoint",
         "url_door": "url_endpoint",
     },
-    "esnode.config.load": {
-        "PREDECESSORS_MODES": "LEGACY_MODE_KEYS",
-    },
-    "esnode.config.values": {
-        "word_duration": "format_duration",
-    },
-    "esnode.control.audit": {
-        "Entry": "AuditEntry",
-    },
-    "esnode.control.audit.entries": {
-        "entry_would": "entry_dry_run",
-    },
-    "esnode.control.audit.reader": {
-        "Entry": "AuditEntry",
-        "Verified": "AuditVerification",
-    },
+    "esnode.config.load": {"PREDECESSORS_MODES": "LEGACY_MODE_KEYS"},
+    "esnode.config.values": {"word_duration": "format_duration"},
+    "esnode.control.audit": {"Entry": "AuditEntry"},
+    "esnode.control.audit.entries": {"entry_would": "entry_dry_run"},
+    "esnode.control.audit.reader": {"Entry": "AuditEntry", "Verified": "AuditVerification"},
     "esnode.control.capabilities": {
         "AGAIN_SECONDS": "PROBE_INTERVAL_SECONDS",
         "Abilities": "CapabilityProber",
@@ -326,25 +240,15 @@ NAMES: dict[str, dict[str, str]] = {
         "FIRST_SECONDS": "INITIAL_DELAY_SECONDS",
         "why_no_signals": "signal_permission_error",
     },
-    "esnode.control.conditions": {
-        "Plight": "ConditionMonitor",
-        "SHORT_RATIO": "SHORTFALL_RATIO",
-    },
-    "esnode.control.controllers": {
-        "OwnActs": "LocalControllers",
-    },
+    "esnode.control.conditions": {"Plight": "ConditionMonitor", "SHORT_RATIO": "SHORTFALL_RATIO"},
+    "esnode.control.controllers": {"OwnActs": "LocalControllers"},
     "esnode.control.cooling.controller": {
         "Cooling": "CoolingController",
         "KEEP_SECONDS": "PERSIST_SECONDS",
         "LOOK_SECONDS": "POLL_SECONDS",
     },
-    "esnode.control.cooling.limits": {
-        "HeldLimits": "ThermalLimits",
-        "Hold": "ThermalLimit",
-    },
-    "esnode.control.cooling.monitor": {
-        "HeatWatch": "ThermalMonitor",
-    },
+    "esnode.control.cooling.limits": {"HeldLimits": "ThermalLimits", "Hold": "ThermalLimit"},
+    "esnode.control.cooling.monitor": {"HeatWatch": "ThermalMonitor"},
     "esnode.control.cooling.policy": {
         "Care": "ThermalDecision",
         "Kept": "SavedGpuThermalState",
@@ -362,9 +266,7 @@ NAMES: dict[str, dict[str, str]] = {
         "keep_heat": "save_thermal_state",
         "read_heat": "load_thermal_state",
     },
-    "esnode.control.eviction": {
-        "Leaving": "EvictionAuthorizer",
-    },
+    "esnode.control.eviction": {"Leaving": "EvictionAuthorizer"},
     "esnode.control.executor": {
         "Acting": "ActionExecutor",
         "IDLE_LOOK_SECONDS": "IDLE_POLL_SECONDS",
@@ -397,37 +299,16 @@ NAMES: dict[str, dict[str, str]] = {
         "PART": "WEIGHT_DIVISOR",
         "Sharing": "PriorityThrottler",
     },
-    "esnode.daemon._assembly.control": {
-        "make_acting": "make_executor",
-    },
-    "esnode.daemon._assembly.migration": {
-        "make_moves": "make_migration_service",
-    },
-    "esnode.daemon._assembly.power": {
-        "make_powering": "make_power_controller",
-    },
-    "esnode.daemon._assembly.workloads": {
-        "make_own_acts": "make_local_controllers",
-    },
-    "esnode.daemon.node": {
-        "QUICK_SECONDS": "esnode.daemon._collection:QUICK_SECONDS",
-    },
-    "esnode.drivers.access": {
-        "SwitchedGpus": "GatedGpuDriver",
-    },
-    "esnode.drivers.calls": {
-        "CallHangs": "DeviceCallTimeout",
-    },
-    "esnode.drivers.composite": {
-        "SeveralGpus": "CompositeGpuDriver",
-    },
-    "esnode.drivers.descriptor_cache": {
-        "KeptFiles": "DescriptorCache",
-    },
-    "esnode.drivers.device_files": {
-        "Holder": "DeviceHolder",
-        "Holders": "DeviceHolders",
-    },
+    "esnode.daemon._assembly.control": {"make_acting": "make_executor"},
+    "esnode.daemon._assembly.migration": {"make_moves": "make_migration_service"},
+    "esnode.daemon._assembly.power": {"make_powering": "make_power_controller"},
+    "esnode.daemon._assembly.workloads": {"make_own_acts": "make_local_controllers"},
+    "esnode.daemon.node": {"QUICK_SECONDS": "esnode.daemon._collection:QUICK_SECONDS"},
+    "esnode.drivers.access": {"SwitchedGpus": "GatedGpuDriver"},
+    "esnode.drivers.calls": {"CallHangs": "DeviceCallTimeout"},
+    "esnode.drivers.composite": {"SeveralGpus": "CompositeGpuDriver"},
+    "esnode.drivers.descriptor_cache": {"KeptFiles": "DescriptorCache"},
+    "esnode.drivers.device_files": {"Holder": "DeviceHolder", "Holders": "DeviceHolders"},
     "esnode.drivers.drm.clients": {
         "Client": "DrmClient",
         "Clients": "DrmClients",
@@ -437,27 +318,13 @@ NAMES: dict[str, dict[str, str]] = {
         "Fields": "SysfsFieldReader",
         "explained": "with_absence_reasons",
     },
-    "esnode.drivers.ethtool": {
-        "ROOM_BYTES": "BUFFER_BYTES",
-    },
-    "esnode.drivers.hwmon": {
-        "KeptChips": "ChipCache",
-    },
-    "esnode.drivers.nvme": {
-        "NEEDS_RIGHT": "NEEDS_PRIVILEGE",
-    },
-    "esnode.drivers.nvml.detail": {
-        "DetailMemory": "DetailCache",
-    },
-    "esnode.drivers.nvml.events": {
-        "AT_ONCE": "BATCH_MAX",
-    },
-    "esnode.drivers.nvml.fields": {
-        "Fields": "NvmlFieldReader",
-    },
-    "esnode.drivers.nvml.links": {
-        "LinkMemory": "LinkCache",
-    },
+    "esnode.drivers.ethtool": {"ROOM_BYTES": "BUFFER_BYTES"},
+    "esnode.drivers.hwmon": {"KeptChips": "ChipCache"},
+    "esnode.drivers.nvme": {"NEEDS_RIGHT": "NEEDS_PRIVILEGE"},
+    "esnode.drivers.nvml.detail": {"DetailMemory": "DetailCache"},
+    "esnode.drivers.nvml.events": {"AT_ONCE": "BATCH_MAX"},
+    "esnode.drivers.nvml.fields": {"Fields": "NvmlFieldReader"},
+    "esnode.drivers.nvml.links": {"LinkMemory": "LinkCache"},
     "esnode.drivers.nvml.slow_fields": {
         "HARDLY_EVER": "STATIC_CACHE_FACTOR",
         "SELDOM_SECONDS": "CACHE_SECONDS",
@@ -468,33 +335,21 @@ NAMES: dict[str, dict[str, str]] = {
         "LOOK_SECONDS": "POLL_SECONDS",
         "Releasing": "GpuReleaseManager",
     },
-    "esnode.drivers.simulated.changes": {
-        "follow": "apply_event",
-    },
-    "esnode.drivers.simulated.driver": {
-        "Reports": "EventDetector",
-    },
+    "esnode.drivers.simulated.changes": {"follow": "apply_event"},
+    "esnode.drivers.simulated.driver": {"Reports": "EventDetector"},
     "esnode.drivers.simulated.parts": {
         "Individual": "BoardVariation",
         "Part": "GpuModel",
         "individual": "board_variation",
     },
-    "esnode.drivers.simulated.physics": {
-        "Operation": "OperatingPoint",
-    },
-    "esnode.federation.admission": {
-        "is_let_in": "wait_for_admission",
-    },
+    "esnode.drivers.simulated.physics": {"Operation": "OperatingPoint"},
+    "esnode.federation.admission": {"is_let_in": "wait_for_admission"},
     "esnode.federation.cluster_peers": {
         "ASK_SECONDS": "RPC_TIMEOUT_SECONDS",
         "ClusterNeighbours": "ClusterPeers",
     },
-    "esnode.federation.events": {
-        "KEPT_EVENTS": "RETAINED_EVENTS",
-    },
-    "esnode.federation.operator_text": {
-        "Naming": "NodeNameLookup",
-    },
+    "esnode.federation.events": {"KEPT_EVENTS": "RETAINED_EVENTS"},
+    "esnode.federation.operator_text": {"Naming": "NodeNameLookup"},
     "esnode.federation.peers": {
         "AskFailed": "PeerRequestFailed",
         "Neighbour": "PeerNode",
@@ -507,16 +362,12 @@ NAMES: dict[str, dict[str, str]] = {
         "Part": "RenewableMembership",
         "Renewing": "CertificateRenewer",
     },
-    "esnode.federation.reports": {
-        "state_of": "cluster.node.member_state:state_of",
-    },
+    "esnode.federation.reports": {"state_of": "cluster.node.member_state:state_of"},
     "esnode.federation.service": {
         "KEEP_SECONDS": "PERSIST_TIMEOUT_SECONDS",
         "Peering": "ClusterService",
     },
-    "esnode.federation.stats": {
-        "count_cluster": "cluster_stats",
-    },
+    "esnode.federation.stats": {"count_cluster": "cluster_stats"},
     "esnode.federation.status": {
         "ClusterKnown": "ClusterSnapshot",
         "OtherView": "RemoteView",
@@ -528,44 +379,25 @@ NAMES: dict[str, dict[str, str]] = {
         "of_member": "member_row",
         "rack_of": "build_rack_row",
     },
-    "esnode.federation.status_warnings": {
-        "Troubles": "ClusterFaults",
-    },
+    "esnode.federation.status_warnings": {"Troubles": "ClusterFaults"},
     "esnode.federation.view": {
         "AT_ONCE": "CONCURRENT_REQUESTS_MAX",
         "FORGOTTEN_SECONDS": "VIEW_EXPIRY_SECONDS",
         "KEPT_SECONDS": "CACHE_SECONDS",
     },
-    "esnode.metrics": {
-        "Dropped": "DroppedSeries",
-        "View": "MetricsView",
-    },
-    "esnode.metrics.alias_rows": {
-        "ALONE": "NO_EQUIVALENT_HELP",
-    },
-    "esnode.metrics.aliases_detail": {
-        "old_gpu": "legacy_gpu",
-    },
-    "esnode.metrics.dependencies": {
-        "ANYTHING": "UNTRACKED",
-        "Watched": "AccessTracker",
-    },
+    "esnode.metrics": {"Dropped": "DroppedSeries", "View": "MetricsView"},
+    "esnode.metrics.alias_rows": {"ALONE": "NO_EQUIVALENT_HELP"},
+    "esnode.metrics.aliases_detail": {"old_gpu": "legacy_gpu"},
+    "esnode.metrics.dependencies": {"ANYTHING": "UNTRACKED", "Watched": "AccessTracker"},
     "esnode.metrics.model": {
         "Dropped": "DroppedSeries",
         "EventStats": "esnode.telemetry.events.counters:EventStats",
         "Outcome": "SourceOutcome",
         "View": "MetricsView",
     },
-    "esnode.metrics.render": {
-        "KEPT_SELECTIONS": "CACHED_SELECTIONS",
-    },
-    "esnode.metrics.system": {
-        "LOST_TRACKS": "CONNTRACK_FAILURES",
-    },
-    "esnode.metrics.textfile": {
-        "WRITTEN": "TEXTFILE",
-        "written_blocks": "textfile_blocks",
-    },
+    "esnode.metrics.render": {"KEPT_SELECTIONS": "CACHED_SELECTIONS"},
+    "esnode.metrics.system": {"LOST_TRACKS": "CONNTRACK_FAILURES"},
+    "esnode.metrics.textfile": {"WRITTEN": "TEXTFILE", "written_blocks": "textfile_blocks"},
     "esnode.migration._transfer.admission": {
         "Account": "LocalAccounts",
         "LOOKED_MAX": "CACHE_ENTRIES_MAX",
@@ -600,9 +432,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Threads": "DiskThreadPool",
         "side_by_side": "run_workers",
     },
-    "esnode.migration.checkpoints.cleanup": {
-        "HEAP": "TRASH",
-    },
+    "esnode.migration.checkpoints.cleanup": {"HEAP": "TRASH"},
     "esnode.migration.checkpoints.client": {
         "Pull": "CheckpointDownload",
         "PullFailed": "DownloadFailed",
@@ -632,10 +462,7 @@ NAMES: dict[str, dict[str, str]] = {
         "decode_question": "decode_checkpoint_request",
         "encode_question": "encode_checkpoint_request",
     },
-    "esnode.migration.checkpoints.restore": {
-        "Owner": "FileOwner",
-        "lay_out": "restore_checkpoint",
-    },
+    "esnode.migration.checkpoints.restore": {"Owner": "FileOwner", "lay_out": "restore_checkpoint"},
     "esnode.migration.checkpoints.safe_open": {
         "Mark": "FileFingerprint",
         "Place": "TreeLocation",
@@ -673,9 +500,7 @@ NAMES: dict[str, dict[str, str]] = {
         "LAYING": "RESTORING_MARKER",
         "laid_since": "restore_times",
     },
-    "esnode.migration.checkpoints.writer": {
-        "Filling": "CheckpointWriter",
-    },
+    "esnode.migration.checkpoints.writer": {"Filling": "CheckpointWriter"},
     "esnode.migration._placement.cluster_scheduler": {
         "AGAIN_SECONDS": "RETRY_SECONDS",
         "ASKED": "SEARCHING",
@@ -685,9 +510,7 @@ NAMES: dict[str, dict[str, str]] = {
         "MACHINE": "CAPACITY_RPC",
         "Seeker": "ClusterScheduler",
     },
-    "esnode.migration._transfer.counters": {
-        "MoveCounts": "MigrationCounters",
-    },
+    "esnode.migration._transfer.counters": {"MoveCounts": "MigrationCounters"},
     "esnode.migration._queries.document": {
         "describe_held": "describe_blocked",
         "describe_place": "describe_reservation",
@@ -699,9 +522,7 @@ NAMES: dict[str, dict[str, str]] = {
         "LeavingRules": "EvacuationGuardrails",
         "OWN_CAUSES": "AUTOMATIC_CAUSES",
     },
-    "esnode.migration._transfer.inbound": {
-        "Answering": "InboundMigrations",
-    },
+    "esnode.migration._transfer.inbound": {"Answering": "InboundMigrations"},
     "esnode.migration._transfer.job_wire": {
         "TooLarge": "JobTooLarge",
         "Work": "MigratingJob",
@@ -720,9 +541,7 @@ NAMES: dict[str, dict[str, str]] = {
         "each_once": "merge_job_lists",
         "encode_told": "encode_job_list",
     },
-    "esnode.migration._transfer.machine_wire": {
-        "T": "esnode.runtime.decoding:T",
-    },
+    "esnode.migration._transfer.machine_wire": {"T": "esnode.runtime.decoding:T"},
     "esnode.migration._placement.node_selection": {
         "ASKED_MAX": "QUERIED_NODES_MAX",
         "HEAR_SECONDS": "TRIGGER_INTERVAL_SECONDS",
@@ -764,27 +583,14 @@ NAMES: dict[str, dict[str, str]] = {
         "Vain": "FailedReplacement",
         "heir_of": "replacement_of",
     },
-    "esnode.migration.service": {
-        "Moves": "MigrationService",
-        "NotMoved": "MigrationRefused",
-    },
-    "esnode.migration._transfer.verified_checkpoints": {
-        "Proved": "VerifiedCheckpoints",
-    },
+    "esnode.migration.service": {"Moves": "MigrationService", "NotMoved": "MigrationRefused"},
+    "esnode.migration._transfer.verified_checkpoints": {"Proved": "VerifiedCheckpoints"},
     "esnode.policy.job_actions": {
-        "MIGRATION_COOLDOWN_SECONDS": "cluster.rack.migration.policy:COOL_DOWN_SECONDS",
+        "MIGRATION_COOLDOWN_SECONDS": "cluster.rack.migration.policy:COOL_DOWN_SECONDS"
     },
-    "esnode.power.admin.budgets": {
-        "find_charter": "find_domain_config",
-    },
-    "esnode.power.admin.errors": {
-        "CannotOrder": "PowerCommandError",
-        "check_none": "raise_if_any",
-    },
-    "esnode.power.admin.genesis": {
-        "FoundedSlot": "GenesisSlot",
-        "Founding": "GenesisPlan",
-    },
+    "esnode.power.admin.budgets": {"find_charter": "find_domain_config"},
+    "esnode.power.admin.errors": {"CannotOrder": "PowerCommandError", "check_none": "raise_if_any"},
+    "esnode.power.admin.genesis": {"FoundedSlot": "GenesisSlot", "Founding": "GenesisPlan"},
     "esnode.power.admin.genesis_file": {
         "Wish": "RackSpec",
         "WishedSlot": "SlotSpec",
@@ -800,17 +606,13 @@ NAMES: dict[str, dict[str, str]] = {
         "read_currencies": "read_domains",
         "whole_of": "integer_of",
     },
-    "esnode.power.admin.memberships": {
-        "Newcomer": "SlotAssignment",
-    },
+    "esnode.power.admin.memberships": {"Newcomer": "SlotAssignment"},
     "esnode.power.admin.proposal": {
         "Own": "LocalPowerBounds",
         "Proposal": "RackProposal",
         "read_own": "read_local_bounds",
     },
-    "esnode.power.report.audit": {
-        "keep_gate_file": "sync_gate_file",
-    },
+    "esnode.power.report.audit": {"keep_gate_file": "sync_gate_file"},
     "esnode.power.enforce.cap_writer": {
         "OBEY_SECONDS_MIN": "APPLY_SECONDS_MIN",
         "PowerHardware": "CapWriter",
@@ -818,7 +620,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Told": "DeviceNotice",
     },
     "esnode.power.capacity.demand": {
-        "demand_steps": "esnode.power.report._held_demand:demand_steps",
+        "demand_steps": "esnode.power.report._held_demand:demand_steps"
     },
     "esnode.power.controller": {
         "CAP_NOT_ENFORCED": "esnode.power._mode:CAP_NOT_ENFORCED",
@@ -831,9 +633,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Powering": "PowerController",
         "rack_currency": "rack_domain",
     },
-    "esnode.power.plan.node_demand": {
-        "Wishes": "NodeDemandEstimator",
-    },
+    "esnode.power.plan.node_demand": {"Wishes": "NodeDemandEstimator"},
     "esnode.power.dependencies": {
         "Hardwareless": "NoPowerHardware",
         "Means": "PowerDependencies",
@@ -849,9 +649,7 @@ NAMES: dict[str, dict[str, str]] = {
         "LOOK_SECONDS_MAX": "POLL_AGE_SECONDS_MAX",
         "NEWS_WATTS": "SIGNIFICANT_CHANGE_WATTS",
     },
-    "esnode.power.gate": {
-        "Gate": "PowerGate",
-    },
+    "esnode.power.gate": {"Gate": "PowerGate"},
     "esnode.power.plan.split": {
         "limit_at_value": "esnode.power._legacy:limit_at_value",
         "Chassis": "esnode.power.measure.supply:Chassis",
@@ -867,10 +665,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Ledgers": "LoadedLedgers",
         "PowerLogs": "LedgerStore",
     },
-    "esnode.power.plan.arbiter": {
-        "Claim": "LimitClaim",
-        "Source": "ClaimSource",
-    },
+    "esnode.power.plan.arbiter": {"Claim": "LimitClaim", "Source": "ClaimSource"},
     "esnode.power.measure.compliance": {
         "Obedience": "ComplianceMonitor",
         "TOLD_READINGS": "ALARM_READINGS",
@@ -883,19 +678,15 @@ NAMES: dict[str, dict[str, str]] = {
         "LowerRespected": "ExternallyLowered",
         "PEACE_SECONDS": "QUIET_SECONDS",
     },
-    "esnode.power.plan.rejected_raises": {
-        "RefusedRaises": "RejectedRaises",
-    },
+    "esnode.power.plan.rejected_raises": {"RefusedRaises": "RejectedRaises"},
     "esnode.power.measure.settling": {
         "SettleSeen": "ObservedSettleTime",
         "Settling": "SettleTimeTracker",
         "has_come_down_unheard": "was_lowered_unconfirmed",
     },
-    "esnode.power.measure.uncapped_estimate": {
-        "Rest": "UncappedLoadEstimator",
-    },
+    "esnode.power.measure.uncapped_estimate": {"Rest": "UncappedLoadEstimator"},
     "esnode.power.measure.demand.serving_reserve": {
-        "ServingReserve": "esnode.power.measure.demand._legacy.serving_reserve:ServingReserve",
+        "ServingReserve": "esnode.power.measure.demand._legacy.serving_reserve:ServingReserve"
     },
     "esnode.power.measure.snapshot_loads": {
         "Learning": "esnode.power._legacy:UncappedLoadSampler",
@@ -913,46 +704,25 @@ NAMES: dict[str, dict[str, str]] = {
         "LonePeer": "OfflinePeer",
         "open_alone": "open_offline_host",
     },
-    "esnode.power.rack.rack_state": {
-        "Heard": "RackStateCache",
-    },
-    "esnode.power.enforce.setter": {
-        "SetterGone": "SetterUnavailable",
-    },
-    "esnode.power.enforce.setter.remote": {
-        "SetterGone": "SetterUnavailable",
-    },
+    "esnode.power.rack.rack_state": {"Heard": "RackStateCache"},
+    "esnode.power.enforce.setter": {"SetterGone": "SetterUnavailable"},
+    "esnode.power.enforce.setter.remote": {"SetterGone": "SetterUnavailable"},
     "esnode.power.report.status": {
         "MateFact": "PeerPowerReport",
         "PowerKnown": "PowerStatus",
         "Slots": "BudgetConsumers",
     },
-    "esnode.power.report.status_rack": {
-        "describe_currency": "describe_domain",
-    },
+    "esnode.power.report.status_rack": {"describe_currency": "describe_domain"},
     "esnode.power.report.status_remote": {
         "ToldNode": "RemoteNodeReport",
         "describe_power_elsewhere": "describe_remote_rack_power",
     },
-    "esnode.power.measure.uncapped_bound": {
-        "Besides": "UncappedLoadBound",
-    },
-    "esnode.power.view": {
-        "known_of": "power_status_of",
-    },
-    "esnode.readings.app": {
-        "owner_word": "owner_from_url",
-        "word_endpoint": "display_url",
-    },
-    "esnode.readings.events": {
-        "GpuTrouble": "GpuFault",
-    },
-    "esnode.readings.gpu": {
-        "Keeper": "ProcessOwner",
-    },
-    "esnode.readings.snapshot": {
-        "Flag": "DegradationFlag",
-    },
+    "esnode.power.measure.uncapped_bound": {"Besides": "UncappedLoadBound"},
+    "esnode.power.view": {"known_of": "power_status_of"},
+    "esnode.readings.app": {"owner_word": "owner_from_url", "word_endpoint": "display_url"},
+    "esnode.readings.events": {"GpuTrouble": "GpuFault"},
+    "esnode.readings.gpu": {"Keeper": "ProcessOwner"},
+    "esnode.readings.snapshot": {"Flag": "DegradationFlag"},
     "esnode.readings.textfile": {
         "WrittenFamily": "TextfileFamily",
         "WrittenFile": "TextfileStatus",
@@ -965,29 +735,20 @@ NAMES: dict[str, dict[str, str]] = {
         "look_of": "thermal_sample",
         "scale_below": "thresholds_below",
     },
-    "esnode.runtime.log": {
-        "tell_change": "esnode.daemon.node:log_state_change",
-    },
+    "esnode.runtime.log": {"tell_change": "esnode.daemon.node:log_state_change"},
     "esnode.runtime.signals": {
         "HEARD": "HANDLED_SIGNALS",
         "run_outlasting_signals": "run_with_graceful_shutdown",
     },
-    "esnode.runtime.state_dir": {
-        "StateFolder": "StateDirectory",
-    },
-    "esnode.runtime.timer": {
-        "next_beat": "next_aligned_time",
-        "sleep_to_beat": "sleep_aligned",
-    },
+    "esnode.runtime.state_dir": {"StateFolder": "StateDirectory"},
+    "esnode.runtime.timer": {"next_beat": "next_aligned_time", "sleep_to_beat": "sleep_aligned"},
     "esnode.runtime.user_directory": {
         "DirectorySilent": "UserLookupTimeout",
         "ask_directory": "run_user_lookup",
     },
-    "esnode.schedulers.health": {
-        "GATE_SECONDS": "esnode.control.conditions:GATE_SECONDS",
-    },
+    "esnode.schedulers.health": {"GATE_SECONDS": "esnode.control.conditions:GATE_SECONDS"},
     "esnode.sdk._capacity_document": {
-        "render_capacity": "esnode.cli.power.capacity_screen:render_capacity",
+        "render_capacity": "esnode.cli.power.capacity_screen:render_capacity"
     },
     "esnode.sdk._jobs": {
         "OVER": "TERMINAL_PHASES",
@@ -996,24 +757,15 @@ NAMES: dict[str, dict[str, str]] = {
         "saying_where": "explain_if_migrated",
         "there": "location_hint",
     },
-    "esnode.sdk._log": {
-        "SaidSoFar": "VerifiedLog",
-        "read_said": "verify_log",
-    },
-    "esnode.telemetry.collectors.app_dialects": {
-        "Sample": "ScrapedSample",
-    },
-    "esnode.telemetry.collectors.cgroups": {
-        "WorkCollector": "CgroupCollector",
-    },
+    "esnode.sdk._log": {"SaidSoFar": "VerifiedLog", "read_said": "verify_log"},
+    "esnode.telemetry.collectors.app_dialects": {"Sample": "ScrapedSample"},
+    "esnode.telemetry.collectors.cgroups": {"WorkCollector": "CgroupCollector"},
     "esnode.telemetry.collectors.clock": {
         "Discipline": "ClockDiscipline",
         "ask_kernel": "read_adjtimex",
         "is_deadly": "is_adjtimex_fatal",
     },
-    "esnode.telemetry.collectors.gpu": {
-        "Selection": "GpuSelection",
-    },
+    "esnode.telemetry.collectors.gpu": {"Selection": "GpuSelection"},
     "esnode.telemetry.collectors.process_owners": {
         "keeper_of": "parse_process_owner",
         "read_keeper": "read_process_owner",
@@ -1022,34 +774,18 @@ NAMES: dict[str, dict[str, str]] = {
         "parse_tracking": "parse_conntrack",
         "read_tracking": "read_conntrack",
     },
-    "esnode.telemetry.collectors.textfile": {
-        "Mark": "FileFingerprint",
-    },
+    "esnode.telemetry.collectors.textfile": {"Mark": "FileFingerprint"},
     "esnode.telemetry.derive.allocations": {
         "KEEP_SECONDS": "RETENTION_SECONDS",
         "fold_gpu_jobs": "derive_gpu_jobs",
     },
-    "esnode.telemetry.derive.app": {
-        "AppFold": "AppDeriver",
-    },
-    "esnode.telemetry.derive.clock": {
-        "ClockFold": "ClockDeriver",
-    },
-    "esnode.telemetry.derive.counters": {
-        "held": "suppress_small_decrease",
-    },
-    "esnode.telemetry.derive.gpu": {
-        "GpuFold": "GpuDeriver",
-    },
-    "esnode.telemetry.derive.gpu_detail": {
-        "DetailMemory": "GpuDetailDeriver",
-    },
-    "esnode.telemetry.derive.host": {
-        "HostFold": "HostDeriver",
-    },
-    "esnode.telemetry.derive.power": {
-        "PowerFold": "PowerDeriver",
-    },
+    "esnode.telemetry.derive.app": {"AppFold": "AppDeriver"},
+    "esnode.telemetry.derive.clock": {"ClockFold": "ClockDeriver"},
+    "esnode.telemetry.derive.counters": {"held": "suppress_small_decrease"},
+    "esnode.telemetry.derive.gpu": {"GpuFold": "GpuDeriver"},
+    "esnode.telemetry.derive.gpu_detail": {"DetailMemory": "GpuDetailDeriver"},
+    "esnode.telemetry.derive.host": {"HostFold": "HostDeriver"},
+    "esnode.telemetry.derive.power": {"PowerFold": "PowerDeriver"},
     "esnode.telemetry.derive.work": {
         "KEEP_FACTOR": "HYSTERESIS_FACTOR",
         "WorkFold": "CgroupDeriver",
@@ -1081,28 +817,16 @@ NAMES: dict[str, dict[str, str]] = {
         "KEEP_SECONDS": "PERSIST_INTERVAL_SECONDS",
         "WatchMeans": "EventWatchDependencies",
     },
-    "esnode.telemetry.events.counters": {
-        "Count": "EventCount",
-        "Tally": "EventCounters",
-    },
-    "esnode.telemetry.events.deduplication": {
-        "Matcher": "EventDeduplicator",
-    },
-    "esnode.telemetry.events.flight_recorder": {
-        "Flight": "FlightRecording",
-    },
-    "esnode.telemetry.events.kinds": {
-        "Told": "EventSignature",
-    },
+    "esnode.telemetry.events.counters": {"Count": "EventCount", "Tally": "EventCounters"},
+    "esnode.telemetry.events.deduplication": {"Matcher": "EventDeduplicator"},
+    "esnode.telemetry.events.flight_recorder": {"Flight": "FlightRecording"},
+    "esnode.telemetry.events.kinds": {"Told": "EventSignature"},
     "esnode.telemetry.events.remedies": {
         "LASTING": "FAULT_REMEDIES",
         "LINES": "REMEDY_TEXT",
         "Meaning": "EventExplanation",
     },
-    "esnode.telemetry.events.reports": {
-        "Naming": "GpuAddressMapping",
-        "Report": "EventReport",
-    },
+    "esnode.telemetry.events.reports": {"Naming": "GpuAddressMapping", "Report": "EventReport"},
     "esnode.telemetry.events.state": {
         "Event": "HardwareEvent",
         "EventBook": "EventTracker",
@@ -1130,10 +854,7 @@ NAMES: dict[str, dict[str, str]] = {
         "PATIENCE_SECONDS": "HANDOFF_SECONDS",
         "Terms": "PollTiming",
     },
-    "esnode.workloads._process.adapters": {
-        "Given": "JobAllocation",
-        "Seen": "AttemptStatus",
-    },
+    "esnode.workloads._process.adapters": {"Given": "JobAllocation", "Seen": "AttemptStatus"},
     "esnode.workloads._placement.decisions": {
         "Chosen": "ScheduledStart",
         "Decided": "SchedulingResult",
@@ -1154,11 +875,9 @@ NAMES: dict[str, dict[str, str]] = {
         "Others": "ExternalWorkloads",
     },
     "esnode.workloads._inventory.workloads": {
-        "scheduled_workloads": "esnode.schedulers.status:scheduled_workloads",
+        "scheduled_workloads": "esnode.schedulers.status:scheduled_workloads"
     },
-    "esnode.workloads._model.job": {
-        "Contradicted": "InvalidJobTransition",
-    },
+    "esnode.workloads._model.job": {"Contradicted": "InvalidJobTransition"},
     "esnode.workloads._process.launch": {
         "DAMAGE": "PARSE_ERRORS",
         "Process": "ProcessIdentity",
@@ -1175,19 +894,13 @@ NAMES: dict[str, dict[str, str]] = {
         "Remains": "LeftoverProcesses",
         "Runs": "JobEpochs",
     },
-    "esnode.workloads._process.local": {
-        "LOOK_SECONDS": "POLL_SECONDS",
-    },
-    "esnode.workloads._placement.local_scheduler": {
-        "LocalPlacer": "LocalScheduler",
-    },
+    "esnode.workloads._process.local": {"LOOK_SECONDS": "POLL_SECONDS"},
+    "esnode.workloads._placement.local_scheduler": {"LocalPlacer": "LocalScheduler"},
     "esnode.workloads._placement.machine": {
         "PowerRoom": "PowerHeadroom",
         "need_of": "resource_request_of",
     },
-    "esnode.workloads.manager": {
-        "Workloads": "WorkloadManager",
-    },
+    "esnode.workloads.manager": {"Workloads": "WorkloadManager"},
     "esnode.workloads._inventory.metering": {
         "Counted": "UsageAccumulator",
         "Served": "ServedModels",
@@ -1200,17 +913,12 @@ NAMES: dict[str, dict[str, str]] = {
         "fold_end": "attempt_end_record",
         "may_go_on": "may_restart_after_interruption",
     },
-    "esnode.workloads._process.output": {
-        "Output": "LogChunk",
-        "TURNS_MAX": "ROTATIONS_MAX",
-    },
+    "esnode.workloads._process.output": {"Output": "LogChunk", "TURNS_MAX": "ROTATIONS_MAX"},
     "esnode.workloads._placement.preemption": {
         "room_of": "preemption_request_of",
         "with_yields": "with_preemptible_gpus",
     },
-    "esnode.workloads._process.process_checks": {
-        "why_untouchable": "why_protected",
-    },
+    "esnode.workloads._process.process_checks": {"why_untouchable": "why_protected"},
     "esnode.workloads._process.processes": {
         "Looked": "ProcessScan",
         "Named": "TaggedProcess",
@@ -1255,10 +963,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Running": "RunningJob",
         "squeeze": "throttle_jobs",
     },
-    "esnode.workloads.scheduler.patience": {
-        "Pace": "NodeSpeed",
-        "best_pace": "best_speed",
-    },
+    "esnode.workloads.scheduler.patience": {"Pace": "NodeSpeed", "best_pace": "best_speed"},
     "esnode.workloads.scheduler.preemption": {
         "HOPELESS": "UNRESOLVABLE_FILTERS",
         "History": "PreemptionHistory",
@@ -1266,37 +971,25 @@ NAMES: dict[str, dict[str, str]] = {
         "Policy": "PreemptionPolicy",
         "may_make_room": "can_be_preempted",
     },
-    "esnode.workloads.scheduler.preemption_levels": {
-        "Step": "PreemptionLevel",
-    },
+    "esnode.workloads.scheduler.preemption_levels": {"Step": "PreemptionLevel"},
     "esnode.workloads.scheduler.queueing": {
         "may_pass": "may_backfill",
         "sets_aside": "may_reserve",
     },
-    "esnode.workloads.scheduler.request": {
-        "Need": "ResourceRequest",
-    },
+    "esnode.workloads.scheduler.request": {"Need": "ResourceRequest"},
     "esnode.workloads.scheduler.reservations": {
         "Room": "NodeReservations",
         "Rooms": "ReservationTable",
     },
-    "esnode.workloads._process.simulated": {
-        "LoadDoor": "SimulatedLoadTarget",
-    },
+    "esnode.workloads._process.simulated": {"LoadDoor": "SimulatedLoadTarget"},
     "esnode.workloads._model.state": {
         "Book": "JobTable",
         "kept_spec": "encode_stored_spec",
         "read_kept_spec": "decode_stored_spec",
     },
-    "esnode.workloads.stopping": {
-        "StopOrder": "StopRequest",
-    },
-    "esnode.workloads.supervisor.loop": {
-        "Keeper": "JobSupervisor",
-    },
-    "esnode.workloads.supervisor.output": {
-        "Output": "RotatingLog",
-    },
+    "esnode.workloads.stopping": {"StopOrder": "StopRequest"},
+    "esnode.workloads.supervisor.loop": {"Keeper": "JobSupervisor"},
+    "esnode.workloads.supervisor.output": {"Output": "RotatingLog"},
     "esnode.workloads.supervisor.processes": {
         "BECOMING_ATTEMPTS": "EXEC_ATTEMPTS",
         "BECOMING_SECONDS": "EXEC_RETRY_SECONDS",
@@ -1308,11 +1001,14 @@ NAMES: dict[str, dict[str, str]] = {
         "TOLD_BYTES_MAX": "ERROR_BYTES_MAX",
         "become_job": "exec_job",
     },
-    "esnode.workloads._placement.topology": {
-        "Groups": "TopologyGroups",
-    },
+    "esnode.workloads._placement.topology": {"Groups": "TopologyGroups"},
     "esnode.workloads._inventory.usage_store": {
         "keep_use": "persist_usage",
         "read_use": "load_usage",
+    },
+    "esnode.display.site_tree": {"is_in_trouble": "needs_attention"},
+    "esnode.power.report.status_limits": {
+        "judge_limit": "check_caps_within_limit",
+        "judge_mean_limit": "check_draw_within_limit",
     },
 }

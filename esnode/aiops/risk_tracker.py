@@ -68,7 +68,7 @@ class RiskTracker:
         for gpu in snapshot.gpus:
             record = self.records.setdefault(gpu.uuid, GpuRecord(updated_unix_seconds=unix_seconds))
             record.fade(unix_seconds, elapsed_seconds)
-            faults = [fault for fault in snapshot.troubles if fault.gpu == gpu.uuid]
+            faults = [fault for fault in snapshot.faults if fault.gpu == gpu.uuid]
             if faults or gpu.is_up:
                 record.set_faulted(bool(faults))
             _count_memory_errors(record, gpu)

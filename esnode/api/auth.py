@@ -116,9 +116,9 @@ def _is_local_name(host: str) -> bool:
 class AuthMiddleware:
     """ASGI middleware that authenticates control requests and reads of private data."""
 
-    def __init__(self, app: ASGIApp, door: AuthPolicy) -> None:
+    def __init__(self, app: ASGIApp, policy: AuthPolicy) -> None:
         self._app = app
-        self._guard = door
+        self._guard = policy
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass the request on, or reject it."""

@@ -29,9 +29,9 @@ KEEP_ALIVE_SECONDS = 15.0
 """Proxies close a silent stream after 30 to 60 s."""
 
 
-def add_cluster_routes(app: App, peering: ClusterService, view: ClusterView) -> None:
+def add_cluster_routes(app: App, cluster_service: ClusterService, view: ClusterView) -> None:
     """Add the cluster, rack, event and operator log routes."""
-    whole, brief, targets = (SharedDocument(peering) for _ in range(3))
+    whole, brief, targets = (SharedDocument(cluster_service) for _ in range(3))
 
     @app.get("/v1/cluster")
     async def cluster(request: Request) -> Response:
@@ -69,19 +69,19 @@ def add_cluster_routes(app: App, peering: ClusterService, view: ClusterView) -> 
         after, is_stream = feed_options(request)
         if not is_stream:
             return json_response(
-                {"schema": EVENTS_SCHEMA, "events": list(peering.events.after(after))}
+                {"schema": EVENTS_SCHEMA, "events": list(cluster_service.events.after(after))}
             )
-        return event_stream(follow(peering.events, after))
+        return event_stream(follow(cluster_service.events, after))
 
     @app.get("/v1/cluster/operator-log")
     async def operator_log(request: Request) -> Response:
-        document = await in_turns(_log_steps(peering, request.query_params.get("after")))
+        document = await in_turns(_log_steps(cluster_service, request.query_params.get("after")))
         return Response(msgspec.json.encode(document) + b"\n", media_type="application/json")
 
     app.explain(NotInCluster, lambda error: error_response(str(error), 409, error.code))
 
 
-def describe_log(peering: ClusterService, after: str | None = None) -> Document:
+def describe_log(cluster_service: ClusterService, after: str | None = None) -> Document:
     """Return this node's copy of the operator log.
 
     With `after`, records have no description, and those up to that `log_position` are skipped.
@@ -89,12 +89,12 @@ def describe_log(peering: ClusterService, after: str | None = None) -> Document:
     Raises:
         NotInCluster: the node has not joined a cluster.
     """
-    return dict(msgspec.to_builtins(at_once(_log_steps(peering, after))))
+    return dict(msgspec.to_builtins(at_once(_log_steps(cluster_service, after))))
 
 
-def _log_steps(peering: ClusterService, after: str | None) -> Steps[Document]:
+def _log_steps(cluster_service: ClusterService, after: str | None) -> Steps[Document]:
     """The document has bytes, which msgspec encodes as base64."""
-    roster = peering.running().peer.roster
+    roster = cluster_service.running().peer.roster
     log = roster.log
     voids = {record.hash for record in log.links}
     others = (*log.links, *log.waiting)
@@ -105,7 +105,7 @@ def _log_steps(peering: ClusterService, after: str | None) -> Steps[Document]:
     def describe(signed: SignedRecord) -> Document:
         described: Document = {"payload": signed.payload, "signature": signed.signature}
         if after is None:
-            line = record_line(signed, peering.name_of, peering.operator_of)
+            line = record_line(signed, cluster_service.name_of, cluster_service.operator_of)
             described["line"] = line + " (void)" * (signed.hash in voids)
         return described
 

@@ -32,14 +32,14 @@ log = structlog.get_logger("esnode.control")
 
 
 def make_control_app(
-    peering: ClusterService,
+    cluster_service: ClusterService,
     view: ClusterView,
     power: PowerController | None = None,
     workloads: WorkloadManager | None = None,
 ) -> App:
     """Build the application for the control socket."""
     app = App()
-    add_cluster_routes(app, peering, view)
+    add_cluster_routes(app, cluster_service, view)
     if power is not None:
         add_power_routes(app, power)
     if workloads is not None:
@@ -50,30 +50,30 @@ def make_control_app(
     @app.post("/v1/control/cluster/join")
     async def join(request: Request) -> Response:
         order = await json_body(request)
-        keys, is_admitted = await peering.join(
+        keys, is_admitted = await cluster_service.join(
             required_string(order, "token"), optional_string(order, "name")
         )
-        return json_response(_joined(peering, keys, is_admitted=is_admitted))
+        return json_response(_joined(cluster_service, keys, is_admitted=is_admitted))
 
     @app.post("/v1/control/cluster/rejoin")
     async def rejoin(request: Request) -> Response:
-        keys, is_admitted = await peering.rejoin()
-        return json_response(_joined(peering, keys, is_admitted=is_admitted))
+        keys, is_admitted = await cluster_service.rejoin()
+        return json_response(_joined(cluster_service, keys, is_admitted=is_admitted))
 
     @app.post("/v1/control/cluster/leave")
     async def leave(request: Request) -> Response:
-        informed = await peering.leave()
+        informed = await cluster_service.leave()
         return json_response({"schema": "esnode.cluster_leave/1", "informed": informed})
 
     @app.post("/v1/control/cluster/records")
     async def records(request: Request) -> Response:
         order = await json_body(request)
-        line = await peering.submit_operator_record(
+        line = await cluster_service.submit_operator_record(
             base64_field(order, "payload"), base64_field(order, "signature")
         )
         return json_response({"schema": "esnode.operator_record/1", "accepted": True, "line": line})
 
-    _add_certificate_routes(app, peering)
+    _add_certificate_routes(app, cluster_service)
     _add_error_handlers(app)
     return app
 

@@ -2,14 +2,14 @@
 
 import socket
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import TYPE_CHECKING
 
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
+from cluster.base._standard_dataclass import dataclass
 from esnode import __version__
 from esnode.api.audit import add_audit_search
 from esnode.api.auth import auth_policy_of
@@ -67,12 +67,12 @@ SOCKET_WAIT_SECONDS = 5.0
 class Endpoints:
     """The agent's two HTTP endpoints."""
 
-    board: SnapshotCache
-    peering: ClusterService
+    snapshots: SnapshotCache
+    cluster_service: ClusterService
     power: PowerController
     work: WorkloadManager
-    acting: ActionExecutor
-    moves: MigrationService
+    executor: ActionExecutor
+    migration: MigrationService
     events: EventWatch
     releasing: GpuReleaseManager
     settings: Callable[[], LoadedConfig] | None = None
@@ -83,10 +83,6 @@ class Endpoints:
     """Adds further read-only routes to both endpoints."""
     _control_app: App = field(init=False)
     _forwarded: ForwardedRequests = field(init=False)
-    cluster_service = FieldAlias[ClusterService]("peering")
-    executor = FieldAlias[ActionExecutor]("acting")
-    migration = FieldAlias[MigrationService]("moves")
-    snapshots = FieldAlias[SnapshotCache]("board")
 
     def __post_init__(self) -> None:
         app = make_control_app(

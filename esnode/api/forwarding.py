@@ -74,17 +74,19 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
                 "entries": [dict(entry.fields) for entry in entries],
                 "power_cap": describe_power_cap(workloads, job),
                 "move_refusal": moves.evacuator.why_held(job.id),
-                "trouble": workloads.view(job.id).trouble if job.is_live else "",
+                "trouble": workloads.view(job.id).error if job.is_live else "",
             }
         )
 
 
-def serve_peers(app: App, moves: MigrationService, peering: ClusterService) -> ForwardedRequests:
-    """Register the peer RPCs, before `peering` runs. `app` executes the authorized requests."""
+def serve_peers(
+    app: App, moves: MigrationService, cluster_service: ClusterService
+) -> ForwardedRequests:
+    """Register the peer RPCs, before the service runs. `app` executes the authorized requests."""
     workloads = moves.outbound.work
 
     def operator_of(envelope: Envelope, request: JobRequest) -> str:
-        host = peering.running()
+        host = cluster_service.running()
         revoked = host.peer.roster.log.revocations.serials
         return verify_operator(envelope, request, host.keys.authority, revoked, unix_seconds())
 
@@ -95,12 +97,12 @@ def serve_peers(app: App, moves: MigrationService, peering: ClusterService) -> F
 
     requests = ForwardedRequests(
         work=workloads,
-        neighbours=moves.peers,
-        judge=moves.inbound.admission,
+        peers=moves.peers,
+        admission=moves.inbound.admission,
         verify_operator=operator_of,
         execute=partial(_execute, app),
     )
-    peering.rpc_handlers |= {FORWARD: requests.answer, LOCATE: search}
+    cluster_service.rpc_handlers |= {FORWARD: requests.answer, LOCATE: search}
     return requests
 
 

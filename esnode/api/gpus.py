@@ -42,6 +42,6 @@ def _document(held: GpuReleaseStatus) -> dict[str, object]:
         "is_releasing": left is not None,
         "left_seconds": None if left is None or math.isinf(left) else left,
         "open_files": list(held.files),
-        "trouble": held.trouble,
+        "trouble": held.error,
         "pid": os.getpid(),
     }

@@ -11,43 +11,43 @@ from esnode.runtime.user_directory import name_of
 PATH = "/v1/control/rules"
 
 
-def add_guardrail_views(app: App, acting: ActionExecutor) -> None:
+def add_guardrail_views(app: App, executor: ActionExecutor) -> None:
     """Add the public controller status route."""
 
     @app.get(PATH)
     async def rules(request: Request) -> Response:
-        return json_response(_document(acting))
+        return json_response(_document(executor))
 
 
-def add_guardrail_controls(app: App, acting: ActionExecutor) -> None:
+def add_guardrail_controls(app: App, executor: ActionExecutor) -> None:
     """Add the pause, resume and undo routes."""
 
     @app.post(f"{PATH}/pause")
     async def pause(request: Request) -> Response:
         order = await json_body(request)
-        feature = _feature_of(acting, order)
+        feature = _feature_of(executor, order)
         reason = optional_string(order, "reason") or ""
         by = await _caller(request)
-        return _answer(acting, await acting.pause(feature, reason=reason, by=by))
+        return _answer(executor, await executor.pause(feature, reason=reason, by=by))
 
     @app.post(f"{PATH}/resume")
     async def resume(request: Request) -> Response:
-        feature = _feature_of(acting, await json_body(request))
-        return _answer(acting, await acting.resume(feature, by=await _caller(request)))
+        feature = _feature_of(executor, await json_body(request))
+        return _answer(executor, await executor.resume(feature, by=await _caller(request)))
 
     @app.post(f"{PATH}/undo")
     async def undo(request: Request) -> Response:
         lease = optional_string(await json_body(request), "lease")
-        if lease is not None and lease not in {lease.id for lease in acting.leases.all}:
+        if lease is not None and lease not in {lease.id for lease in executor.leases.all}:
             raise BadRequest(f"lease: {lease[:40]!r} is not an active lease")
-        held = await acting.undo(lease, by=await _caller(request))
+        held = await executor.undo(lease, by=await _caller(request))
         error = "; ".join(f"not reverted yet: {lease.line}" for lease in held)
-        return _answer(acting, error)
+        return _answer(executor, error)
 
 
 def _document(executor: ActionExecutor) -> dict[str, object]:
     document = describe_control(
-        executor.rules, executor.leases.all, trouble=executor.error, now=executor.now
+        executor.rules, executor.leases.all, error=executor.error, now=executor.now
     )
     return {**document, **{name: describe() for name, describe in executor.status_sections.items()}}
 

@@ -44,7 +44,7 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
     @app.get("/v1/jobs")
     async def jobs(request: Request) -> Response:
         return json_response(
-            describe_jobs(workloads.views(), others=workloads.others.now, trouble=workloads.error)
+            describe_jobs(workloads.views(), others=workloads.others.now, error=workloads.error)
         )
 
     @app.get("/v1/jobs/{job}/ready")

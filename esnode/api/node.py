@@ -60,26 +60,26 @@ def _add_jobs(app: App, workloads: WorkloadManager, auth: AuthPolicy | None) -> 
     """Add the public job routes, and the control routes if a token is configured."""
     add_job_views(app, workloads)
     if auth is not None:
-        app.add_middleware(AuthMiddleware, door=auth)
+        app.add_middleware(AuthMiddleware, policy=auth)
         add_job_controls(app, workloads)
         add_orchestrator_routes(app, workloads)
 
 
 def make_app(
     board: SnapshotCache,
-    peering: ClusterService,
+    cluster_service: ClusterService,
     view: ClusterView,
     power: PowerController | None = None,
     workloads: WorkloadManager | None = None,
-    door: AuthPolicy | None = None,
+    policy: AuthPolicy | None = None,
 ) -> App:
     """Build the application for the TCP server."""
     app = App()
-    add_cluster_routes(app, peering, view)
+    add_cluster_routes(app, cluster_service, view)
     if power is not None:
         add_power_routes(app, power)
     if workloads is not None:
-        _add_jobs(app, workloads, door)
+        _add_jobs(app, workloads, policy)
 
     @app.get("/")
     async def index(request: Request) -> Response:

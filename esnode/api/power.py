@@ -9,13 +9,13 @@ from esnode.power.report.status_rack import describe_power
 from esnode.power.view import power_status_of
 
 
-def add_power_routes(app: App, powering: PowerController) -> None:
+def add_power_routes(app: App, controller: PowerController) -> None:
     """Add `GET /v1/power`."""
-    monitor = FreezeMonitor(powering)
+    monitor = FreezeMonitor(controller)
 
     @app.get("/v1/power")
     async def power(request: Request) -> Response:
-        document = describe_power(power_status_of(powering))
+        document = describe_power(power_status_of(controller))
         if freeze := monitor.freeze:
             document["freeze"] = describe_freeze(freeze)
         return json_response(document)

@@ -146,8 +146,8 @@ def why(
         is_self_limited = any(map(has_own_limit, now.listed_jobs)) or any(
             entry.fields.get("own_limit_watts") for entry in before
         )
-        for trouble in now.job_problems:
-            echo(fitted(one_line(f"{what} has a problem: {trouble}")))
+        for error in now.job_problems:
+            echo(fitted(one_line(f"{what} has a problem: {error}")))
         for uuid, reason in now.unusable_gpus.items():
             index = now.gpu_indices.get(uuid)
             name = uuid if index is None else f"GPU {index}"
@@ -484,8 +484,8 @@ def _with_job(
                     note(f"note: decisions of {node.name} are missing: {error}")
                 continue
             now = replace(now, power_cap=audit["power_cap"] or now.power_cap)
-            if trouble := audit.get("trouble"):
-                now = replace(now, job_problems=(*now.job_problems, trouble))
+            if problem := audit.get("trouble"):
+                now = replace(now, job_problems=(*now.job_problems, problem))
             if refusal := audit.get("move_refusal"):
                 now = replace(now, move_refusals=(*now.move_refusals, refusal))
             if node.is_remote:

@@ -10,7 +10,6 @@ from pathlib import Path
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 
 log = structlog.get_logger("esnode.abilities")
@@ -31,9 +30,8 @@ class HostCapability:
     """For example ``set-power-limits``."""
     needed_by: tuple[str, ...]
     """Controller names."""
-    why_not: str
+    reason: str
     """Cause and remedy if unavailable; otherwise empty."""
-    reason = FieldAlias[str]("why_not")
 
 
 class CapabilityProber:
@@ -59,7 +57,7 @@ class CapabilityProber:
     def probe(self) -> tuple[HostCapability, ...]:
         """Run every probe."""
         return tuple(
-            HostCapability(name=name, needed_by=needed_by, why_not=probe())
+            HostCapability(name=name, needed_by=needed_by, reason=probe())
             for name, needed_by, probe in self._probes
         )
 

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import field
 from itertools import chain
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from cluster.rack.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, ConditionKind
 from cluster.rack.domain_ids import domain_argument, rack_domain_id
@@ -76,7 +75,7 @@ class ConditionMonitor:
     migration policy calls `poll`, and the scheduler `unusable_gpus`.
     """
 
-    neighbours: MigrationPeers
+    peers: MigrationPeers
     heat: ThermalMonitor
     power: PowerController
     work: WorkloadManager
@@ -93,7 +92,6 @@ class ConditionMonitor:
     """The kinds of the power conditions on the timeline."""
     _short_since: float | None = field(default=None)
     _gate_closed_since: float | None = field(default=None)
-    peers = FieldAlias[MigrationPeers]("neighbours")
 
     def update(self, reported: Iterable[Condition]) -> None:
         """Replace the list, keeping the start time of each condition that continues.
@@ -188,7 +186,7 @@ class ConditionMonitor:
             closed_gate=messages[Cause.GATE].get("", ""),
             steady_seconds=self.peers.steady_seconds(),
             why_alone=self.peers.why_not_now(),
-            mates_moving_count=sum(
+            peers_migrating_count=sum(
                 1 for peer in rack_peers if peer.state and MOVING in peer.state.flags
             ),
         )

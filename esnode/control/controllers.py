@@ -13,17 +13,17 @@ class LocalControllers:
 
     def __init__(
         self,
-        acting: ActionExecutor,
+        executor: ActionExecutor,
         cooling: CoolingController,
         sharing: PriorityThrottler,
         abilities: CapabilityProber,
     ) -> None:
-        self._executor = acting
+        self._executor = executor
         self.cooling = cooling
         self.throttler = sharing
         self.prober = abilities
         self.thermal_limits = cooling.limits
-        acting.status_sections |= {
+        executor.status_sections |= {
             "held_limits": cooling.describe,
             "abilities": abilities.describe,
             "gpu_indices": cooling.gpu_indices,

@@ -28,13 +28,13 @@ class EvictionAuthorizer:
 
     def __init__(
         self,
-        acting: ActionExecutor,
+        executor: ActionExecutor,
         *,
         interval_seconds: float,
         on_heat_evacuation: Callable[[Iterable[str]], None] = lambda gpus: None,
     ) -> None:
         self._on_heat_evacuation = on_heat_evacuation
-        self._executor = acting
+        self._executor = executor
         self._interval_seconds = interval_seconds
         self._tickets: dict[str, Ticket] = {}
 
@@ -50,7 +50,7 @@ class EvictionAuthorizer:
             if wish.cause is MigrationCause.HOT:
                 self._on_heat_evacuation(job.gpus)
             return JobActionPermit(ticket=verdict.ticket.id)
-        return JobActionPermit(why_not=self._executor.rules_line(MIGRATION.name) or verdict.line)
+        return JobActionPermit(refusal=self._executor.rules_line(MIGRATION.name) or verdict.line)
 
     async def follow(
         self, leave: JobActionPermit, trip: OutboundMigration | None, why_not: str

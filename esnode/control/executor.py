@@ -20,7 +20,6 @@ from typing import TypeVar
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass
 from esnode.control.audit import AuditFailed, AuditJournal
@@ -100,8 +99,6 @@ class ActionExecutor:
     All disk I/O runs in one thread at a time, under a timeout.
     """
 
-    status_sections = FieldAlias[dict[str, Callable[[], object]]]("more")
-
     def __init__(
         self,
         features: tuple[Feature, ...],
@@ -109,12 +106,12 @@ class ActionExecutor:
         state_folder: Path,
         *,
         clocks: Clocks,
-        tell: Callable[[str], None],
+        notify: Callable[[str], None],
         restores: Mapping[LeaseKind, Restore] | None = None,
         settling_seconds: float = SETTLING_SECONDS,
         freeze: Callable[[], Pause | None] = lambda: None,
     ) -> None:
-        """`tell` receives each alarm. `freeze` returns the freeze of the node's rack."""
+        """`notify` receives each alarm. `freeze` returns the freeze of the node's rack."""
         self._freeze = freeze
         self.folder = state_folder / FOLDER
         self._features = features
@@ -130,15 +127,23 @@ class ActionExecutor:
         self._open_tickets: dict[str, tuple[Ticket, tuple[object, ...]]] = {}
         """Each open ticket with the `closing_tickets` blocks that were around it, by ID."""
         self._audit = AuditJournal(self.folder, clocks.unix)
-        self._notify = tell
+        self._notify = notify
         self.restores = dict(restores or {})
         self._memory_pauses: dict[str, Pause] = {}
         """In-memory pauses whose file could not be created. They last until resumed."""
         self._retry_at: dict[str, float] = {}
         """Next retry time for each lease that could not be reverted."""
         self._limiter = trio.CapacityLimiter(1)
-        self.more: dict[str, Callable[[], object]] = {}
+        self._status_sections: dict[str, Callable[[], object]] = {}
+
+    @property
+    def status_sections(self) -> dict[str, Callable[[], object]]:
         """Providers of extra status fields, by JSON key."""
+        return self._status_sections
+
+    @status_sections.setter
+    def status_sections(self, value: dict[str, Callable[[], object]]) -> None:
+        self._status_sections = value
 
     @property
     def now(self) -> float:

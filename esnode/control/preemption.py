@@ -35,9 +35,9 @@ class PreemptionAuthorizer:
     """Authorizes preemptions and records their results."""
 
     def __init__(
-        self, acting: ActionExecutor, *, interval_seconds: float, unix_clock: Callable[[], float]
+        self, executor: ActionExecutor, *, interval_seconds: float, unix_clock: Callable[[], float]
     ) -> None:
-        self._executor = acting
+        self._executor = executor
         self._interval_seconds = interval_seconds
         self._unix_clock = unix_clock
         self._tickets: dict[str, Ticket] = {}
@@ -49,21 +49,21 @@ class PreemptionAuthorizer:
         for victim in room.victims:
             job = book.get(victim.job)
             if job is None:
-                return JobActionPermit(why_not=f"job {victim.job} no longer exists")
+                return JobActionPermit(refusal=f"job {victim.job} no longer exists")
             pids = pids_of(victim.job)
             reason = await trio.to_thread.run_sync(why_job_protected, job, pids)
             if reason:
-                return JobActionPermit(why_not=f"{shown(job)} cannot be preempted: {reason}")
+                return JobActionPermit(refusal=f"{shown(job)} cannot be preempted: {reason}")
         verdict = await self._executor.authorize(self.proposal(room, book))
         if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
             return JobActionPermit(ticket=verdict.ticket.id)
         refusal = self._executor.rules_line(PREEMPTION.name)
-        return JobActionPermit(why_not=refusal or verdict.line)
+        return JobActionPermit(refusal=refusal or verdict.line)
 
-    def proposal(self, room: PreemptionRequest, book: JobTable) -> Proposal:
+    def proposal(self, room: PreemptionRequest, job_table: JobTable) -> Proposal:
         """Convert a preemption plan to a guardrail proposal."""
-        waiting_job = book.get(room.for_job)
+        waiting_job = job_table.get(room.for_job)
         owners = sorted({victim.owner for victim in room.victims if victim.gpus})
         gpus = [gpu for victim in room.victims for gpu in victim.gpus]
         promises = [victim for victim in room.victims if victim.promised_by_unix_seconds]
@@ -75,7 +75,7 @@ class PreemptionAuthorizer:
             promise = f"; requeued, to restart within {remaining_seconds / 3600:.1f} h"
         details = "; ".join(victim.line for victim in room.victims)
         job_ids = (room.for_job, *(victim.job for victim in room.victims))
-        names = [job.name for job in map(book.get, job_ids) if job is not None]
+        names = [job.name for job in map(job_table.get, job_ids) if job is not None]
         return Proposal(
             feature=PREEMPTION.name,
             rule=RULE,

@@ -38,16 +38,16 @@ class PriorityThrottler:
 
     def __init__(
         self,
-        acting: ActionExecutor,
+        executor: ActionExecutor,
         work: WorkloadManager,
         *,
         share_power: Callable[[Mapping[str, int]], None],
     ) -> None:
         """`share_power` receives power weights by GPU; unlisted devices have weight 1."""
-        self._executor = acting
+        self._executor = executor
         self._work = work
         self._share_power = share_power
-        acting.restores[LeaseKind.CPU_WEIGHT] = restore_weight
+        executor.restores[LeaseKind.CPU_WEIGHT] = restore_weight
 
     async def run(self) -> None:
         """Reconcile weights periodically until cancelled."""

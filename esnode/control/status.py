@@ -12,12 +12,12 @@ Document = dict[str, object]
 
 
 def describe_control(
-    rules: Guardrails, leases: Iterable[Lease], *, trouble: str, now: float
+    rules: Guardrails, leases: Iterable[Lease], *, error: str, now: float
 ) -> Document:
     """Build the control status document."""
     return {
         "schema": SCHEMA,
-        "trouble": trouble,
+        "trouble": error,
         "pause": _pause(rules.memory.pauses.get(EVERYTHING)),
         "freeze": _pause(rules.freeze()),
         "features": [_feature(rules, name, now) for name in rules.features],

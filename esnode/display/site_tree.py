@@ -85,7 +85,7 @@ def _rack_without_nodes(rack: str) -> Any:
     return row | dict.fromkeys(unknown) | {"is_draw_complete": False, "is_binding": False}
 
 
-def is_in_trouble(row: SiteRow) -> bool:
+def needs_attention(row: SiteRow) -> bool:
     """Whether a budget is exceeded or not enforced, or its domain has another problem."""
     if row.get("problem"):
         return True
@@ -98,7 +98,7 @@ def _fold_tree(rows: Sequence[SiteRow], rows_max: int) -> tuple[list[SiteRow], l
     if len(rows) <= rows_max:
         return list(rows), []
     hidden_depth = sorted(row["depth"] for row in rows)[rows_max]
-    troubled = sorted(filter(is_in_trouble, rows), key=lambda row: bool(row.get("is_shadow")))
+    troubled = sorted(filter(needs_attention, rows), key=lambda row: bool(row.get("is_shadow")))
     first = {row["id"] for row in troubled[:TROUBLED_MAX]}
     shown: list[SiteRow] = []
     hidden: dict[str, list[str]] = {"More with problems": []}
@@ -110,7 +110,7 @@ def _fold_tree(rows: Sequence[SiteRow], rows_max: int) -> tuple[list[SiteRow], l
         label = f"Grade {cell_text(row['grade'])}" if row["grade"] else "No budget"
         label += ", limited" * bool(row["limit_watts"]) + ", cut" * bool(row.get("cut_from_watts"))
         label += ", holding nodes back" * row["is_binding"]
-        label = "More with problems" if is_in_trouble(row) else label
+        label = "More with problems" if needs_attention(row) else label
         hidden.setdefault(label, []).append(name_in_file(row["id"]))
     return shown[::-1], [names_line(label, names[::-1]) for label, names in hidden.items() if names]
 
@@ -157,7 +157,7 @@ def overview_rows(cluster: Mapping[str, Any]) -> list[SiteRow]:
         row["id"]
         for row in rows
         if rack_tag_in(row["id"]) and not row.get("is_shadow")
-        if row["is_binding"] or is_in_trouble(row)
+        if row["is_binding"] or needs_attention(row)
     }
     parents = set(map(rack_tag_in, circuits))
     has_rows = any(not (is_rack_domain(row["id"]) or rack_tag_in(row["id"])) for row in rows)

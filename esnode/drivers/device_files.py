@@ -43,14 +43,14 @@ def own_device_files() -> tuple[str, ...]:
     return tuple(sorted({*_open_files(own), *mapped}))
 
 
-def find_holders(besides: int, procfs: Path = Path("/proc")) -> DeviceHolders:
-    """Return processes with NVIDIA device files open, by PID, excluding PID `besides`."""
+def find_holders(excluded_pid: int, procfs: Path = Path("/proc")) -> DeviceHolders:
+    """Return processes with NVIDIA device files open, by PID, excluding PID `excluded_pid`."""
     holders: list[DeviceHolder] = []
     unseen_count = 0
     pids = sorted(int(entry.name) for entry in procfs.iterdir() if entry.name.isdecimal())
     for pid in pids:
         folder = procfs / str(pid)
-        if pid == besides:
+        if pid == excluded_pid:
             continue
         try:
             files = _open_files(folder)

@@ -37,7 +37,7 @@ class GpuReleaseStatus:
     """Time until the release ends; None if not released."""
     files: tuple[str, ...]
     """Device files that the agent still has open."""
-    trouble: str = ""
+    error: str = ""
     """Why the change could not be persisted."""
 
 
@@ -49,12 +49,12 @@ class GpuReleaseManager:
         access: GpuAccess,
         state_folder: Path,
         read_boot_id: Callable[[], str],
-        tell: Callable[[str], None],
+        notify: Callable[[str], None],
     ) -> None:
         self._access = access
         self._path = state_folder / FILE
         self._read_boot_id = read_boot_id
-        self._notify = tell
+        self._notify = notify
 
     async def let_go(self, seconds: float) -> GpuReleaseStatus:
         """Release the GPUs for `seconds` (infinity: until `take_up`) and return the status."""
@@ -79,10 +79,10 @@ class GpuReleaseManager:
         self._notify("GPU access resumed")
         return self.held(error)
 
-    def held(self, trouble: str = "") -> GpuReleaseStatus:
+    def held(self, error: str = "") -> GpuReleaseStatus:
         """Return the status, reading open files from procfs."""
         return GpuReleaseStatus(
-            left_seconds=self._access.left_seconds, files=own_device_files(), trouble=trouble
+            left_seconds=self._access.left_seconds, files=own_device_files(), error=error
         )
 
     def recall(self) -> None:

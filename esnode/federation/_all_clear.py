@@ -81,7 +81,7 @@ def cleared(
         for rack, state in fresh.items()
         if state.all_clear.is_quiet
         and count_of(state.counts, "alive") == alive[rack]
-        and state.all_clear.is_frozen == bool(freeze_of(known.troubles.freezes, rack))
+        and state.all_clear.is_frozen == bool(freeze_of(known.faults.freezes, rack))
     }
 
     def confirmed(config: DomainConfig) -> DomainSummary | None:

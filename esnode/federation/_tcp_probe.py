@@ -47,4 +47,4 @@ class TcpProbe:
             async with trio.open_nursery() as nursery:
                 for _, node_id in due[:_PROBES_MAX]:
                     nursery.start_soon(probe, node_id)
-        return replace(known, troubles=replace(known.troubles, tcp_only=frozenset(answering)))
+        return replace(known, faults=replace(known.faults, tcp_only=frozenset(answering)))

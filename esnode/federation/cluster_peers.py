@@ -53,8 +53,8 @@ class _PeerCache(NamedTuple):
 class ClusterPeers:
     """The peers of this agent's running cluster."""
 
-    def __init__(self, peering: ClusterService, state_folder: Path) -> None:
-        self._cluster = peering
+    def __init__(self, cluster_service: ClusterService, state_folder: Path) -> None:
+        self._cluster = cluster_service
         self._folder = node_folder(state_folder)
         self._cache = _PeerCache()
         self._verifier = Ed25519Verifier()

@@ -119,29 +119,29 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
     except Malformed as error:
         return f"malformed {kind}, ignored ({error})"
     match command:
-        case GenesisCommand(currency=domain_id, budget_watts=watts, slots=slots):
+        case GenesisCommand(domain_id=domain_id, budget_watts=watts, slots=slots):
             count = "1 slot" if len(slots) == 1 else f"{len(slots)} slots"
             return f"power budget of {domain_id} was created with {watts:,} W and {count}"
-        case BudgetSet(currency=domain_id, budget_watts=watts, settles=settles):
+        case BudgetSet(domain_id=domain_id, budget_watts=watts, settles=settles):
             settled = ", which resolves a fork of the operator log" if settles else ""
             if watts == WATTS_MAX:
                 return f"the budget of {domain_id} was removed{settled}"
             peak = "" if command.peak_watts is None else f" with a peak of {command.peak_watts:,} W"
             return f"the budget of {domain_id} is {watts:,} W{peak}{settled}"
-        case JoinCommand(currency=domain_id, node_id=node_id, slot=slot):
+        case JoinCommand(domain_id=domain_id, node_id=node_id, slot=slot):
             return f"node {call(node_id)} was assigned to slot {slot} of {domain_id}"
-        case RetireCommand(currency=domain_id, reset_tokens=tuple() as tokens, out=out):
+        case RetireCommand(domain_id=domain_id, reset_tokens=tuple() as tokens, out=out):
             gone = f"; powered off: {', '.join(map(call, out))}" if out else ""
             return f"reset of the ledgers of {domain_id} {'completed' if tokens else 'began'}{gone}"
-        case RetireCommand(currency=domain_id, out=out, evidence=evidence):
+        case RetireCommand(domain_id=domain_id, out=out, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
             if evidence == RELEASE_EVIDENCE:
                 subject = gone if rack_tag_in(domain_id) else f"the rack of {gone}"
                 return f"{subject} left {domain_id}"
             return f"{gone} decommissioned from {domain_id} as powered off{_note_suffix(evidence)}"
-        case ChangePrepared(currency=domain_id):
+        case ChangePrepared(domain_id=domain_id):
             return f"change to {domain_id} prepared: {change_text(command)}"
-        case ChangeFinished(currency=domain_id, is_committed=is_committed):
+        case ChangeFinished(domain_id=domain_id, is_committed=is_committed):
             return f"change to {domain_id} {'committed' if is_committed else 'cancelled'}"
 
 

@@ -49,7 +49,7 @@ def rack_reports(host: ClusterHost, own_state: NodeState | None) -> Iterable[byt
     own = NodeReport(
         node_id=status.node_id,
         status="alive",
-        heard_age_seconds=0.0,
+        contact_age_seconds=0.0,
         state=None if own_state is None else encode_node_state(own_state),
         state_age_seconds=None if own_state is None else 0.0,
         view_digest=status.digest,
@@ -66,7 +66,7 @@ def view_reports(host: ClusterHost) -> Iterable[bytes]:
             node_id=member.node_id,
             status=str(member.status),
             status_age_seconds=member.status_age_seconds,
-            heard_age_seconds=member.contact_age_seconds,
+            contact_age_seconds=member.contact_age_seconds,
         )
         for member in gossip.members
     )
@@ -79,7 +79,7 @@ def _report(member: MemberView) -> bytes:
             node_id=member.node_id,
             status=str(member.status),
             status_age_seconds=member.status_age_seconds,
-            heard_age_seconds=member.contact_age_seconds,
+            contact_age_seconds=member.contact_age_seconds,
             state=None if member.is_quarantined else member.state,
             state_age_seconds=member.state_age_seconds,
         )

@@ -13,7 +13,6 @@ from pathlib import Path
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.files import CredentialsError, node_folder
@@ -79,8 +78,6 @@ class NotInCluster(Exception):
 class ClusterService:
     """Runs the agent's cluster membership."""
 
-    rpc_handlers = FieldAlias[dict[str, MemberRpcHandler]]("more_answers")
-
     def __init__(
         self,
         *,
@@ -113,8 +110,7 @@ class ClusterService:
         self.renewer = CertificateRenewer(self, node_folder(state_folder))
         self._versions = MemberVersions(state_folder)
         self.release_of = self._versions.release_of
-        self.more_answers: dict[str, MemberRpcHandler] = {}
-        """Additional RPC handlers by kind. Register them before `run`."""
+        self._rpc_handlers: dict[str, MemberRpcHandler] = {}
         self._names: dict[NodeId, str] = {}
         """Includes former members."""
         self.rejected_total: dict[str, int] = {}
@@ -148,7 +144,7 @@ class ClusterService:
                 return float("inf")
             await self._run_host(keys)
         except (BindError, StorageError, CredentialsError) as error:
-            self._explain(str(error), code=UNAVAILABLE, is_trouble=True)
+            self._explain(str(error), code=UNAVAILABLE, is_error=True)
             return RETRY_SECONDS
         finally:
             is_removed = self.host is not None and self.host.withdrawn is not None
@@ -195,7 +191,7 @@ class ClusterService:
             clock=boottime_seconds,
             unix_clock=unix_seconds,
             rng=random.Random(secrets.randbits(64)),
-            hear=self._handle_effect,
+            on_effect=self._handle_effect,
             answers={kind: guarded(answer) for kind, answer in self._answers().items()},
         )
 
@@ -221,7 +217,7 @@ class ClusterService:
     def _end(self, host: ClusterHost) -> None:
         if host.withdrawn is not None:
             line = f"{host.withdrawn}; run `esnode cluster join TOKEN` to rejoin with a new key"
-            self._explain(line, code="withdrawn", is_trouble=True)
+            self._explain(line, code="withdrawn", is_error=True)
         else:
             self._explain("this agent's cluster service is restarting", code="starting")
 
@@ -229,8 +225,8 @@ class ClusterService:
         """Record that the agent cannot join a cluster because its state directory is unusable."""
         self._explain(f"state_dir: {line}; clustering is disabled")
 
-    def _explain(self, line: str, *, code: str = "no-cluster", is_trouble: bool = False) -> None:
-        if is_trouble and line != self.error:
+    def _explain(self, line: str, *, code: str = "no-cluster", is_error: bool = False) -> None:
+        if is_error and line != self.error:
             log.warning("cluster_unavailable", detail=line)
         self.error, self.trouble_code = line, code
 
@@ -277,6 +273,15 @@ class ClusterService:
         return self._names.get(node_id, node_id.short)
 
     @property
+    def rpc_handlers(self) -> dict[str, MemberRpcHandler]:
+        """Additional RPC handlers by kind. Register them before `run`."""
+        return self._rpc_handlers
+
+    @rpc_handlers.setter
+    def rpc_handlers(self, value: dict[str, MemberRpcHandler]) -> None:
+        self._rpc_handlers = value
+
+    @property
     def bind_host(self) -> str:
         """The host of `cluster_bind`, as configured."""
         return self._config.cluster_bind.host
@@ -306,7 +311,7 @@ class ClusterService:
             racks_count, domains = host.peer.gossip.queries.members.racks_count, None
             if is_paced(racks_count) and self._power is not None:
                 status = power_status_of(self._power)
-                domains = [describe_domain(status, key) for key in status.charters]
+                domains = [describe_domain(status, key) for key in status.domain_configs]
                 domains += _other_circuits_of(self._power, status)
             rack = own_summary(host, state, self.rack_power, domains)
             is_fixed = rack.rack in all_fixed_racks(host.peer.roster.log)

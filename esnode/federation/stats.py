@@ -15,9 +15,9 @@ from esnode.federation.service import ClusterService
 from esnode.metrics.model import ClusterStats, Sample
 
 
-def cluster_stats(peering: ClusterService) -> ClusterStats | None:
+def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
     """Return cluster statistics, or None if the agent is not in a cluster."""
-    host = peering.host
+    host = cluster_service.host
     if host is None:
         return None
     identity = host.keys.identity
@@ -40,10 +40,10 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
         is_isolated=gossip.is_isolated,
         epoch=gossip.version.epoch,
         health_score=gossip.health_score,
-        suspicions_total=peering.counts.get("suspect", 0),
-        refutations_total=peering.counts.get("refuted", 0),
-        failures_total=peering.counts.get("failed", 0),
-        pauses_total=peering.counts.get("pause", 0),
+        suspicions_total=cluster_service.counts.get("suspect", 0),
+        refutations_total=cluster_service.counts.get("refuted", 0),
+        failures_total=cluster_service.counts.get("failed", 0),
+        pauses_total=cluster_service.counts.get("pause", 0),
         round_trip_median_seconds=statistics.median(trips) if trips else None,
         round_trip_max_seconds=max(trips, default=None),
         loop_lag_seconds=host.datagrams.lag_seconds,
@@ -62,7 +62,7 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
         datagrams_total=_by_direction(host, "datagrams_total"),
         datagram_bytes_total=_by_direction(host, "bytes_total"),
         datagram_errors_total=_labelled(host.datagrams.errors_total),
-        rejected_total=_labelled(peering.rejected_total),
+        rejected_total=_labelled(cluster_service.rejected_total),
         stream_requests_total=(
             *_labelled(host.stream_client.exchanges_total, "caller"),
             *_labelled(host.stream_server.requests_total, "called"),

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 from functools import partial
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
@@ -75,11 +74,11 @@ class ClusterSnapshot:
     observed_address: str | None
     """This node's address as seen by peers, if not the advertised one."""
     own_state: NodeState
-    told: Mapping[NodeId, ReportedNodeState] = field(repr=False)
+    reported: Mapping[NodeId, ReportedNodeState] = field(repr=False)
     """States of other nodes: by gossip within the rack, by RPC for other racks."""
     summaries: Mapping[RackId, tuple[NodeId, RackState, float]] = field(repr=False)
     """(speaker, summary, age in seconds) by rack."""
-    troubles: ClusterFaults
+    faults: ClusterFaults
     now_unix_seconds: float
     power: RackBudgetSummary = field(default_factory=RackBudgetSummary)
     """Power status of this node's rack."""
@@ -101,7 +100,6 @@ class ClusterSnapshot:
     """The racks that share a domain with an unread rack."""
     own_verdict: RackVerdict | None = field(repr=False, default=None)
     """Of this node's rack if it has a budget, as `/v1/power` gives it."""
-    reported = FieldAlias[Mapping[NodeId, ReportedNodeState]]("told")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -150,7 +148,7 @@ def _cluster_steps(
     nodes = yield from mapped(
         partial(describe_node, now_unix_seconds=known.now_unix_seconds), listed
     )
-    blocked = {node_id.hex() for node_id in known.troubles.tcp_only}
+    blocked = {node_id.hex() for node_id in known.faults.tcp_only}
     for node in (one for one in nodes if one["id"] in blocked):
         node["is_udp_blocked"] = True
     summaries = {
@@ -168,7 +166,7 @@ def _cluster_steps(
     warnings = find_warnings(
         rows,
         racks,
-        known.troubles,
+        known.faults,
         own=known.own,
         domains=known.domains,
         divided=divided,
@@ -200,7 +198,7 @@ def _cluster_steps(
             "view": _describe_view(known, views),
             "nodes": describe_counts(counts),
             "versions": _versions(rows, racks),
-            "freezes": [describe_freeze(freeze) for freeze in known.troubles.freezes],
+            "freezes": [describe_freeze(freeze) for freeze in known.faults.freezes],
             "power": describe_power(
                 _sum_totals([rack.state.power_draw_watts for rack in racks]),
                 _sum_totals([rack.state.power_cap_watts for rack in racks]),
@@ -255,7 +253,7 @@ def _rack_steps(known: ClusterSnapshot, rack: RackId) -> Steps[Document | None]:
         return None
     racks = {row.rack: row for row in rack_rows(known, inside)}
     ids = {row.node_id.hex() for row in inside}
-    warnings = find_warnings(rows, list(racks.values()), known.troubles, own=known.own)
+    warnings = find_warnings(rows, list(racks.values()), known.faults, own=known.own)
     names = {row.name for row in inside} | {rack}
     return {
         "schema": RACK_SCHEMA,
@@ -297,7 +295,7 @@ def _node_row_steps(known: ClusterSnapshot) -> Steps[list[NodeRow]]:
             rack=known.own.rack,
             status="left" if gossip.is_leaving else "alive",
             is_asked=True,
-            heard_age_seconds=0.0,
+            contact_age_seconds=0.0,
             address=known.address,
             observed_address=known.observed_address,
             epoch=gossip.version.epoch,

@@ -38,7 +38,7 @@ class NodeRow:
     status: str
     is_asked: bool = False
     status_age_seconds: float | None = None
-    heard_age_seconds: float | None = None
+    contact_age_seconds: float | None = None
     address: str | None = None
     observed_address: str | None = None
     epoch: int = 0
@@ -117,7 +117,7 @@ def member_row(
         rack=member.rack,
         status=str(member.status),
         status_age_seconds=member.status_age_seconds,
-        heard_age_seconds=member.contact_age_seconds,
+        contact_age_seconds=member.contact_age_seconds,
         address=member.address,
         epoch=member.version.epoch,
         sequence=member.version.sequence,
@@ -145,7 +145,7 @@ def describe_node(row: NodeRow, *, now_unix_seconds: float) -> MemberStatus:
         "state": row.status,
         "is_stopped": row.is_stopped,
         "is_asked": row.is_asked,
-        "last_heard_seconds": _rounded(row.heard_age_seconds),
+        "last_heard_seconds": _rounded(row.contact_age_seconds),
         "state_seconds": _rounded(row.status_age_seconds),
         "address": row.address,
         "observed_address": row.observed_address,

@@ -71,7 +71,7 @@ class ClusterFaults:
 def find_warnings(
     rows: Sequence[NodeRow],
     racks: Sequence[RackRow],
-    troubles: ClusterFaults,
+    faults: ClusterFaults,
     *,
     own: NodeIdentity,
     domains: Sequence[DomainStatus] = (),
@@ -80,24 +80,22 @@ def find_warnings(
 ) -> list[ClusterWarning]:
     """Return all warnings, most severe first."""
     warnings = [
-        *_local_warnings(troubles, own, rows),
-        *_rack_warnings(racks, rows, troubles.now_unix_seconds, rack_summaries or {}),
-        *freeze_warnings(troubles.freezes, rows, troubles.now_unix_seconds),
+        *_local_warnings(faults, own, rows),
+        *_rack_warnings(racks, rows, faults.now_unix_seconds, rack_summaries or {}),
+        *freeze_warnings(faults.freezes, rows, faults.now_unix_seconds),
         *_domain_warnings(domains),
         *(
             _warning(WarningCode.DOMAIN_UNPROTECTED, "warning", one["id"], one["problem"])
             for one in divided
             if one["problem"]
         ),
-        *_node_warnings(rows, troubles),
-        *_condition_warnings(rows, troubles.now_unix_seconds),
-        *_name_warnings(rows, troubles),
-        *_certificate_warnings(rows, troubles),
+        *_node_warnings(rows, faults),
+        *_condition_warnings(rows, faults.now_unix_seconds),
+        *_name_warnings(rows, faults),
+        *_certificate_warnings(rows, faults),
         *_version_warnings(rows, racks),
     ]
-    running = {
-        (WarningCode.RACK_DARK, row.rack) for row in rows if row.node_id in troubles.tcp_only
-    }
+    running = {(WarningCode.RACK_DARK, row.rack) for row in rows if row.node_id in faults.tcp_only}
     warnings = [one for one in warnings if (one["code"], one["subject"]) not in running]
     order = {"critical": 0, "warning": 1, "info": 2}
     return sorted(warnings, key=lambda warning: order[str(warning["severity"])])

@@ -88,8 +88,8 @@ VIEWS_SECONDS = 1.5
 class ClusterView:
     """Builds cluster, rack and power status documents from gossip and peer RPCs."""
 
-    def __init__(self, peering: ClusterService) -> None:
-        self._cluster = peering
+    def __init__(self, cluster_service: ClusterService) -> None:
+        self._cluster = cluster_service
         self._reader = RackReader()
         self._scraped_epochs: dict[NodeId, int] = {}
         """The incarnation of each member whose metrics endpoint is known."""
@@ -127,7 +127,7 @@ class ClusterView:
         for one in members:
             if (state := states.get(one.node_id)) and (state.age_seconds or 0) <= CACHE_SECONDS:
                 self._scraped_epochs[one.node_id] = one.version.epoch
-        return self._targets.describe(replace(known, told=states))
+        return self._targets.describe(replace(known, reported=states))
 
     async def rack_document(self, rack: str) -> Document | None:
         """Return a rack's status; None if the rack is unknown. May raise `NotInCluster`."""
@@ -196,7 +196,7 @@ class ClusterView:
         order = (one for some in sorted(found, key=len, reverse=True) for one in sorted(some))
         wanted = racks.keys() - known.unread_racks
         racks = {one: racks[one] for one in (*order, *racks) if one in wanted}
-        known = replace(known, told=await self._reader.read(host, racks))
+        known = replace(known, reported=await self._reader.read(host, racks))
         if known.power.budget_watts is not None:
             known = replace(known, own_verdict=self._cluster.rack_verdict)
         reports = self._reports(host, racks, known.reported)
@@ -214,9 +214,9 @@ class ClusterView:
             address=host.address,
             observed_address=host.observed_elsewhere(),
             own_state=self._cluster.own_state or NodeState(agent_version=""),
-            told={},
+            reported={},
             summaries={},
-            troubles=ClusterFaults(
+            faults=ClusterFaults(
                 shared_names=view.shared_names,
                 alarms=view.alarms,
                 waiting=view.waiting,

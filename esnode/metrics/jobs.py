@@ -109,7 +109,7 @@ JOBS = (
             "jobs_trouble",
             "gauge",
             "1 while jobs cannot be submitted or started because the job journal is unusable.",
-            _one(lambda j: j.has_trouble),
+            _one(lambda j: j.has_error),
         ),
     ),
     *_family(

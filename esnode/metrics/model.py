@@ -106,7 +106,7 @@ class JobStats:
     """By transition."""
     energy_joules_total: float | None = None
     """GPU energy of jobs since the agent started."""
-    has_trouble: bool | None = None
+    has_error: bool | None = None
     """The journal cannot be read or written."""
     other_gpus: tuple[Sample, ...] = ()
     """GPUs used outside esnode, by workload manager."""
@@ -142,7 +142,7 @@ class RackPowerStats:
     is_gate_open: bool | None = None
     is_refusing: bool | None = None
     throttle_watts: int | None = None
-    has_disk_trouble: bool | None = None
+    has_disk_error: bool | None = None
     counts: tuple[tuple[str, int], ...] = ()
     allowance_watts: int | None = None
     work_seconds: tuple[tuple[str, float], ...] = ()

@@ -57,7 +57,7 @@ RACK_POWER = (
         ("power_throttle_watts", "gauge", "Emergency cap reduction applied because the rack's measured draw was too high.", _one(lambda p: p.throttle_watts)),
         ("power_gate_open", "gauge", "1 while power control allows jobs to start on this node.", _one(lambda p: p.is_gate_open)),
         ("power_refusing", "gauge", "1 while the hardware fails to apply a lower cap.", _one(lambda p: p.is_refusing)),
-        ("power_disk_trouble", "gauge", "1 while power ledger entries cannot be persisted.", _one(lambda p: p.has_disk_trouble)),
+        ("power_disk_trouble", "gauge", "1 while power ledger entries cannot be persisted.", _one(lambda p: p.has_disk_error)),
         ("power_transfers_given_total", "counter", "Power share transfers to other nodes since the agent started.", _one(lambda p: p.count("Debited"))),
         ("power_transfers_taken_total", "counter", "Power share transfers from other nodes since the agent started.", _one(lambda p: p.count("Credited"))),
         ("power_cap_writes_total", "counter", "Caps written to the hardware since the agent started.", _one(lambda p: p.count("cap_writes"))),

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterator, Mapping
 
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.conditions import Condition, ConditionKind
@@ -50,9 +49,9 @@ def drain_reason_of(peers: MigrationPeers) -> str:
     return "" if local_node is None else peers.decrees().drained.get(local_node.node_id, "")
 
 
-def why_closed(neighbours: MigrationPeers) -> str:
+def why_closed(peers: MigrationPeers) -> str:
     """Return why this node accepts no new jobs; empty if it does."""
-    reason = drain_reason_of(neighbours)
+    reason = drain_reason_of(peers)
     return reason and DRAINING_PREFIX + reason
 
 
@@ -60,16 +59,16 @@ def why_closed(neighbours: MigrationPeers) -> str:
 class MigrationService:
     """Runs a node's inbound and outbound migration components."""
 
-    mover: OutboundManager
-    seeker: ClusterScheduler
-    answering: InboundMigrations
+    outbound: OutboundManager
+    scheduler: ClusterScheduler
+    inbound: InboundMigrations
     evacuator: Evacuator
-    luggage: CheckpointReceiver
-    standing: OwnershipMonitor
+    receiver: CheckpointReceiver
+    ownership: OwnershipMonitor
     replacer: Replacer
     staying: BlockedJobs
     listing: JobLister
-    neighbours: MigrationPeers
+    peers: MigrationPeers
     is_sending: bool
     """Whether queued jobs are automatically scheduled on other nodes."""
     is_used_by_scheduler: Callable[[], bool] = lambda: False
@@ -79,12 +78,6 @@ class MigrationService:
     backups: BackupSender | None = None
     recovery: RecoveryPlanner | None = None
     gpus: GpuLister | None = None
-    inbound = FieldAlias[InboundMigrations]("answering")
-    outbound = FieldAlias[OutboundManager]("mover")
-    ownership = FieldAlias[OwnershipMonitor]("standing")
-    peers = FieldAlias[MigrationPeers]("neighbours")
-    receiver = FieldAlias[CheckpointReceiver]("luggage")
-    scheduler = FieldAlias[ClusterScheduler]("seeker")
 
     def attach_scheduler(
         self,

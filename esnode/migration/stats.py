@@ -48,7 +48,7 @@ def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
         states=tuple(((str(phase),), counts[phase] if is_known else None) for phase in STATES),
         turns_total=tuple(((turn,), count) for turn, count in sorted(workloads.turns.items())),
         energy_joules_total=workloads.meter.joules_total,
-        has_trouble=bool(workloads.error),
+        has_error=bool(workloads.error),
         other_gpus=tuple(((kind,), len(gpus)) for kind, gpus in sorted(other_gpus.items())),
         other_power_watts=tuple(((kind,), watts) for kind, watts in sorted(other_watts.items())),
         moves_under_way=len(moves.outbound.why_held_back()),

@@ -37,7 +37,7 @@ def temporary_limit_of(power: PowerController) -> str:
     """Describe the limit on the domain that sets the node's cap; empty without one."""
     config = _capping_domain(power)
     status = power_status_of(power)
-    if config is None or (domain_id := config.domain_id) not in status.charters:
+    if config is None or (domain_id := config.domain_id) not in status.domain_configs:
         return ""
     domain = describe_domain(status, domain_id)
     if not (in_force := domain.get("limit")):
@@ -83,7 +83,7 @@ def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:
     if not any(SW_POWER_CAP in (reading.throttle_reasons or ()) for reading in readings):
         return False
     status = power_status_of(power)
-    for domain in (describe_domain(status, domain_id) for domain_id in status.charters):
+    for domain in (describe_domain(status, domain_id) for domain_id in status.domain_configs):
         demand_watts = sum(slot["demand_watts"] or slot["floor_watts"] for slot in domain["slots"])
         spare_watts = domain["floors_watts"] + domain["shared_watts"] - demand_watts
         if (

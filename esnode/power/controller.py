@@ -213,9 +213,9 @@ class PowerController:
         self._ledgers.expect_founded(host)
         self._host_changed.set()
 
-    def end(self, trouble: str = "") -> None:
+    def end(self, error: str = "") -> None:
         """Detach the host, recording any error. Hardware limits stay in place."""
-        self.host_error = trouble
+        self.host_error = error
         if self.host is None:
             return  # keep the offline governor running
         if self.host.withdrawn is not None:

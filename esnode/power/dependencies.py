@@ -9,7 +9,6 @@ from typing import Any
 
 import structlog
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from esnode.power._departure import Departure
 from esnode.power._mode import NodeFacts, NodeMode, node_mode
@@ -60,22 +59,22 @@ class PowerDependencies:
     `record`, and its problems with `alarm`.
     """
 
-    terms: NodePowerSettings
+    settings: NodePowerSettings
     gate: PowerGate
-    logs: LedgerStore
+    ledger_store: LedgerStore
     audit: PowerAudit
     clock: Callable[[], float]
     rng: random.Random
     read_boot_id: Callable[[], str]
     """Injected because a simulated machine reboots independently of its host."""
-    tell: Callable[[str], None] = lambda line: None
+    notify: Callable[[str], None] = lambda line: None
     """Receives alarms."""
-    is_let_go: Callable[[], bool] = lambda: False
+    is_released: Callable[[], bool] = lambda: False
     """Whether an operator released the GPUs. A driver reload may then reset their limits."""
     guard: Callable[[str], AbstractContextManager[object]] = nullcontext
     """Contains an exception in the named advisory component."""
-    wishes: NodeDemandEstimator = field(default_factory=NodeDemandEstimator)
-    heard: RackStateCache = field(default_factory=RackStateCache)
+    demand_estimator: NodeDemandEstimator = field(default_factory=NodeDemandEstimator)
+    rack_state: RackStateCache = field(default_factory=RackStateCache)
     meters: MeterService = field(default_factory=MeterService)
     confirmations: ConfirmationStore = field(default_factory=ConfirmationStore)
     departure: Departure = field(default_factory=Departure)
@@ -84,11 +83,6 @@ class PowerDependencies:
     budget_marker: BudgetMarker = field(default_factory=BudgetMarker)
     _alarms: dict[str, float] = field(default_factory=dict)
     """Expiry time by message."""
-    demand_estimator = FieldAlias[NodeDemandEstimator]("wishes")
-    is_released = FieldAlias[Callable[[], bool]]("is_let_go")
-    settings = FieldAlias[NodePowerSettings]("terms")
-    ledger_store = FieldAlias[LedgerStore]("logs")
-    rack_state = FieldAlias[RackStateCache]("heard")
 
     @property
     def mode(self) -> NodeMode:
@@ -127,7 +121,7 @@ class PowerDependencies:
         self.counts["alarms"] += 1
         log.warning("power_alarm", detail=line)
         self.audit.add("alarm", line=line)
-        self.tell(line)
+        self.notify(line)
 
 
 @dataclass(slots=True, eq=False)

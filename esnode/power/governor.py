@@ -105,15 +105,15 @@ class PowerGovernor:
         means: PowerDependencies,
         hardware: CapWriter,
         host: ClusterHost | OfflineHost,
-        currency: PowerDomainId,
-        books: Mapping[PowerDomainId, LedgerState],
+        domain_id: PowerDomainId,
+        ledgers: Mapping[PowerDomainId, LedgerState],
         *,
         may_found: bool,
         weights: Callable[[], Mapping[str, int]] = dict,
     ) -> None:
         self._deps = means
         self._host = host
-        self._domain_id = currency
+        self._domain_id = domain_id
         self.identity = host.keys.identity
         self._node_id: NodeId = self.identity.node_id
         devices = hardware.devices
@@ -148,8 +148,8 @@ class PowerGovernor:
         )
         self.power = RackPower(
             own=self._node_id,
-            rack_currency=currency,
-            books=books,
+            rack_domain_id=domain_id,
+            ledgers=ledgers,
             may_found=may_found,
             actuator=self.actuator,
             signer=host.keys.signer,
@@ -495,7 +495,7 @@ class PowerGovernor:
     def _execute(self, effect: Effect) -> None:
         deps = self._deps
         match effect:
-            case PersistEntry(currency=domain_id, number=number, entry=entry):
+            case PersistEntry(domain_id=domain_id, number=number, entry=entry):
                 deps.ledger_store.keep(domain_id, number, entry)
             case SendMessage():
                 self._send(effect)
@@ -547,18 +547,18 @@ class PowerGovernor:
 def report_effect(effect: Effect, means: PowerDependencies) -> None:
     """Count, audit and log an effect that needs no other action."""
     match effect:
-        case EntryPersisted(currency=domain_id, entry=entry):
+        case EntryPersisted(domain_id=domain_id, entry=entry):
             means.counts[type(entry).__name__] += 1
             if (described := describe_entry(entry)) is not None:
                 kind, fields = described
                 means.audit.add(kind, currency=domain_id, **fields)
-        case EmergencyChanged(currency=domain_id, cut_ppm=cut_ppm, reason=reason):
+        case EmergencyChanged(domain_id=domain_id, cut_ppm=cut_ppm, reason=reason):
             means.counts["emergencies"] += 1
             log.warning("power_emergency", currency=domain_id, cut_ppm=cut_ppm, detail=reason)
             means.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
             percent = f"{cut_ppm / 10_000:.1f}"
             text = f"{domain_id}: emergency power throttle is now {percent}%: {reason}"
-            means.tell(EventMessage(text, EventCode.THROTTLE_CHANGED, f"{domain_id} {percent}"))
+            means.notify(EventMessage(text, EventCode.THROTTLE_CHANGED, f"{domain_id} {percent}"))
         case PowerAlarm(line=line):
             means.alarm(line)
         case GateOpened():

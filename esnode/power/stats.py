@@ -21,21 +21,21 @@ GRADES = ("A", "B", "C")
 
 
 def count_power(
-    powering: PowerController, work_seconds: tuple[tuple[str, float], ...] = ()
+    controller: PowerController, work_seconds: tuple[tuple[str, float], ...] = ()
 ) -> RackPowerStats | None:
     """Return node and rack power metrics, or None if there is no budget."""
-    if not powering.deps.rack_state.domain_configs and powering.governor is None:
+    if not controller.deps.rack_state.domain_configs and controller.governor is None:
         return None
-    status = power_status_of(powering)
+    status = power_status_of(controller)
     view = status.view
     actuator = None if view is None else view.actuator
     domains = {
-        domain_id: describe_domain(status, domain_id) for domain_id in sorted(status.charters)
+        domain_id: describe_domain(status, domain_id) for domain_id in sorted(status.domain_configs)
     }
     limits = {name: limit for name, domain in domains.items() if (limit := domain.get("limit"))}
     coming = {name: due for name, domain in domains.items() if (due := _next_limit(domain))}
-    governor = powering.governor
-    binding_domain = governor and governor.power.binding_domain(powering.deps.clock())
+    governor = controller.governor
+    binding_domain = governor and governor.power.binding_domain(controller.deps.clock())
     shadow = status.shadow_rack()
     effects = shadow.effects() if shadow else {}
     ledgers = () if view is None else view.ledgers
@@ -57,7 +57,7 @@ def count_power(
         is_gate_open=status.is_gate_open,
         is_refusing=None if actuator is None else actuator.is_refusing,
         throttle_watts=None if view is None else view.throttle_watts,
-        has_disk_trouble=status.has_disk_trouble,
+        has_disk_error=status.has_disk_error,
         counts=tuple(sorted(status.counts.items())),
         budgets_watts=_per_domain(status, lambda config: config.budget_watts),
         peaks_watts=_per_domain(status, lambda config: config.peak_watts),
@@ -81,7 +81,7 @@ def count_power(
         ),
         grades=tuple(
             ((domain_id, letter), letter == grade(status, config).grade)
-            for domain_id, config in sorted(status.charters.items())
+            for domain_id, config in sorted(status.domain_configs.items())
             for letter in GRADES
         ),
         stranded_watts=_per_domain(status, lambda config: stranded_watts(status, config)),
@@ -138,7 +138,7 @@ def _per_domain(
     status: PowerStatus, read: Callable[[DomainConfig], int | None]
 ) -> tuple[Sample, ...]:
     return tuple(
-        ((domain_id,), read(config)) for domain_id, config in sorted(status.charters.items())
+        ((domain_id,), read(config)) for domain_id, config in sorted(status.domain_configs.items())
     )
 
 

@@ -54,20 +54,20 @@ def _is_peak_binding(controller: PowerController) -> bool:
     return governor is not None and governor.power.is_peak_binding(controller.deps.clock())
 
 
-def power_status_of(powering: PowerController) -> PowerStatus:
+def power_status_of(controller: PowerController) -> PowerStatus:
     """Return a snapshot of the controller's state."""
-    deps = powering.deps
-    governor = powering.governor
-    host = powering.host
+    deps = controller.deps
+    governor = controller.governor
+    host = controller.host
     now = deps.clock()
     view = None if governor is None else governor.power.view(now)
-    state, detail = _state(powering, view)
+    state, detail = _state(controller, view)
     identity = None if host is None else host.keys.identity
     if identity is None and governor is not None:
         identity = governor.identity
     devices = None
-    if not isinstance(powering.hardware, NoPowerHardware):
-        devices = powering.hardware.devices
+    if not isinstance(controller.hardware, NoPowerHardware):
+        devices = controller.hardware.devices
     # None until discovery has found a device.
     found = devices if devices is not None and devices.names else None
 
@@ -84,8 +84,8 @@ def power_status_of(powering: PowerController) -> PowerStatus:
     return PowerStatus(
         state=state,
         detail=detail,
-        unset_reason=powering.unset_reason,
-        findings=powering.shown_findings,
+        unset_reason=controller.unset_reason,
+        findings=controller.shown_findings,
         node="" if identity is None else identity.name,
         rack="" if identity is None else identity.rack,
         node_id=None if identity is None else identity.node_id,
@@ -94,7 +94,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         floor_watts=None if governor is None else governor.floor_watts,
         lowest_watts=None if found is None else found.lowest_watts,
         highest_watts=None if found is None else found.highest_watts,
-        shadow_rack=partial(_shadow_rack, powering),
+        shadow_rack=partial(_shadow_rack, controller),
         may_raise_limits=deps.settings.may_raise_limits and not deps.settings.is_observing,
         is_raise_waiting=devices is not None and devices.policy.keeps_originals,
         is_diskless=deps.settings.is_diskless,
@@ -105,7 +105,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         highest_without_modules_watts=(
             None if devices is None else devices.highest_without_modules_watts
         ),
-        is_persistence_off=powering.is_persistence_off,
+        is_persistence_off=controller.is_persistence_off,
         node_limit_watts=deps.settings.limit_watts,
         settle_seconds=deps.settings.settle_seconds,
         draw_watts=draw.watts,
@@ -114,14 +114,14 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         settle_seen=None if devices is None else devices.draws.settling.seen,
         view=view,
         binding_domain=None if governor is None else governor.power.binding_domain(now),
-        is_peak_binding=_is_peak_binding(powering),
-        devices=() if devices is None else _device_facts(powering),
-        charters=observable_configs(powering),
+        is_peak_binding=_is_peak_binding(controller),
+        devices=() if devices is None else _device_facts(controller),
+        domain_configs=observable_configs(controller),
         rows=deps.rack_state.rows(now),
-        mates=deps.rack_state.peer_reports(now),
+        peer_reports=deps.rack_state.peer_reports(now),
         alarms=deps.alarms if error is None else (*deps.alarms, error),
         counts=dict(deps.counts),
-        has_disk_trouble=error is not None,
+        has_disk_error=error is not None,
         meters=deps.meters.local,
         rack_meter=deps.meters.rack,
         domain_meters=deps.meters.domains,
@@ -140,11 +140,11 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         fixed_racks=fixed_racks,
         wiring=wiring,
         confirmations=partial(deps.confirmations.of, deps.rack_state.domain_configs.values()),
-        name_of=partial(_name_of, powering),
+        name_of=partial(_name_of, controller),
         domain_limits=deps.rack_state.domain_limits,
         limit_compliances={} if governor is None else governor.power.limit_compliances,
         unix_seconds=unix_seconds(),
-        reset_tokens=powering.reset_tokens.issue(deps.rack_state.domain_configs, view),
+        reset_tokens=controller.reset_tokens.issue(deps.rack_state.domain_configs, view),
         node_meter=None if found is None else tracker.describe_meter(found, now),
     )
 
@@ -202,7 +202,9 @@ def _other_circuits_of(controller: PowerController, status: PowerStatus) -> list
     """Describe the rack's phases and banks that this node is not on, from its peers' gossip."""
     circuits = status.wiring.configs.values()
     configs = {
-        config.domain_id: config for config in circuits if config.domain_id not in status.charters
+        config.domain_id: config
+        for config in circuits
+        if config.domain_id not in status.domain_configs
     }
     if not configs or controller.host is None:
         return []
@@ -222,14 +224,14 @@ def _rack_verdict_of(controller: PowerController) -> RackVerdict | None:
     return describe_domain(power_status_of(controller), config.domain_id).get("verdict")
 
 
-def rack_power_of(powering: PowerController) -> RackBudgetSummary:
+def rack_power_of(controller: PowerController) -> RackBudgetSummary:
     """Return the budget, stranded power and grade of this node's rack."""
-    if powering.host is None:
+    if controller.host is None:
         return RackBudgetSummary()
-    config = powering.deps.rack_state.domain_configs.get(rack_domain(powering.host))
+    config = controller.deps.rack_state.domain_configs.get(rack_domain(controller.host))
     if config is None:
         return RackBudgetSummary()
-    status = power_status_of(powering)
+    status = power_status_of(controller)
     domain = describe_domain(status, config.domain_id) if status.state == "observing" else None
     slots = domain["slots"] if domain else []
     caps = [watts for slot in slots if (watts := slot.get("predicted_cap_watts"))]

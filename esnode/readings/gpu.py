@@ -3,7 +3,6 @@
 ``None`` means unavailable; `GpuReading.absent` gives the reason and driver return code per field.
 """
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.readings._gpu_capabilities import (
     GpuCapabilities,
@@ -119,13 +118,12 @@ class GpuProcess:
     name: str | None
     """From `/proc/PID/comm`; ``None`` when the process is gone or in another pid namespace."""
     memory_used_bytes: int | None
-    keeper: ProcessOwner | None = None
+    owner: ProcessOwner | None = None
     """``None`` if unknown or the same as the agent's."""
     user: str = ""
     """The uid of its owner; empty when the process is gone or in another pid namespace."""
     has_graphics_context: bool = False
     """Set for a compute process that also draws, as compositors and browsers do."""
-    owner = FieldAlias[ProcessOwner | None]("keeper")
 
 
 SW_POWER_CAP = "sw_power_cap"

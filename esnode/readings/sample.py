@@ -106,5 +106,5 @@ class Reading:
     gpus: Mapping[str, Sample[GpuReading]] = field(default_factory=dict)
     gpu_details: Mapping[str, Sample[GpuDetail]] = field(default_factory=dict)
     apps: Mapping[str, Sample[AppReading]] = field(default_factory=dict)
-    troubles: tuple[GpuFault, ...] = ()
+    faults: tuple[GpuFault, ...] = ()
     """Reported GPU faults that need a reset, reboot or repair."""

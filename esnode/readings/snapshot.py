@@ -318,7 +318,7 @@ class Snapshot:
     gpu_jobs: GpuJobs = field(default_factory=GpuJobs)
     gpu_inventory: GpuInventory | None = None
     gpus: tuple[GpuState, ...] = ()
-    troubles: tuple[GpuFault, ...] = ()
+    faults: tuple[GpuFault, ...] = ()
     """GPU faults that require operator action."""
     app: AppState = field(default_factory=AppState)
     health: HealthState = field(default_factory=HealthState)

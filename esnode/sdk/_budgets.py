@@ -72,7 +72,7 @@ class FirstBudgetPlan(PlanWithFallback):
             context = fetch_context(session)
             if not run.accepted_record("peak", context.log):
                 _check_current(context.log, domain_id, Budget(watts, None))
-            peak = BudgetSet(currency=domain_id, budget_watts=watts, peak_watts=self.peak_watts)
+            peak = BudgetSet(domain_id=domain_id, budget_watts=watts, peak_watts=self.peak_watts)
             run.append_power("peak", peak, context)
         return _confirm(run, domain_id, Budget(watts, self.peak_watts), is_cut=True)
 

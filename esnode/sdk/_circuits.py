@@ -208,7 +208,7 @@ def apply_step(run: Run, step: WiringStep) -> None:
 def removal_command(context: PowerContext, config: DomainConfig) -> BudgetSet:
     """Return the record that removes a circuit's budget. Its nodes keep their rack's budget."""
     settles = context.unsettled_ends(config.domain_id)
-    return BudgetSet(currency=config.domain_id, budget_watts=WATTS_MAX, settles=settles)
+    return BudgetSet(domain_id=config.domain_id, budget_watts=WATTS_MAX, settles=settles)
 
 
 def plan_slot_change(
@@ -216,10 +216,10 @@ def plan_slot_change(
 ) -> Plan:
     """Plan a `SLOTS` or `RELEASE` step."""
     if step.kind is StepKind.SLOTS:
-        change = ChangePrepared(currency=config.domain_id, slots=step.slots)
+        change = ChangePrepared(domain_id=config.domain_id, slots=step.slots)
         return plan_layout(session, context, change)
     removed = tuple(slot.name for slot in step.slots)
-    change = ChangePrepared(currency=config.domain_id, removed=removed)
+    change = ChangePrepared(domain_id=config.domain_id, removed=removed)
     is_resumed = change in config.layout.pending.values() and bool(config.released)
     if is_resumed or _members_in(config, step.slots):
         return plan_slot_release(session, context, change, step.line, subject="a node")
@@ -242,7 +242,7 @@ def _plan_creation(context: PowerContext, step: WiringStep) -> Plan:
     assert step.layout is not None
     budget_watts, peak_watts = step.budget
     spec = RackSpec(
-        currency=step.domain_id,
+        domain_id=step.domain_id,
         budget_watts=budget_watts,
         margin_ppm=step.layout.margin_ppm,
         slots=tuple(

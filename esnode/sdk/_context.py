@@ -6,7 +6,6 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import base_dataclass
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._errors import InvalidRequest, Unreachable, parsing_response
@@ -34,15 +33,12 @@ _SETTLES_MAX = 256
 class PowerContext:
     """A snapshot of the cluster state against which a power command is validated."""
 
-    said: "VerifiedLog"
-    charters: "Mapping[PowerDomainId, DomainConfig]"
+    log: "VerifiedLog"
+    domain_configs: "Mapping[PowerDomainId, DomainConfig]"
     machines: "tuple[InventoryNode, ...]"
-    currencies: "tuple[InventoryDomain, ...]"
+    domains: "tuple[InventoryDomain, ...]"
     power: dict[str, Any]
     removed_configs: "Mapping[PowerDomainId, DomainConfig]" = field(default_factory=dict)
-    log = FieldAlias["VerifiedLog"]("said")
-    domain_configs = FieldAlias["Mapping[PowerDomainId, DomainConfig]"]("charters")
-    domains = FieldAlias["tuple[InventoryDomain, ...]"]("currencies")
 
     @property
     def all_domain_configs(self) -> "Mapping[PowerDomainId, DomainConfig]":
@@ -196,7 +192,7 @@ def _read_domain_power(
     config = context.all_domain_configs.get(domain_id)
     holders = set(config.holders if config else ())
     members = [node for node in context.machines if node.node_id in holders]
-    if not members or any(domain.currency == domain_id for domain in context.domains):
+    if not members or any(domain.domain_id == domain_id for domain in context.domains):
         power = read_power(session.endpoint)
     else:
         power = read_first_power(session.endpoint, members)
@@ -238,11 +234,11 @@ def _read_context(session: Session, *, is_fresh: bool = False) -> PowerContext:
     for fork in log.log.open_forks:
         session.note(fork.line)
     return PowerContext(
-        said=log,
-        charters={key: one for key, one in configs.items() if not one.is_removed},
+        log=log,
+        domain_configs={key: one for key, one in configs.items() if not one.is_removed},
         removed_configs={key: one for key, one in configs.items() if one.is_removed},
         machines=machines,
-        currencies=domains,
+        domains=domains,
         power=power,
     )
 

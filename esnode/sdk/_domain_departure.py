@@ -95,7 +95,7 @@ def plan_departure(
     slots = slots_by_rack(config, context.machines)
     names = {name for rack in racks for name in (rack_domain_id(rack), *slots.get(rack, ()))}
     change = ChangePrepared(
-        currency=domain_id, removed=tuple(one.name for one in config.slots if one.name in names)
+        domain_id=domain_id, removed=tuple(one.name for one in config.slots if one.name in names)
     )
     lifts = (Kind.FREEZE,) if has_left(context, config, racks) else tuple(Kind)
     compare_bounds(session, context, _departure(domain_id, lifts))

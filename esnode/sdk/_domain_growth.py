@@ -60,7 +60,7 @@ class DomainGrowthPlan(PlanWithFallback):
         if self.unfixed:  # a rack's static load may go only once its nodes obey the domain
             failure = "a rack still counts as a static load too ({}); run this again"
             run.wait_for(*members, failure=failure, seconds=run.step_timeout_seconds)
-            removal = ChangePrepared(currency=domain_id, removed=self.unfixed)
+            removal = ChangePrepared(domain_id=domain_id, removed=self.unfixed)
             context = fetch_context(session)
             apply_change(
                 run, context, removal, covered=plan_layout(session, context, removal).effect.covered
@@ -150,9 +150,11 @@ def plan_growth(
     layout = None
     if slots:
         changed = replace(config, budget_watts=budget.watts, peak_watts=budget.peak_watts)
-        assumed = replace(context, charters={**context.domain_configs, config.domain_id: changed})
+        assumed = replace(
+            context, domain_configs={**context.domain_configs, config.domain_id: changed}
+        )
         layout = plan_layout(
-            session, assumed, ChangePrepared(currency=config.domain_id, slots=tuple(slots))
+            session, assumed, ChangePrepared(domain_id=config.domain_id, slots=tuple(slots))
         )
     parked = "the new nodes are parked for a few seconds, and start at their floors"
     return DomainGrowthPlan(

@@ -180,7 +180,7 @@ def _plan_held_cancellation(session: Session, text: str, reason: str) -> StopPla
     removed = revocations.node_ids | {node_id for node_id, _ in revocations.removals}
     if bytes.fromhex(row["node"]) not in removed:
         return None
-    owner = JobNode(name=row["node_name"], door=session.endpoint, record=row)
+    owner = JobNode(name=row["node_name"], endpoint=session.endpoint, record=row)
     return HeldJobCancellation(
         steps=(f"cancel job {row['id']} of the removed node {owner.name}",),
         job=LocatedJob(id=row["id"], nodes=(owner,)),

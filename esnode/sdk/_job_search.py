@@ -5,7 +5,6 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.sdk._errors import Rejected, Unreachable
 from esnode.sdk._jobs import fetch_jobs, matching_jobs, only_job
@@ -25,9 +24,8 @@ class JobNode:
 
     name: str
     """Empty if only the local agent was queried."""
-    door: "AgentEndpoint"
+    endpoint: "AgentEndpoint"
     record: Mapping[str, Any]
-    endpoint = FieldAlias["AgentEndpoint"]("door")
 
     @property
     def is_remote(self) -> bool:
@@ -109,7 +107,7 @@ def search_jobs(
     endpoint = session.endpoint
     records = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
     local = [
-        LocatedJob(id=record["id"], nodes=(JobNode(name="", door=endpoint, record=record),))
+        LocatedJob(id=record["id"], nodes=(JobNode(name="", endpoint=endpoint, record=record),))
         for record in records
     ]
     if records and all(record["phase"] in OWNED_PHASES for record in records):
@@ -130,7 +128,7 @@ def search_jobs(
 
     def node_of(record: Mapping[str, Any]) -> JobNode:
         routed = session.endpoint_for(via=response["node"], to=record["node"])
-        return JobNode(name=record["node_name"], door=routed, record=record)
+        return JobNode(name=record["node_name"], endpoint=routed, record=record)
 
     return [
         LocatedJob(

@@ -97,12 +97,12 @@ def fetch_job(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     return request_document(endpoint, f"{PATH}/{job_id}", schema=JOB_SCHEMA)
 
 
-def fetch_trace(door: "AgentEndpoint", job_id: str) -> dict[str, Any]:
+def fetch_trace(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     """Fetch the last known node and state of a job."""
     from esnode.client import request_document
 
     path = f"{PATH}/{job_id}/trace"
-    return request_document(door, path, schema=TRACE_SCHEMA, timeout_seconds=TRACE_SECONDS)
+    return request_document(endpoint, path, schema=TRACE_SCHEMA, timeout_seconds=TRACE_SECONDS)
 
 
 def trace_line(found: dict[str, Any]) -> str:
@@ -120,7 +120,7 @@ def location_hint(found: dict[str, Any], command: str) -> str:
 
 @contextlib.contextmanager
 def explain_if_migrated(
-    door: "AgentEndpoint", job_id: str, command: str, *, to: str | None = None
+    endpoint: "AgentEndpoint", job_id: str, command: str, *, to: str | None = None
 ) -> Iterator[None]:
     """Add the job's location to the error if a request fails because the job migrated.
 
@@ -133,9 +133,9 @@ def explain_if_migrated(
     except AgentForbids:
         raise
     except AgentRefused as refused:
-        if refused.status != 409 or fetch_job(door, job_id)["phase"] != "gone":
+        if refused.status != 409 or fetch_job(endpoint, job_id)["phase"] != "gone":
             raise
-        trace = fetch_trace(door, job_id)
+        trace = fetch_trace(endpoint, job_id)
         is_obeyed = trace["phase"] in TERMINAL_PHASES or to == trace["node_name"]
         where = trace_line(trace) if is_obeyed else location_hint(trace, command)
         line = f"job {job_id} ({trace['name']}) {where}"

@@ -70,9 +70,9 @@ class VerifiedLog:
     limit_log: LimitLog = field(default_factory=LimitLog)
 
 
-def fetch_log(door: AgentEndpoint) -> dict[str, Any]:
+def fetch_log(endpoint: AgentEndpoint) -> dict[str, Any]:
     """Fetch the operator log. Raises as `esnode.client.ask` does."""
-    return request_document(door, LOG_PATH, schema="esnode.operator_log/")
+    return request_document(endpoint, LOG_PATH, schema="esnode.operator_log/")
 
 
 def refresh_log(
@@ -298,7 +298,7 @@ def _reject(refused: ValidationFailure) -> NoReturn:
     raise error(f"members would reject the record: {refused.line}")
 
 
-def post_records(door: AgentEndpoint, records: Sequence[SignedRecord]) -> list[str]:
+def post_records(endpoint: AgentEndpoint, records: Sequence[SignedRecord]) -> list[str]:
     """Submit records in order and return the agent's summary of each.
 
     Raises:
@@ -307,7 +307,7 @@ def post_records(door: AgentEndpoint, records: Sequence[SignedRecord]) -> list[s
     lines = []
     for signed in records:
         answer = request_document(
-            door,
+            endpoint,
             POST_PATH,
             schema="esnode.operator_record/",
             order={

@@ -91,7 +91,7 @@ class RetirementPlan(Plan):
     notes: tuple[str, ...]
 
     def _execute(self, run: Run) -> bool:
-        command = self.effect.decree
+        command = self.effect.command
         run.append_power("retire", command, self.context)
         goal = RetirementGoal(command.domain_id, command.epoch.number)
         failure = "not every node has acknowledged yet ({}); see `esnode power status`"
@@ -162,7 +162,7 @@ def plan_one_join(
         layout = plan_layout(
             session,
             context,
-            ChangePrepared(currency=config.domain_id, slots=(new,)),
+            ChangePrepared(domain_id=config.domain_id, slots=(new,)),
             is_connected=True,
         )
     elif (machine.lowest_watts or 0) > existing.floor_watts:
@@ -217,7 +217,7 @@ def plan_retirement(
         is_insisting=is_insisting,
     )
     newcomers = {
-        context.names.get(node_id, node_id.short): where for node_id, where in effect.decree.added
+        context.names.get(node_id, node_id.short): where for node_id, where in effect.command.added
     }
     notes = tuple(
         reserved_floor_hint(config.domain_id, old.name, old.floor_watts)

@@ -243,4 +243,4 @@ def _next_command(
         known=known,
         machines=context.machines,
         is_insisting=bool(step.off - {step.node_id}),
-    ).decree
+    ).command

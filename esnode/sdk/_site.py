@@ -389,7 +389,7 @@ def _planned(
     for step in steps:
         if step.action is Action.FLOOR and layout is not None:
             slot = Slot(name=step.load[0], floor_watts=step.load[1])
-            layout = layout.applying(ChangePrepared(currency=key, slots=(slot,)))
+            layout = layout.applying(ChangePrepared(domain_id=key, slots=(slot,)))
         elif step.action is Action.FALLBACK and step.fallback:
             fallback = step.fallback
         elif step.action is Action.FALLBACK and not lifts:

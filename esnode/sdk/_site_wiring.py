@@ -129,7 +129,7 @@ def _plan_rack(
 
 def final_layout(table: SiteDomain, present: Layout) -> Layout:
     """Return a rack's slots once the file's floor and static loads are applied."""
-    change = ChangePrepared(currency=table.domain_id, slots=tuple(_changed_slots(table, present)))
+    change = ChangePrepared(domain_id=table.domain_id, slots=tuple(_changed_slots(table, present)))
     return present.applying(change)
 
 

@@ -75,6 +75,6 @@ def unlock_slot(run: Run, join: JoinCommand) -> None:
         if claimant_of(change) == join.node_id:
             is_joined = config.has_slot(join.node_id)
             end = ChangeFinished(
-                currency=join.domain_id, change_id=change_id, is_committed=is_joined
+                domain_id=join.domain_id, change_id=change_id, is_committed=is_joined
             )
             run.append_power(f"unlock {change_id}", end, fetch_context(run.session), is_last=False)

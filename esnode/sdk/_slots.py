@@ -97,7 +97,7 @@ def plan_slot(
     else:
         slot = _resized_slot(context, config, name, watts, is_static=is_static)
     others = _floors_to_raise_with(context, config, slot)
-    change = ChangePrepared(currency=config.domain_id, slots=(slot, *others))
+    change = ChangePrepared(domain_id=config.domain_id, slots=(slot, *others))
     plan = _plan_everywhere(session, context, change)
     if not others:
         return plan
@@ -158,7 +158,7 @@ def plan_slot_removal(session: Session, rack: str, name: str) -> LayoutPlan:
     found = find_slot(config, name)
     check_removable(config, found, context.machines)
     return _plan_everywhere(
-        session, context, ChangePrepared(currency=config.domain_id, removed=(found.name,))
+        session, context, ChangePrepared(domain_id=config.domain_id, removed=(found.name,))
     )
 
 
@@ -166,7 +166,9 @@ def plan_margin(session: Session, rack: str, ratio: Fraction) -> LayoutPlan:
     """Plan a new margin."""
     context, config = _fetch_config(session, rack)
     return plan_layout(
-        session, context, ChangePrepared(currency=config.domain_id, margin_ppm=int(ratio * MILLION))
+        session,
+        context,
+        ChangePrepared(domain_id=config.domain_id, margin_ppm=int(ratio * MILLION)),
     )
 
 
@@ -182,7 +184,7 @@ def plan_cancellation(session: Session, rack: str) -> CancellationPlan:
         log_heads=log_heads(context.log),
         context=context,
         change=change,
-        command=ChangeFinished(currency=config.domain_id, change_id=change_id, is_committed=False),
+        command=ChangeFinished(domain_id=config.domain_id, change_id=change_id, is_committed=False),
     )
 
 
@@ -250,8 +252,8 @@ def fetch_domain(
     session: Session, context: PowerContext, domain_id: PowerDomainId
 ) -> InventoryDomain:
     """Return the state of any power domain."""
-    is_heard = is_rack_domain(domain_id) or is_complete_view(context.power, domain_id)
-    if is_heard and find_domain(context.domains, domain_id):
+    is_visible = is_rack_domain(domain_id) or is_complete_view(context.power, domain_id)
+    if is_visible and find_domain(context.domains, domain_id):
         return context.member_domain(domain_id)
     power = read_domain_power(session, context, domain_id)
     with parsing_response(session.endpoint.shown):
@@ -302,7 +304,7 @@ def apply_change(
     if change_id not in before.layout.pending or config.holders != before.holders:
         return apply_change(run, context, change, is_last=is_last, covered=covered)
     check_room(config, change)
-    commit = ChangeFinished(currency=domain_id, change_id=change_id, is_committed=True)
+    commit = ChangeFinished(domain_id=domain_id, change_id=change_id, is_committed=True)
     run.append_power(f"commit {change}", commit, context, is_last=is_last)
     return holds
 

@@ -51,7 +51,7 @@ def faulty_gpus(snapshot: Snapshot) -> set[str]:
 def _gpu_faults(snapshot: Snapshot) -> Iterator[GpuProblem]:
     """Yield the GPUs that need a reset, reboot or repair."""
     lines = {
-        fault.gpu: fault.line for fault in with_pending_recovery(snapshot.troubles, snapshot.gpus)
+        fault.gpu: fault.line for fault in with_pending_recovery(snapshot.faults, snapshot.gpus)
     }
     states = {
         fault.gpu: f"the driver asks for a {'reboot' if fault.is_lost else 'reset'}"

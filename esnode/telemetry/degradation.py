@@ -54,14 +54,13 @@ def diagnose(
     rates: RatesState,
     gpus: tuple[GpuState, ...],
     thresholds: Thresholds,
-    troubles: tuple[GpuFault, ...] = (),
+    faults: tuple[GpuFault, ...] = (),
 ) -> HealthState:
     """Return the active degradation flags and the score."""
     flags = (*_disk_flags(rates, thresholds), *_network_flags(rates, thresholds))
     flags += (*_swap_flags(rates, thresholds), *_gpu_flags(gpus))
     flags += tuple(
-        DegradationFlag(kind="gpu_fault", subject=fault.gpu, detail=fault.line)
-        for fault in troubles
+        DegradationFlag(kind="gpu_fault", subject=fault.gpu, detail=fault.line) for fault in faults
     )
     raised = {flag.kind for flag in flags}
     return HealthState(flags=flags, score=sum(kind in raised for kind in KINDS))

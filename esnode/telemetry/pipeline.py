@@ -111,7 +111,7 @@ class TelemetryPipeline:
             price=settings.price,
             now=now,
         )
-        faults = with_pending_recovery(reading.troubles, gpus)
+        faults = with_pending_recovery(reading.faults, gpus)
         return Snapshot(
             taken_at_seconds=now,
             sequence=self._sequence,
@@ -144,7 +144,7 @@ class TelemetryPipeline:
             gpu_jobs=derive_gpu_jobs(reading, gpus, now=now),
             gpu_inventory=reading.gpu.fresh(now) if reading.gpu else None,
             gpus=gpus,
-            troubles=faults,
+            faults=faults,
             app=app,
             health=self._lasting.update(diagnose(rates, gpus, settings.thresholds, faults), now),
             tags=settings.tags,

@@ -4,7 +4,6 @@ import random
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.power.gate import WorkloadGate
 from esnode.runtime.clock import monotonic_seconds
@@ -40,7 +39,7 @@ class WorkloadDependencies:
 
     journal: JobJournal
     adapter: Adapter
-    placer: JobScheduler
+    scheduler: JobScheduler
     gate: WorkloadGate
     room_rules: PreemptionGuardrails
     meter: JobMeter
@@ -56,7 +55,7 @@ class WorkloadDependencies:
     """Names a process that still works on these GPUs; empty if none does."""
     why_no_memory_limit: Callable[[], str] = lambda: ""
     health: EngineHealth = field(default_factory=lambda: EngineHealth(clock=monotonic_seconds))
-    tell: Callable[[str, Job, str], None] = lambda kind, job, line: None
+    notify: Callable[[str, Job, str], None] = lambda kind, job, line: None
     """Called for every job event with its kind, the job and a message."""
     power_shortfall: Callable[[], tuple[int, int] | None] = lambda: None
     """The node's demand and its cap in watts, while the rack budget keeps the cap below demand."""
@@ -77,7 +76,6 @@ class WorkloadDependencies:
     """The peer that holds the job's spec, or else why no peer does."""
     cluster_wait_reason: Callable[[Job, str], str] = lambda job, local_reason: ""
     """Why no node starts a queued job, given this node's reason; empty if unknown."""
-    scheduler = FieldAlias[JobScheduler]("placer")
 
     def attach(self, hooks: ClusterHooks) -> None:
         """Replace the defaults of a node without cluster services."""

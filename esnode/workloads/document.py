@@ -29,7 +29,7 @@ class JobView:
     job: Job
     seen: AttemptStatus | None = None
     stage: str = ""
-    trouble: str = ""
+    error: str = ""
     waits: tuple[str, ...] = ()
     power_watts: float | None = None
     run_energy_joules: float | None = None
@@ -81,7 +81,7 @@ def summarize(view: JobView) -> dict[str, Any]:
         "is_resumable": job.is_resumable,
         "is_cancelled": job.is_cancelled,
         "waits": list(view.waits),
-        "trouble": view.trouble,
+        "trouble": view.error,
         "user": job.owner.user or str(job.owner.uid),
         "priority": None if job.spec is None else job.spec.priority,
         "is_preemptible": None if job.spec is None else job.spec.is_preemptible,
@@ -183,12 +183,12 @@ def _describe_checkpoint(view: JobView) -> dict[str, Any] | None:
 
 
 def describe_jobs(
-    views: Sequence[JobView], *, others: Sequence[ExternalWorkload] = (), trouble: str
+    views: Sequence[JobView], *, others: Sequence[ExternalWorkload] = (), error: str
 ) -> dict[str, Any]:
     """Describe a node's jobs and its external GPU workloads."""
     return {
         "schema": JOBS_SCHEMA,
-        "trouble": trouble,
+        "trouble": error,
         "jobs": [summarize(job) for job in views],
         "others": list(map(_describe_other, others)),
     }

@@ -313,7 +313,7 @@ class WorkloadManager:
             job=job,
             seen=None if runner is None else runner.seen,
             stage="" if runner is None else runner.stage,
-            trouble=(runner.error if runner else "") or self._gpu_problem(job),
+            error=(runner.error if runner else "") or self._gpu_problem(job),
             waits=saving or self._waits_of(job),
             power_watts=meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
@@ -610,7 +610,7 @@ class WorkloadManager:
         log.info("job_" + kind.replace(" ", "_"), job=job.id, name=job.name, detail=line)
         is_over = job.phase is Phase.ENDED and job.result is not None
         self.turns[str(job.result) if is_over else kind] += 1
-        self.deps.tell(kind, job, line)
+        self.deps.notify(kind, job, line)
 
 
 def _same(job: Job, spec: JobSpec, owner: Owner) -> Job:

@@ -23,7 +23,7 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         "MigrationNode": {"look": "advance"},
     },
     "simulations.power.bounded_model": {
-        "PowerModel": {"desk": "operator"},
+        "PowerModel": {"charters": "domain_configs", "desk": "operator"},
     },
     "simulations.power.node": {
         "PowerNode": {
@@ -33,7 +33,11 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         },
     },
     "simulations.power.operator": {
-        "SimulatedOperator": {"charter": "rack_config", "charter_of": "domain_config"},
+        "SimulatedOperator": {
+            "charter": "rack_config",
+            "charter_of": "domain_config",
+            "charters": "domain_configs",
+        },
     },
     "simulations.power.site": {
         "Site": {"desk": "operator"},

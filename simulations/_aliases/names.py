@@ -1,20 +1,10 @@
 """Per module: released module-level names, and the `[module:]name` that replaces each."""
 
 NAMES: dict[str, dict[str, str]] = {
-    "simulations.authority": {
-        "Office": "SimulatedAuthority",
-    },
-    "simulations.checkers": {
-        "Checkers": "MembershipChecker",
-    },
-    "simulations.faults": {
-        "crowd": "share_cpu",
-        "set_disk_back": "reset_disk",
-    },
-    "simulations.harness": {
-        "PAPERS_COUNT": "FULL_PEERS_MAX",
-        "Stage": "ScenarioContext",
-    },
+    "simulations.authority": {"Office": "SimulatedAuthority"},
+    "simulations.checkers": {"Checkers": "MembershipChecker"},
+    "simulations.faults": {"crowd": "share_cpu", "set_disk_back": "reset_disk"},
+    "simulations.harness": {"PAPERS_COUNT": "FULL_PEERS_MAX", "Stage": "ScenarioContext"},
     "simulations.migration.bounded_model": {
         "SmallState": "MigrationModelState",
         "SmallWorld": "MigrationModel",
@@ -38,9 +28,7 @@ NAMES: dict[str, dict[str, str]] = {
         "MISTAKES": "MUTANTS",
         "Trusting": "UnverifiedStopNode",
     },
-    "simulations.migration.node": {
-        "MovingNode": "MigrationNode",
-    },
+    "simulations.migration.node": {"MovingNode": "MigrationNode"},
     "simulations.migration.powered": {
         "PoweredHall": "PoweredMigrationChaos",
         "Trouble": "HostConditions",
@@ -56,46 +44,22 @@ NAMES: dict[str, dict[str, str]] = {
         "Explorer": "ModelChecker",
         "SmallWorld": "BoundedModel",
     },
-    "simulations.network": {
-        "Way": "Link",
-    },
-    "simulations.node": {
-        "Told": "EffectLog",
-    },
-    "simulations.power.bounded_model": {
-        "Gift": "PlannedTransfer",
-        "SmallWorld": "PowerModel",
-    },
+    "simulations.network": {"Way": "Link"},
+    "simulations.node": {"Told": "EffectLog"},
+    "simulations.power.bounded_model": {"Gift": "PlannedTransfer", "SmallWorld": "PowerModel"},
     "simulations.power.bounded_state": {
         "SmallNode": "PowerModelNode",
         "SmallState": "PowerModelState",
         "print_of": "node_fingerprint",
         "words_of": "message_key",
     },
-    "simulations.power.chaos": {
-        "Storm": "PowerChaos",
-    },
-    "simulations.power.comparisons": {
-        "Rule": "AllocationPolicy",
-        "Served": "PolicyResult",
-    },
-    "simulations.power.mutants": {
-        "MISTAKES": "MUTANTS",
-        "Mistake": "Mutant",
-    },
-    "simulations.power.node": {
-        "News": "RowGossip",
-        "VAIN_WAKES_MAX": "SPIN_WAKES_MAX",
-    },
-    "simulations.power.operator": {
-        "Desk": "SimulatedOperator",
-    },
-    "simulations.power.rollbacks": {
-        "SetBacks": "DiskRollbacks",
-    },
-    "simulations.power.runner": {
-        "Ticket": "RunRequest",
-    },
+    "simulations.power.chaos": {"Storm": "PowerChaos"},
+    "simulations.power.comparisons": {"Rule": "AllocationPolicy", "Served": "PolicyResult"},
+    "simulations.power.mutants": {"MISTAKES": "MUTANTS", "Mistake": "Mutant"},
+    "simulations.power.node": {"News": "RowGossip", "VAIN_WAKES_MAX": "SPIN_WAKES_MAX"},
+    "simulations.power.operator": {"CURRENCY": "DOMAIN_ID", "Desk": "SimulatedOperator"},
+    "simulations.power.rollbacks": {"SetBacks": "DiskRollbacks"},
+    "simulations.power.runner": {"Ticket": "RunRequest"},
     "simulations.power.scenarios": {
         "tell_chaos": "run_chaos",
         "tell_contrasts": "run_comparisons",
@@ -113,7 +77,5 @@ NAMES: dict[str, dict[str, str]] = {
         "tell_two_feeds": "run_two_feeds",
         "tell_two_operators": "run_two_operators",
     },
-    "simulations.signature_log": {
-        "Witness": "SignatureLog",
-    },
+    "simulations.signature_log": {"Witness": "SignatureLog"},
 }

@@ -11,7 +11,7 @@ from cluster.identity.operator_records import OpaqueCommand, sign_record
 from cluster.membership.records import encode_membership_record
 from cluster.rack.domain_ids import domain_id_of
 from cluster.rack.ledger.commands import BudgetSet, encode_power_command
-from esnode.display.site_tree import is_in_trouble
+from esnode.display.site_tree import needs_attention
 from simulations.life import claims, operations, site_operations
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.expectations import Limit
@@ -184,7 +184,7 @@ def long_log(life: Cluster, node: str, records: int) -> None:
     if not (config and keys and server.member) or len(server.member.peer.roster.log.heads) > 1:
         raise Skip
     command = BudgetSet(
-        currency=config.domain_id, budget_watts=config.budget_watts, peak_watts=config.peak_watts
+        domain_id=config.domain_id, budget_watts=config.budget_watts, peak_watts=config.peak_watts
     )
     kind, body = encode_power_command(command)
     log, parts = server.member.peer.roster.log, []
@@ -220,7 +220,7 @@ def _verdicts(life: Cluster, server: Server, domain: str) -> dict[str, bool]:
         if one["currency"] == domain_id_of(domain):
             is_bad = one["grade"] == "C" or bool(one["alarms"])
     verdicts = {f"power status on {server.name}": is_bad}
-    return verdicts | ({f"site status on {server.name}": is_in_trouble(rows[0])} if rows else {})
+    return verdicts | ({f"site status on {server.name}": needs_attention(rows[0])} if rows else {})
 
 
 @operation("operators", 3, node=NODES, domain=("r01", "r02", *_DOMAINS))

@@ -52,20 +52,20 @@ def _grade_without_caps() -> None:
 
 
 def _judge_until_the_last_sample() -> None:
-    def judge(
+    def check(
         report: Callable[..., object], rack: str, record: Any, *given: object, **_: object
     ) -> object:
         if record is not None:
             record.unrecorded_seconds = 0.0
         return report(rack, record, *given, now_unix_seconds=record and record.sampled_unix_seconds)
 
-    _wrap("esnode.power.curtailment.occurrence:report_rack", judge)
+    _wrap("esnode.power.curtailment.occurrence:report_rack", check)
 
 
 def _judge_by_reported_caps() -> None:
     _wrap(
-        "esnode.power.report.status_limits:judge_limit",
-        lambda judge, watts, config, domain, _: judge(watts, config, domain, None),
+        "esnode.power.report.status_limits:check_caps_within_limit",
+        lambda check, watts, config, domain, _: check(watts, config, domain, None),
     )
 
 

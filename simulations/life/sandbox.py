@@ -68,7 +68,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "os:fsync": lambda descriptor: None,
         # GPUs and job processes
         "esnode.drivers.simulated.driver:Store": lambda *_, **__: CURRENT.get().access,
-        "esnode.daemon.workload_factory:_adapter": lambda *_: CURRENT.get().access,
+        "esnode.daemon._assembly.workloads:_adapter": lambda *_: CURRENT.get().access,
         # The cluster's network
         "esnode.federation.service:open_same_sockets": _open_cluster_port,
         "trio.lowlevel:wait_readable": network.Socket.wait_readable,

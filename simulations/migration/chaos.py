@@ -2,7 +2,6 @@
 
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.base.structs import dataclass
@@ -66,14 +65,13 @@ class MigrationHost:
     gpu_count: int
     kept: dict[str, None] = field(default_factory=dict)
     """Jobs with a GPU reservation."""
-    life: int = 0
+    incarnation: int = 0
     """Agent incarnation; events scheduled by earlier incarnations are dropped."""
     is_dead: bool = False
     writing: dict[int, None] = field(default_factory=dict)
     """Migrations with a write in flight; 0 denotes a reply's write."""
     is_cleared: bool = True
     """Whether the node has learned of reclaims issued while it was off."""
-    incarnation = FieldAlias[int]("life")
 
     def free_gpus(self) -> int:
         """Count GPUs that are neither in use nor reserved."""

@@ -5,9 +5,9 @@ in the agent, at most one write per migration and one for a reply are pending.
 """
 
 import copy
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
-from cluster._compat import FieldAlias
+from cluster.base._standard_dataclass import dataclass
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
 from cluster.rack.migration.destination import (
@@ -74,13 +74,13 @@ class MigrationNode:
     id: NodeId
     signer: Signer
     judgement: AdmissionHooks = field(default_factory=AdmissionHooks)
-    book: JobTable = field(default_factory=JobTable)
+    job_table: JobTable = field(default_factory=JobTable)
     """Persisted job state."""
     folders: dict[str, Folder] = field(default_factory=dict)
     staged: dict[bytes, bool] = field(default_factory=dict)
     """Whether each received checkpoint is complete, by digest."""
     processes: dict[str, Process] = field(default_factory=dict)
-    trips: dict[int, SimulatedMigration] = field(default_factory=dict)
+    migrations: dict[int, SimulatedMigration] = field(default_factory=dict)
     """Outbound migrations by number. One that is only settling does not block the job's next."""
     answering: PendingReply | None = None
     is_up: bool = True
@@ -90,8 +90,6 @@ class MigrationNode:
     trips_total: int = 0
     outbox: list[SentMessage] = field(default_factory=list)
     arrivals: MigrationDestination = field(init=False)
-    job_table = FieldAlias[JobTable]("book")
-    migrations = FieldAlias[dict[int, SimulatedMigration]]("trips")
 
     def __post_init__(self) -> None:
         self.arrivals = self._new_arrivals()
@@ -333,7 +331,7 @@ class MigrationNode:
         return MigrationDestination(
             own=lambda: self.id,
             rights=self,
-            judge=self,
+            admission=self,
             progress_of=lambda it: self.progress_of(it),
         )
 
@@ -348,7 +346,7 @@ class MigrationNode:
             return
         self.answering = PendingReply(
             to=sent.sender,
-            trip=sent.migration_id,
+            migration_id=sent.migration_id,
             reply=answer.reply,
             taken=answer.record,
             record=record_of(answer.record, now_unix_seconds=self.now),
@@ -412,4 +410,6 @@ class MigrationNode:
         self.advance()
 
     def _send(self, to: NodeId, migration_id: int, message: Question | Reply) -> None:
-        self.outbox.append(SentMessage(sender=self.id, to=to, trip=migration_id, message=message))
+        self.outbox.append(
+            SentMessage(sender=self.id, to=to, migration_id=migration_id, message=message)
+        )

@@ -113,7 +113,7 @@ class Racks:
             short_since_seconds=0.0,
             short_line="short",
             steady_seconds=600.0,
-            mates_moving_count=len({job.at for job in self._on_their_way()}),
+            peers_migrating_count=len({job.at for job in self._on_their_way()}),
         )
         moves_at = self.moves_at.setdefault(at, [])
         proposals, _ = decide(condition, tuple(candidates.values()), moves_at, 0, self.now)

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.migration.destination import InboundRecord
@@ -55,11 +54,10 @@ class PendingReply:
     """A reply waiting for its record to be persisted."""
 
     to: NodeId
-    trip: int
+    migration_id: int
     reply: Reply
     taken: InboundRecord
     record: AnyRecord
-    migration_id = FieldAlias[int]("trip")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,9 +66,8 @@ class SentMessage:
 
     sender: NodeId
     to: NodeId
-    trip: int
+    migration_id: int
     message: Question | Reply
-    migration_id = FieldAlias[int]("trip")
 
 
 @dataclass(slots=True, kw_only=True)

@@ -163,7 +163,7 @@ def _play(
             emit(json.dumps(outcome.document()))
 
     summary = play_all(
-        tickets, jobs=options.jobs, wall_seconds=monotonic_seconds, told=print_outcome
+        tickets, jobs=options.jobs, wall_seconds=monotonic_seconds, on_outcome=print_outcome
     )
     progress.clear()
     if not mistake or options.mistake:

@@ -56,7 +56,7 @@ class TracePdu:
         self._shown_watts = 0.0
         self._polls: dict[NodeId, tuple[float | None, float]] = {}
         self._gossiped: dict[NodeId, tuple[NodeState, float]] = {}
-        self._configs = rack.operator.charters(rack.operator.count).values()
+        self._configs = rack.operator.domain_configs(rack.operator.count).values()
         self._world.after(0.0, self._sample)
         for reader in sorted(self._nodes)[:READERS]:
             self._world.after(self._chance.uniform(0, _POLL_SECONDS), self._poll, reader)

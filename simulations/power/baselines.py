@@ -153,10 +153,10 @@ class LeasePower(RackPower):
         if to == self._own:
             self._take_lease(self._own, lease, now)
         else:
-            self._effects.append(SendMessage(to=(to,), currency=domain_id, message=lease))
+            self._effects.append(SendMessage(to=(to,), domain_id=domain_id, message=lease))
 
     def receive(
-        self, sender: NodeId, currency: PowerDomainId, message: Message, now: float
+        self, sender: NodeId, domain_id: PowerDomainId, message: Message, now: float
     ) -> list[Effect]:
         """Handle lease messages, then pass the message to the ledger."""
         if isinstance(message, Lease):
@@ -164,7 +164,7 @@ class LeasePower(RackPower):
         elif isinstance(message, LeaseKept) and sender in self._assigned:
             assigned, since = self._assigned[sender]
             self._assigned[sender] = min(assigned, message.cap_watts), since
-        return super().receive(sender, currency, message, now)
+        return super().receive(sender, domain_id, message, now)
 
     def _take_lease(self, leader: NodeId, lease: Lease, now: float) -> None:
         self._cap_watts, self._until_seconds = lease.cap_watts, now + LEASE_SECONDS
@@ -183,4 +183,4 @@ class LeasePower(RackPower):
             row = domain.ledger.row(now)
             if row is not None:
                 record = LeaseKept(row=row, cap_watts=cap)
-                self._effects.append(SendMessage(to=(leader,), currency=domain_id, message=record))
+                self._effects.append(SendMessage(to=(leader,), domain_id=domain_id, message=record))

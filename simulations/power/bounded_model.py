@@ -9,7 +9,6 @@ import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
 from cluster.base.structs import dataclass
@@ -25,7 +24,7 @@ from simulations.power.bounded_state import (
     node_fingerprint,
 )
 from simulations.power.checker import Account
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator, floor_offset_watts
+from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator, floor_offset_watts
 
 COUNT = 3
 DYNAMIC_WATTS = 1500
@@ -40,10 +39,9 @@ MakeLedger = Callable[..., Ledger]
 class PlannedTransfer:
     """A share transfer that may start once."""
 
-    giver: int
+    donor: int
     to: int
     shares: int
-    donor = FieldAlias[int]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +56,9 @@ class Plan:
     reboots: int = 0
     """How many of the crashes may be reboots."""
     refusals: int = 0
-    decrees: Callable[[SimulatedOperator, Sequence[NodeId]], None] = lambda operator, ids: None
+    sign_commands: Callable[[SimulatedOperator, Sequence[NodeId]], None] = lambda operator, ids: (
+        None
+    )
     """Signs the operator commands that follow genesis."""
     off: Mapping[int, int] = field(default_factory=dict)
     """By node: the first operator command that requires the node to be off."""
@@ -83,9 +83,10 @@ class PowerModel:
         }
         slots: dict[str, NodeId | None] = {f"u{at}": node_id for at, node_id in enumerate(self.ids)}
         self.operator = SimulatedOperator(FLOORS_WATTS + DYNAMIC_WATTS, slots)
-        plan.decrees(self.operator, self.ids)
-        self.charters = [
-            self.operator.charters(count)[CURRENCY] for count in range(1, self.operator.count + 1)
+        plan.sign_commands(self.operator, self.ids)
+        self.domain_configs = [
+            self.operator.domain_configs(count)[DOMAIN_ID]
+            for count in range(1, self.operator.count + 1)
         ]
 
     def first(self) -> PowerModelState:
@@ -112,12 +113,14 @@ class PowerModel:
         return state
 
     def _born(self, index: int) -> PowerModelNode:
-        state = LedgerState(node_id=self.ids[index], currency=CURRENCY)
-        return PowerModelNode(ledger=self._open(index, state), book=state, account=Account())
+        state = LedgerState(node_id=self.ids[index], domain_id=DOMAIN_ID)
+        return PowerModelNode(
+            ledger=self._open(index, state), ledger_state=state, account=Account()
+        )
 
     def _open(self, index: int, state: LedgerState) -> Ledger:
         return self._make(
-            book=state,
+            state=state,
             signer=self._signers[index],
             verifier=self._keys,
             public_key_of=self._keys_of.get,
@@ -128,7 +131,7 @@ class PowerModel:
         """Start a node from its persisted state."""
         node = state.nodes[index]
         self._take(state, index, node.ledger.start(node.now))
-        config = self.charters[node.records_received - 1]
+        config = self.domain_configs[node.records_received - 1]
         self._take(state, index, node.ledger.apply_config(config, node.now))
 
     def events(self, state: PowerModelState) -> Iterator[Event]:
@@ -152,11 +155,11 @@ class PowerModel:
         if node.waiting:
             yield "disk", index, 0
         allowed = _wanted_watts(node)
-        if node.limit_watts != allowed or not node.is_told:
+        if node.limit_watts != allowed or not node.is_reported:
             yield "cap", index, 0
-        if node.showing_watts or (node.is_told and node.assumed_watts):
+        if node.showing_watts or (node.is_reported and node.assumed_watts):
             yield "settle", index, 0
-        if node.records_received < len(self.charters) and self._may_receive(
+        if node.records_received < len(self.domain_configs) and self._may_receive(
             state, node.records_received + 1
         ):
             yield "decree", index, 0
@@ -175,7 +178,7 @@ class PowerModel:
 
     def _may_receive(self, state: PowerModelState, command_index: int) -> bool:
         """Allow a retirement only after power-off, and a commit only after acknowledgement."""
-        if self.charters[command_index - 2].layout.pending and not self.is_committed(state):
+        if self.domain_configs[command_index - 2].layout.pending and not self.is_committed(state):
             return False
         return all(
             state.nodes[index].is_off
@@ -233,7 +236,7 @@ class PowerModel:
     def _receive_command(self, state: PowerModelState, index: int) -> None:
         node = state.nodes[index]
         node.records_received += 1
-        config = self.charters[node.records_received - 1]
+        config = self.domain_configs[node.records_received - 1]
         offset = floor_offset_watts(config, self.ids[index])
         if offset == node.floor_offset_watts:
             self._take(state, index, node.ledger.apply_config(config, node.now))
@@ -266,7 +269,7 @@ class PowerModel:
 
     def _restart(self, state: PowerModelState, index: int) -> None:
         node = state.nodes[index]
-        node.waiting, node.is_told, node.assumed_watts = (), False, MAXIMUM_WATTS
+        node.waiting, node.is_reported, node.assumed_watts = (), False, MAXIMUM_WATTS
         node.ledger = self._open(index, node.ledger_state)
         self._live(state, index)
 
@@ -275,13 +278,13 @@ class PowerModel:
         shown = max(node.showing_watts, node.limit_watts)
         node.limit_watts = _wanted_watts(node)
         node.showing_watts = shown if shown > node.limit_watts else 0
-        node.is_told = True
+        node.is_reported = True
         self._notify_bound(state, index)
 
     def _let_settle(self, state: PowerModelState, index: int) -> None:
         node = state.nodes[index]
         node.showing_watts = 0
-        if node.is_told:
+        if node.is_reported:
             node.assumed_watts = 0
             self._notify_bound(state, index)
 

@@ -8,7 +8,6 @@ import hashlib
 from collections import deque
 from typing import TypeVar
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from cluster.rack.ledger.account import AppendEntry
 from cluster.rack.ledger.ledger import Ledger
@@ -37,7 +36,7 @@ class PowerModelNode:
     """One ledger, its disk and its machine."""
 
     ledger: Ledger
-    book: LedgerState
+    ledger_state: LedgerState
     """State replayed from the persisted log."""
     account: Account
     waiting: tuple[AppendEntry, ...] = ()
@@ -46,19 +45,17 @@ class PowerModelNode:
     """A previous limit that may still affect the draw."""
     assumed_watts: int = MAXIMUM_WATTS
     """The draw that a newly started agent must assume."""
-    is_told: bool = False
+    is_reported: bool = False
     """Whether this incarnation has observed the hardware limit."""
     is_gate_open: bool = False
     is_off: bool = False
-    heard: int = 1
+    records_received: int = 1
     """Number of operator commands received."""
     now: float = 0.0
     print_: bytes = b""
     floor_offset_watts: int = 0
     has_acknowledged: bool = False
     """Whether the node ever acknowledged the layout change of the plan."""
-    ledger_state = FieldAlias[LedgerState]("book")
-    records_received = FieldAlias[int]("heard")
 
     @property
     def bound_watts(self) -> int:
@@ -139,7 +136,7 @@ def node_fingerprint(node: PowerModelNode) -> bytes:
         sorted(recollections._confirmed),
         sorted(recollections._claims),
         sorted(recollections._distrusted),
-        (node.limit_watts, node.showing_watts, node.assumed_watts, node.is_told),
+        (node.limit_watts, node.showing_watts, node.assumed_watts, node.is_reported),
         (node.is_gate_open, node.is_off, node.records_received, ledger.deadline() is None),
         node.has_acknowledged,
     )
@@ -147,7 +144,7 @@ def node_fingerprint(node: PowerModelNode) -> bytes:
 
 
 def _ledger_fingerprint(state: LedgerState) -> bytes:
-    return encode_entry(LedgerSnapshot(book=replace(state, incarnation=0)))
+    return encode_entry(LedgerSnapshot(state=replace(state, incarnation=0)))
 
 
 def fork(state: PowerModelState, place: int) -> PowerModelState:

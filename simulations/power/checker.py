@@ -23,7 +23,7 @@ from cluster.rack.ledger.state import (
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
 from simulations.power.machine import Machine
 from simulations.power.node import PowerNode
-from simulations.power.operator import CURRENCY, SimulatedOperator
+from simulations.power.operator import DOMAIN_ID, SimulatedOperator
 
 KEPT_VIOLATIONS_MAX = 20
 
@@ -62,7 +62,7 @@ class Account:
             case Debited(to=to, sequence=sequence, shares=shares):
                 self.own_shares -= shares
                 self.outbox[to] = (sequence, shares)
-            case Credited(giver=donor, sequence=sequence, shares=shares):
+            case Credited(donor=donor, sequence=sequence, shares=shares):
                 self.own_shares += shares
                 self.last_in[donor] = sequence
             case Settled(to=to):
@@ -82,7 +82,7 @@ class Account:
                     self.closed_last_in[self.epoch] = self.last_in
                 self.epoch, self.own_shares = epoch, shares
                 self.outbox, self.last_in = {}, {}
-            case LedgerSnapshot(book=state):
+            case LedgerSnapshot(state=state):
                 self.epoch, self.own_shares = state.epoch, state.own_shares
                 self.outbox = {
                     to: (debt.sequence, debt.shares) for to, debt in state.outbox.items()
@@ -109,10 +109,10 @@ class Checker:
         self,
         desk: SimulatedOperator,
         clock: Callable[[], float],
-        currency: PowerDomainId = CURRENCY,
+        domain_id: PowerDomainId = DOMAIN_ID,
     ) -> None:
         self._operator = desk
-        self._domain_id = currency
+        self._domain_id = domain_id
         self._clock = clock
         self.nodes: dict[NodeId, PowerNode] = {}
         self.accounts: dict[NodeId, Account] = {}

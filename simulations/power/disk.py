@@ -6,7 +6,6 @@ Entries are stored encoded, so every restart decodes the log as an agent does.
 import random
 from collections.abc import Callable
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.state import LedgerEntry, LedgerSnapshot, LedgerState, Started, replay
 from cluster.rack.ledger.state_wire import decode_entry, encode_entry
@@ -22,10 +21,9 @@ ENTRIES_MAX = 200
 class Write:
     """A pending write."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     number: int
     entry: LedgerEntry
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 class Disk:
@@ -101,10 +99,10 @@ class Disk:
         self, empty: Callable[[PowerDomainId], LedgerState]
     ) -> dict[PowerDomainId, LedgerState]:
         """Replay the logs and return each domain's state."""
-        books = {}
+        ledgers = {}
         for domain_id, log in self.logs.items():
             state = replay(empty(domain_id), (decode_entry(one) for one in log))
-            books[domain_id] = state
+            ledgers[domain_id] = state
             if len(log) > ENTRIES_MAX:
-                self.logs[domain_id] = [encode_entry(LedgerSnapshot(book=state))]
-        return books
+                self.logs[domain_id] = [encode_entry(LedgerSnapshot(state=state))]
+        return ledgers

@@ -18,7 +18,7 @@ from simulations.power.bounded_model import (
 )
 from simulations.power.bounded_state import PowerModelState, fingerprint, freedom
 from simulations.power.checker import Account
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator
+from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator
 
 STATES_MAX = 600_000
 
@@ -63,7 +63,9 @@ class Explorer:
             owned = node.account.worth_watts + offsets.get(slot, 0)
             if node.bound_watts > owned:
                 return f"{node.bound_watts} W in force, {owned:.1f} W owned"
-        budgets = {version.sequence: version.watts for version in self._world.charters[-1].budgets}
+        budgets = {
+            version.sequence: version.watts for version in self._world.domain_configs[-1].budgets
+        }
         behind = min(
             min(node.account.complied_sequence, node.account.version_sequence)
             for node in state.nodes
@@ -80,7 +82,7 @@ class Explorer:
     def _count_shares(self, accounts: list[Account]) -> str:
         epochs = [account.epoch for account in accounts if account.epoch is not None]
         newest = max(epochs)
-        retired = self._world.charters[-1].retired
+        retired = self._world.domain_configs[-1].retired
         gone = {
             node_id
             for record in retired
@@ -130,7 +132,7 @@ def _lower_floor(operator: SimulatedOperator, ids: Sequence[NodeId]) -> None:
 
 def _change_slots(operator: SimulatedOperator, *slots: Slot) -> None:
     operator.finish(
-        operator.prepare(ChangePrepared(currency=CURRENCY, slots=slots)), is_committed=True
+        operator.prepare(ChangePrepared(domain_id=DOMAIN_ID, slots=slots)), is_committed=True
     )
 
 
@@ -150,8 +152,8 @@ PLANS: Mapping[str, Plan] = {
             name="transfer",
             summary="two chained transfers; one crash or reboot",
             gifts=(
-                PlannedTransfer(giver=0, to=1, shares=10**8),
-                PlannedTransfer(giver=1, to=2, shares=2 * 10**8),
+                PlannedTransfer(donor=0, to=1, shares=10**8),
+                PlannedTransfer(donor=1, to=2, shares=2 * 10**8),
             ),
             crashes=1,
             reboots=1,
@@ -160,8 +162,8 @@ PLANS: Mapping[str, Plan] = {
             name="transfer-twice",
             summary="two transfers between the same nodes; two crashes, one rejected power limit",
             gifts=(
-                PlannedTransfer(giver=0, to=1, shares=10**8),
-                PlannedTransfer(giver=0, to=1, shares=10**8),
+                PlannedTransfer(donor=0, to=1, shares=10**8),
+                PlannedTransfer(donor=0, to=1, shares=10**8),
             ),
             crashes=2,
             refusals=1,
@@ -169,48 +171,48 @@ PLANS: Mapping[str, Plan] = {
         Plan(
             name="budget",
             summary="a transfer while the budget is halved; one crash",
-            gifts=(PlannedTransfer(giver=0, to=1, shares=10**8),),
+            gifts=(PlannedTransfer(donor=0, to=1, shares=10**8),),
             crashes=1,
-            decrees=_cut_in_half,
+            sign_commands=_cut_in_half,
         ),
         Plan(
             name="add-load",
             summary="a static load is added during a transfer",
-            gifts=(PlannedTransfer(giver=0, to=1, shares=10**8),),
+            gifts=(PlannedTransfer(donor=0, to=1, shares=10**8),),
             crashes=0,
-            decrees=_add_load,
+            sign_commands=_add_load,
         ),
         Plan(
             name="raise-floor",
             summary="the floor of one node is raised, which restarts its power control",
             gifts=(),
             crashes=0,
-            decrees=_raise_floor,
+            sign_commands=_raise_floor,
         ),
         Plan(
             name="lower-floor",
             summary="the floor of one node is lowered, which restarts its power control",
             gifts=(),
             crashes=0,
-            decrees=_lower_floor,
+            sign_commands=_lower_floor,
         ),
         Plan(
             name="retire",
             summary="a node is retired during transfers to and from it; one crash",
             gifts=(
-                PlannedTransfer(giver=0, to=2, shares=10**8),
-                PlannedTransfer(giver=2, to=1, shares=10**8),
+                PlannedTransfer(donor=0, to=2, shares=10**8),
+                PlannedTransfer(donor=2, to=1, shares=10**8),
             ),
             crashes=1,
-            decrees=_retire_one,
+            sign_commands=_retire_one,
             off={2: 2},
         ),
         Plan(
             name="retire-two",
             summary="two overlapping retirements; one crash",
-            gifts=(PlannedTransfer(giver=0, to=1, shares=10**8),),
+            gifts=(PlannedTransfer(donor=0, to=1, shares=10**8),),
             crashes=1,
-            decrees=_retire_two,
+            sign_commands=_retire_two,
             off={2: 2, 1: 3},
         ),
     )

@@ -94,7 +94,7 @@ class VirtualWriter(CapWriter):
         setter = PowerSetter(
             [driver], journal or _NoJournal(Path()), wall_seconds=clock, make_calls=_InlineCalls
         )
-        super().__init__(setter, devices, clock=clock, tell=lambda notice: None)
+        super().__init__(setter, devices, clock=clock, notify=lambda notice: None)
         self.defects = Defects()
         self._chance = chance
 

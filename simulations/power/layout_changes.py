@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from cluster.rack.ledger.commands import ChangePrepared, Slot
-from simulations.power.operator import CURRENCY, FLOOR_WATTS
+from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS
 from simulations.power.site import Site
 
 if TYPE_CHECKING:
@@ -45,9 +45,9 @@ class LayoutChanges:
         chance, operator = self._chance, self._site.operator
         match chance.choice(("load", "load", "floor", "floor", "margin", "slot")):
             case "margin":
-                return ChangePrepared(currency=CURRENCY, margin_ppm=chance.randrange(50_000))
+                return ChangePrepared(domain_id=DOMAIN_ID, margin_ppm=chance.randrange(50_000))
             case "load" if "pump" in operator.added_watts and chance.random() < 0.5:
-                return ChangePrepared(currency=CURRENCY, removed=("pump",))
+                return ChangePrepared(domain_id=DOMAIN_ID, removed=("pump",))
             case "load":
                 watts = chance.randrange(self._site.dynamic_watts // 5)
                 slot = Slot(name="pump", floor_watts=watts, is_static=True)
@@ -56,7 +56,7 @@ class LayoutChanges:
                 slot = Slot(name=chance.choice(("u00", "u01")), floor_watts=watts)
             case _:
                 slot = Slot(name=f"u{len(operator.slots):02}", floor_watts=FLOOR_WATTS)
-        return ChangePrepared(currency=CURRENCY, slots=(slot,))
+        return ChangePrepared(domain_id=DOMAIN_ID, slots=(slot,))
 
     def _poll(self, change_id: str, change: ChangePrepared, deadline: float) -> None:
         site = self._site

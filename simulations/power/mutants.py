@@ -68,7 +68,9 @@ class RefundingLedger(Ledger):
                 }
                 own = account.pending_state.own_shares + debt.shares
                 account.persist(
-                    LedgerSnapshot(book=replace(account.pending_state, own_shares=own, outbox=left))
+                    LedgerSnapshot(
+                        state=replace(account.pending_state, own_shares=own, outbox=left)
+                    )
                 )
                 break
         return super()._run_enabled_steps(now)
@@ -150,13 +152,13 @@ class LazyPower(RackPower):
 
     late: _Late
 
-    def kept(self, currency: PowerDomainId, number: int, now: float) -> list[PowerEffect]:
+    def kept(self, domain_id: PowerDomainId, number: int, now: float) -> list[PowerEffect]:
         """Record the time of each credit."""
-        entry = self._in_flight(currency)
+        entry = self._in_flight(domain_id)
         if isinstance(entry, Credited):
             self.late.credited[entry.donor] = entry.sequence, now
         self.late.last_seconds = now
-        return super().kept(currency, number, now)
+        return super().kept(domain_id, number, now)
 
     def _in_flight(self, domain_id: PowerDomainId) -> LedgerEntry | None:
         waiting = self._domains[domain_id].ledger._account._pending_writes
@@ -175,7 +177,7 @@ class LazyPower(RackPower):
         forgetful = replace(state, last_in=last_in)
         ledger = super()._open_ledger(forgetful)
         if forgetful != state:
-            ledger._account.persist(LedgerSnapshot(book=forgetful))
+            ledger._account.persist(LedgerSnapshot(state=forgetful))
         return ledger
 
 

@@ -38,7 +38,7 @@ from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.readings.snapshot import NodePower
 from simulations.power.disk import Disk, Write
 from simulations.power.machine import BASE_WATTS, Machine
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator, floor_offset_watts
+from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator, floor_offset_watts
 from simulations.world import World
 
 _SUPPLY_RATIO = 0.92
@@ -154,10 +154,12 @@ class PowerNode:
 
     @property
     def _rack_domain_id(self) -> PowerDomainId:
-        return rack_domain_id(self.racks[self.node_id]) if self.racks else CURRENCY
+        return rack_domain_id(self.racks[self.node_id]) if self.racks else DOMAIN_ID
 
     def _floor_offset(self, records_count: int) -> int:
-        config = self._desk.charters(records_count, self.unheard_record).get(self._rack_domain_id)
+        config = self._desk.domain_configs(records_count, self.unheard_record).get(
+            self._rack_domain_id
+        )
         return 0 if config is None else floor_offset_watts(config, self.node_id)
 
     def _above_floor(self, watts: int) -> int:
@@ -172,7 +174,7 @@ class PowerNode:
         self._wake_at = None
         self._rate = 1.0 + self._chance.uniform(-0.01, 0.01)
         self._offset = self._chance.uniform(0.0, 1e5)
-        books = self.disk.read(self._empty)
+        ledgers = self.disk.read(self._empty)
         actuator = Actuator(
             maximum_watts=self._above_floor(self.machine.maximum_watts),
             is_gate_open=self.machine.is_gate_open,
@@ -181,8 +183,8 @@ class PowerNode:
         )
         self.power = self._make(
             own=self.node_id,
-            rack_currency=self._rack_domain_id,
-            books=books,
+            rack_domain_id=self._rack_domain_id,
+            ledgers=ledgers,
             may_found=True,
             actuator=actuator,
             signer=self._signer,
@@ -211,7 +213,7 @@ class PowerNode:
         self.disk.crash()
 
     def _empty(self, domain_id: PowerDomainId) -> LedgerState:
-        return LedgerState(node_id=self.node_id, currency=domain_id)
+        return LedgerState(node_id=self.node_id, domain_id=domain_id)
 
     @property
     def now(self) -> float:
@@ -239,7 +241,7 @@ class PowerNode:
             self._carry_out(self.power.want(wants, self.now))
 
     def read_meter(
-        self, rack_watts: float, age_seconds: float, domain_id: PowerDomainId = CURRENCY
+        self, rack_watts: float, age_seconds: float, domain_id: PowerDomainId = DOMAIN_ID
     ) -> None:
         """Handle a rack meter reading, which includes floors."""
         if self.power is not None:
@@ -267,7 +269,7 @@ class PowerNode:
             self.stop()  # like the agent, restart power control when the floor changes
             self._start(count)
         elif self.power is not None:
-            configs = self._desk.charters(count, self.unheard_record)
+            configs = self._desk.domain_configs(count, self.unheard_record)
             is_kept = count <= self.records_persisted_count
             self._carry_out(self.power.apply_configs(configs, self.now, are_kept=is_kept))
             self._apply_limits()
@@ -399,11 +401,11 @@ class PowerNode:
 
     def _do(self, effect: Effect) -> None:
         match effect:
-            case PersistEntry(currency=domain_id):
-                write = Write(currency=domain_id, number=effect.number, entry=effect.entry)
+            case PersistEntry(domain_id=domain_id):
+                write = Write(domain_id=domain_id, number=effect.number, entry=effect.entry)
                 self.disk.append(write, self._on_persisted)
                 self._may_die(effect.entry)
-            case SendMessage(to=receivers, currency=domain_id, message=message, copies=copies):
+            case SendMessage(to=receivers, domain_id=domain_id, message=message, copies=copies):
                 for to in receivers:
                     for copy in range(copies):
                         datagram = (domain_id, message)

@@ -24,16 +24,16 @@ from cluster.rack.units import SHARES_TOTAL, Epoch, PowerDomainId
 
 CLUSTER = ClusterId(bytes(16))
 _OPERATOR = OperatorId(b"o" * 16)
-CURRENCY = PowerDomainId("rack:r00")
+DOMAIN_ID = PowerDomainId("rack:r00")
 FEED = PowerDomainId("feed-b:r00")
-"""The optional second power feed; `CURRENCY` is the first."""
+"""The optional second power feed; `DOMAIN_ID` is the first."""
 FLOOR_WATTS = 2000
 """Covers idle, boot and minimum-limit draw. Reserved for every slot and never traded."""
 
 
-def floor_offset_watts(charter: DomainConfig, node_id: NodeId) -> int:
+def floor_offset_watts(config: DomainConfig, node_id: NodeId) -> int:
     """A node's floor relative to `FLOOR_WATTS`, the zero point of simulated machines."""
-    floors = (slot.floor_watts for slot in charter.slots if slot.node_id == node_id)
+    floors = (slot.floor_watts for slot in config.slots if slot.node_id == node_id)
     return next(floors, FLOOR_WATTS) - FLOOR_WATTS
 
 
@@ -43,7 +43,7 @@ def _largest_since(budgets: Mapping[int, int], sequence: int) -> int:
 
 
 class SimulatedOperator:
-    """An operator log. A node that has received N records applies `charters(N)`."""
+    """An operator log. A node that has received N records applies `domain_configs(N)`."""
 
     def __init__(
         self,
@@ -60,7 +60,9 @@ class SimulatedOperator:
         `static_watts` is reserved for a machine that cannot be capped.
         """
         self.records: list[SignedRecord] = []
-        self._charters: dict[tuple[int, int | None], Mapping[PowerDomainId, DomainConfig]] = {}
+        self._domain_configs: dict[
+            tuple[int, int | None], Mapping[PowerDomainId, DomainConfig]
+        ] = {}
         self.slots = dict(slots)
         # Independent state for the checkers, which must not rely on the code under test.
         self.added_watts: dict[str, int] = {}
@@ -75,12 +77,12 @@ class SimulatedOperator:
         each, rest = divmod(SHARES_TOTAL, len(holders))
         static = Slot(name="static", floor_watts=static_watts, is_static=True)
         self.floors_watts = floor_watts * len(slots) + static_watts
-        budgets = {CURRENCY: budget_watts}
+        budgets = {DOMAIN_ID: budget_watts}
         if feed_watts is not None:
             budgets[FEED] = feed_watts
         for domain_id, watts in budgets.items():
             genesis = GenesisCommand(
-                currency=domain_id,
+                domain_id=domain_id,
                 budget_watts=watts,
                 margin_ppm=margin_ppm,
                 slots=(
@@ -109,28 +111,28 @@ class SimulatedOperator:
     @property
     def rack_config(self) -> DomainConfig:
         """The rack's latest domain configuration."""
-        return self.domain_config(CURRENCY)
+        return self.domain_config(DOMAIN_ID)
 
-    def domain_config(self, currency: PowerDomainId) -> DomainConfig:
+    def domain_config(self, domain_id: PowerDomainId) -> DomainConfig:
         """Return the latest configuration of a power domain."""
-        return self.charters(self.count)[currency]
+        return self.domain_configs(self.count)[domain_id]
 
-    def charters(
+    def domain_configs(
         self, count: int, without: int | None = None
     ) -> Mapping[PowerDomainId, DomainConfig]:
         """Return the configurations after `count` records, skipping index `without`."""
         key = (count, without)
-        if key not in self._charters:
+        if key not in self._domain_configs:
             received = [record for at, record in enumerate(self.records[:count]) if at != without]
-            self._charters[key] = read_domain_configs(received)
-        return self._charters[key]
+            self._domain_configs[key] = read_domain_configs(received)
+        return self._domain_configs[key]
 
     def set_budget(
-        self, budget_watts: int, currency: PowerDomainId = CURRENCY, peak_watts: int | None = None
+        self, budget_watts: int, domain_id: PowerDomainId = DOMAIN_ID, peak_watts: int | None = None
     ) -> None:
         """Sign another budget."""
-        self._sign(BudgetSet(currency=currency, budget_watts=budget_watts, peak_watts=peak_watts))
-        if currency == CURRENCY:
+        self._sign(BudgetSet(domain_id=domain_id, budget_watts=budget_watts, peak_watts=peak_watts))
+        if domain_id == DOMAIN_ID:
             sequence = self.records[-1].record.sequence
             self._budgets[sequence] = peak_watts or budget_watts
             self._continuous[sequence] = budget_watts
@@ -144,7 +146,7 @@ class SimulatedOperator:
         """Commit or cancel a change. New loads are plugged in at the instant of the commit."""
         change = self.rack_config.layout.pending[change_id]
         self._sign(
-            ChangeFinished(currency=CURRENCY, change_id=change_id, is_committed=is_committed)
+            ChangeFinished(domain_id=DOMAIN_ID, change_id=change_id, is_committed=is_committed)
         )
         if not is_committed:
             return
@@ -174,16 +176,16 @@ class SimulatedOperator:
     def set_two_budgets(self, first_watts: int, second_watts: int) -> None:
         """Sign two concurrent budgets, forking the log."""
         self.set_budget(first_watts)
-        self._sign(BudgetSet(currency=CURRENCY, budget_watts=second_watts), behind=-2)
+        self._sign(BudgetSet(domain_id=DOMAIN_ID, budget_watts=second_watts), behind=-2)
 
     def settle(self, budget_watts: int) -> None:
         """Resolve the fork with a budget that supersedes both branches."""
         ends = tuple(record.hash for record in self.records[-2:])
-        self._sign(BudgetSet(currency=CURRENCY, budget_watts=budget_watts, settles=ends))
+        self._sign(BudgetSet(domain_id=DOMAIN_ID, budget_watts=budget_watts, settles=ends))
 
     def join(self, node_id: NodeId, slot: str, epoch: Epoch) -> None:
         """Assign a node to a slot."""
-        self._sign(JoinCommand(currency=CURRENCY, node_id=node_id, slot=slot, epoch=epoch))
+        self._sign(JoinCommand(domain_id=DOMAIN_ID, node_id=node_id, slot=slot, epoch=epoch))
 
     def retire(
         self, epoch: Epoch, gone: NodeId, newcomer: tuple[NodeId, str] | None
@@ -194,7 +196,7 @@ class SimulatedOperator:
         if open_records:
             last = open_records[-1]
             record = RetireCommand(
-                currency=CURRENCY,
+                domain_id=DOMAIN_ID,
                 epoch=epoch,
                 rank=last.rank + 1,
                 members=last.members,
@@ -204,7 +206,7 @@ class SimulatedOperator:
             )
         else:
             record = RetireCommand(
-                currency=CURRENCY,
+                domain_id=DOMAIN_ID,
                 epoch=epoch,
                 rank=0,
                 members=self.rack_config.members_of(epoch),

@@ -11,7 +11,7 @@ from cluster.rack.ledger.messages import AccountUpdate
 from cluster.rack.rows import Credit, PowerDemand
 from cluster.rack.units import BudgetVersion
 from simulations.power.node import PowerNode
-from simulations.power.operator import CURRENCY
+from simulations.power.operator import DOMAIN_ID
 from simulations.power.site import Site
 
 ROUNDS = 5
@@ -67,11 +67,13 @@ class DiskRollbacks:
                 report = replace(
                     row,
                     version=BudgetVersion(sequence=0, watts=2**60),
-                    wants=PowerDemand(demand_watts=2**62, minimum_watts=2**62, maximum_watts=2**62),
-                    credits=(Credit(giver=node.node_id, sequence=10**9),),
+                    demand=PowerDemand(
+                        demand_watts=2**62, minimum_watts=2**62, maximum_watts=2**62
+                    ),
+                    credits=(Credit(donor=node.node_id, sequence=10**9),),
                 )
                 if node is not liar:
-                    site.send(liar.node_id, node.node_id, (CURRENCY, AccountUpdate(row=report)))
+                    site.send(liar.node_id, node.node_id, (DOMAIN_ID, AccountUpdate(row=report)))
         site.world.after(LIE_SECONDS, self._lie, liar)
 
 

@@ -52,13 +52,13 @@ def play_all(
     *,
     jobs: int,
     wall_seconds: Callable[[], float],
-    told: Callable[[Outcome], None] | None = None,
+    on_outcome: Callable[[Outcome], None] | None = None,
 ) -> Summary:
-    """Run all tickets, passing each result to `told` in order."""
+    """Run all tickets, passing each result to `on_outcome` in order."""
     started_at = wall_seconds()
     outcomes: list[Outcome] = []
     for outcome in run_all(play, tickets, jobs):
         outcomes.append(outcome)
-        if told is not None:
-            told(outcome)
+        if on_outcome is not None:
+            on_outcome(outcome)
     return Summary(outcomes=outcomes, wall_seconds=wall_seconds() - started_at)

@@ -49,11 +49,11 @@ class Scenario:
 
     name: str
     summary: str
-    tell: Callable[[Run], Played]
+    script: Callable[[Run], Played]
 
     def play(self, run: Run) -> Outcome:
         """Run one seed."""
-        site, figures = self.tell(run)
+        site, figures = self.script(run)
         checkers = site.checkers.values()
         return Outcome(
             scenario=self.name,
@@ -394,7 +394,7 @@ def _until(
 
 def _scenario(name: str, play: Callable[[Run], Played]) -> Scenario:
     summary = (play.__doc__ or "").strip().rstrip(".")
-    return Scenario(name=name, summary=summary, tell=play)
+    return Scenario(name=name, summary=summary, script=play)
 
 
 SCENARIOS: Mapping[str, Scenario] = {

@@ -17,7 +17,7 @@ from simulations.power.gpu_node import GpuNode
 from simulations.power.machine import MAXIMUM_WATTS, Machine
 from simulations.power.minute_checker import MinuteChecker
 from simulations.power.node import Datagram, PowerNode
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator
+from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator
 from simulations.world import World
 
 BUDGET_RATIO = 0.55
@@ -101,12 +101,12 @@ class Site:
         self.operator = self._make_operator(slots, static_watts, feed_watts)
         self._peak_ratio = peak_ratio
         if peak_ratio is not None:
-            self._sign_budget(self.dynamic_watts, CURRENCY)
+            self._sign_budget(self.dynamic_watts, DOMAIN_ID)
         self.checkers = {
             domain_id: Checker(self.operator, lambda: self.world.now, domain_id)
-            for domain_id in self.operator.charters(self.operator.count)
+            for domain_id in self.operator.domain_configs(self.operator.count)
         }
-        self.checker = self.checkers[CURRENCY]
+        self.checker = self.checkers[DOMAIN_ID]
         self._budgets_changed()
         self.machines = [self._make_machine(index, kind) for index, kind in enumerate(kinds)]
         self.minutes = None
@@ -298,9 +298,9 @@ class Site:
         for node in self.chance.sample(up, min(2, len(up))):
             node.receive_records(self.operator.count)
 
-    def set_budget(self, dynamic_watts: float, currency: PowerDomainId = CURRENCY) -> None:
+    def set_budget(self, dynamic_watts: float, domain_id: PowerDomainId = DOMAIN_ID) -> None:
         """Sign a budget and deliver it to two nodes."""
-        self._sign_budget(dynamic_watts, currency)
+        self._sign_budget(dynamic_watts, domain_id)
         self.publish()
 
     def _sign_budget(self, dynamic_watts: float, domain_id: PowerDomainId) -> None:

@@ -9,7 +9,7 @@ from cluster.rack.fair_share import split
 from cluster.rack.ledger.commands import GenesisCommand, JoinCommand, RetireCommand, Slot
 from cluster.rack.ledger.nesting import nested_slot_name
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, PowerDomainId
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator
+from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator
 
 
 class Domain(NamedTuple):
@@ -22,7 +22,7 @@ class Domain(NamedTuple):
 
 
 def rack_name(index: int) -> str:
-    """Return the name of a simulated rack. The first rack's domain is `CURRENCY`."""
+    """Return the name of a simulated rack. The first rack's domain is `DOMAIN_ID`."""
     return f"r{index:02}"
 
 
@@ -45,7 +45,7 @@ class SiteOperator(SimulatedOperator):
         """`racks` has each rack's slots, whose names are unique across the site."""
         self.domains = {domain.domain_id: domain for domain in domains}
         self.rack_of_slot = {slot: rack for rack, slots in racks.items() for slot in slots}
-        first = self.domains[CURRENCY]
+        first = self.domains[DOMAIN_ID]
         super().__init__(
             first.budget_watts,
             racks[first.racks[0]],
@@ -68,7 +68,7 @@ class SiteOperator(SimulatedOperator):
         holders = [slot.node_id for slot in slots if slot.node_id is not None]
         self._sign(
             GenesisCommand(
-                currency=domain.domain_id,
+                domain_id=domain.domain_id,
                 budget_watts=domain.budget_watts,
                 margin_ppm=margin_ppm,
                 slots=slots,
@@ -87,7 +87,7 @@ class SiteOperator(SimulatedOperator):
     def admit(self, domain_id: PowerDomainId, node_id: NodeId, slot: str) -> None:
         """Assign a node to its slot in one domain, before any retirement."""
         name = self._name_in(domain_id, slot)
-        self._sign(JoinCommand(currency=domain_id, node_id=node_id, slot=name, epoch=FIRST_EPOCH))
+        self._sign(JoinCommand(domain_id=domain_id, node_id=node_id, slot=name, epoch=FIRST_EPOCH))
 
     def retire_everywhere(self, gone: NodeId) -> None:
         """Sign the first retirement of each domain that has this node."""
@@ -95,6 +95,6 @@ class SiteOperator(SimulatedOperator):
             if gone in (members := self.domain_config(domain_id).members_of(FIRST_EPOCH)):
                 self._sign(
                     RetireCommand(
-                        currency=domain_id, epoch=FIRST_EPOCH, rank=0, members=members, out=(gone,)
+                        domain_id=domain_id, epoch=FIRST_EPOCH, rank=0, members=members, out=(gone,)
                     )
                 )

@@ -99,7 +99,7 @@ def _arrival_seconds(run: Run) -> list[float]:
         seed=run.seed,
         rack_size=rack_size(run.nodes),
         has_states=False,
-        has_papers=False,
+        has_records=False,
         settings=GossipSettings(expected_members_count=run.nodes),
     )
     fleet.begin_old()

@@ -124,7 +124,7 @@ class TraceRack:
 
     def _report_draw(self) -> None:
         """Give the nodes the sum of their estimated draws, for emergency throttling."""
-        for domain_id, config in self.operator.charters(self.operator.count).items():
+        for domain_id, config in self.operator.domain_configs(self.operator.count).items():
             nodes = [self.nodes[node_id] for node_id in config.holders]
             watts = sum(filter(None, (node.draw_watts for node in nodes if node.is_up)))
             for node in nodes:

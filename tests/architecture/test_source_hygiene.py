@@ -17,6 +17,8 @@ def test_source_has_no_unfinished_work_markers() -> None:
 
 
 def test_every_module_has_a_docstring() -> None:
-    told = {name_of(path): ast.get_docstring(tree_of(path)) or "" for path in files(*PACKAGES)}
+    reported = {name_of(path): ast.get_docstring(tree_of(path)) or "" for path in files(*PACKAGES)}
 
-    assert {name: one for name, one in told.items() if not one.rstrip().endswith((".", "`"))} == {}
+    assert {
+        name: one for name, one in reported.items() if not one.rstrip().endswith((".", "`"))
+    } == {}

@@ -35,7 +35,7 @@ def cluster_of(count):
             conditions.insert(0, Condition.of("gpu_fault", f"Xid 79 on n{number}", "GPU-a"))
         state = replace(STATE, conditions=tuple(conditions))
         states[node_id] = ReportedNodeState(state=state, age_seconds=0.5)
-    return replace(known(*members), told=states)
+    return replace(known(*members), reported=states)
 
 
 def list_seconds(snapshot):

@@ -30,8 +30,8 @@ def measure(folder: Path, moves: int) -> dict[str, list[float]]:
         for _ in range(moves):
             time.sleep(1.0)
             other = TWO if at == ONE else ONE
-            told = json.loads(rack.run("migrate", "counter", "--to", other, "--json", on=at))
-            trip = told["migrations"][0]
+            output = json.loads(rack.run("migrate", "counter", "--to", other, "--json", on=at))
+            trip = output["migrations"][0]
             for step, spent in trip["step_seconds"].items():
                 seconds.setdefault(f"step {step}", []).append(spent)
             at = rack.wait_for(job, other)

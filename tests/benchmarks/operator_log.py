@@ -33,7 +33,7 @@ def extend_log(rack, length):
     records = [one for one in store.read_records() if isinstance(one, SignedRecord)][-1:]
     while (last := records[-1]).record.sequence < length:
         sequence = last.record.sequence + 1
-        command = BudgetSet(currency="rack:r01", budget_watts=rack.budget_watts + sequence % 500)
+        command = BudgetSet(domain_id="rack:r01", budget_watts=rack.budget_watts + sequence % 500)
         kind, body = encode_power_command(command)
         statement = OpaqueCommand(kind=kind, body=body)
         record = replace(last.record, sequence=sequence, previous=last.hash, statement=statement)

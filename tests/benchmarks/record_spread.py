@@ -11,7 +11,7 @@ from simulations.fleet import Fleet
 
 def catch_up_seconds(seed, partition_seconds):
     """Return how long after a partition one of three nodes has the record that it missed."""
-    fleet = Fleet(3, seed=seed, has_papers=True)
+    fleet = Fleet(3, seed=seed, has_records=True)
     fleet.begin_old()
     first, _, lone = fleet.nodes
     fleet.run_for(2)

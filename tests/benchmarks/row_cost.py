@@ -11,7 +11,7 @@ from cluster.rack.fair_share import target
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from simulations.power.measure import missing_watts, wants_of
 from simulations.power.nested_site import NestedSite
-from simulations.power.operator import CURRENCY
+from simulations.power.operator import DOMAIN_ID
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.site import Site
 from simulations.power.site_operator import rack_name
@@ -93,7 +93,7 @@ def main():
     parser.add_argument("--peak", action="store_true", help="give the row's budgets peaks")
     options = parser.parse_args()
     nodes, rack_nodes = options.nodes, options.rack_nodes
-    *rack, _ = play(Rack(16, 1), CURRENCY)
+    *rack, _ = play(Rack(16, 1), DOMAIN_ID)
     site = (PeakRow if options.peak else Row)(nodes, 1, is_one_row=True, rack_nodes=rack_nodes)
     *row, seconds = play(site, PowerDomainId("site:main"))
     print(f"a row of {nodes} in racks of {rack_nodes}, against a rack of 16 (target: 3 times)")

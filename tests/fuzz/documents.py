@@ -73,7 +73,7 @@ def frames(seed: int) -> Step:
     return step
 
 
-def papers(seed: int) -> Step:
+def records(seed: int) -> Step:
     """Certificates, admissions and operators' records, spoiled, into a roster of a member."""
     chance = random.Random(f"papers {seed}")
     spoil = Mutator(chance)
@@ -107,10 +107,10 @@ def tokens(seed: int) -> Step:
     chance = random.Random(f"tokens {seed}")
     spoil = Mutator(chance)
     lab = Lab(seed)
-    wish = InviteOptions(rack=R01, ttl_seconds=DAY)
+    options = InviteOptions(rack=R01, ttl_seconds=DAY)
     token = issue_invite(
         lab.keys,
-        wish,
+        options,
         seeds=("10.0.0.1:7947",),
         now_unix_seconds=lab.now,
         random_bytes=lab.random_bytes,
@@ -132,7 +132,7 @@ def tokens(seed: int) -> Step:
     return step
 
 
-KINDS: dict[str, Callable[[int], Step]] = {"frames": frames, "papers": papers, "tokens": tokens}
+KINDS: dict[str, Callable[[int], Step]] = {"frames": frames, "papers": records, "tokens": tokens}
 
 
 def run(kind: str, count: int, seed: int, progress: Progress) -> Outcome:

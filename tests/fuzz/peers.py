@@ -59,7 +59,7 @@ class Peers:
         address = Address(f"10.0.0.{number + 1}:7947")
         peer = make_peer(
             keys,
-            PersistedClusterState(epoch=1, heads={}, addresses={}, papers=()),
+            PersistedClusterState(epoch=1, heads={}, addresses={}, records=()),
             address=address,
             seeds=tuple(self.nodes)[:1],
             settings=GossipSettings(),
@@ -123,11 +123,11 @@ class Peers:
                 case _:
                     pass
 
-    def _exchange(self, node: Node, wish: StartSync) -> None:
-        other = self.nodes.get(wish.ask)
+    def _exchange(self, node: Node, sync_request: StartSync) -> None:
+        other = self.nodes.get(sync_request.ask)
         if other is None or other is node:
             return
-        request = decode_request(encode_request(node.peer.request_for(wish)))
+        request = decode_request(encode_request(node.peer.request_for(sync_request)))
         caller = Caller(chain=chain_of(node.keys), address=node.address, offered=request.offered)
         effects, refused = other.peer.admit([caller], self.now, now_unix_seconds=NOW)
         self._obey(other, effects)
@@ -136,4 +136,4 @@ class Peers:
                 encode_membership_record(chain_of(other.keys)),
                 *other.peer.sync_response(request),
             )
-            self._obey(node, node.peer.merge_records(parts, wish.ask, self.now))
+            self._obey(node, node.peer.merge_records(parts, sync_request.ask, self.now))

@@ -114,8 +114,8 @@ def test_a_removed_member_that_is_still_shown_is_noticed() -> None:
     fleet, checkers = watched()
     observer, removed = fleet.nodes[1:3]
 
-    for tell in fleet.hooks.removed:
-        tell(observer, removed.node_id)
+    for notify in fleet.hooks.removed:
+        notify(observer, removed.node_id)
     fleet.run_for(0.9)
     early = list(checkers.violations)
     fleet.run_for(0.2)
@@ -125,7 +125,7 @@ def test_a_removed_member_that_is_still_shown_is_noticed() -> None:
 
 
 def peers(count: int = 5) -> tuple[Fleet, MembershipChecker]:
-    fleet = Fleet(count, has_papers=True)
+    fleet = Fleet(count, has_records=True)
     checkers = MembershipChecker(fleet)
     fleet.begin_old(fleet.nodes[:-2])
     fleet.run_for(2.0)

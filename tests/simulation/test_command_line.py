@@ -23,8 +23,8 @@ def stumble(stage: ScenarioContext) -> None:
 
 
 BROKEN = {
-    "fail": Scenario(name="fail", tell=fail),
-    "stumble": Scenario(name="stumble", tell=stumble),
+    "fail": Scenario(name="fail", script=fail),
+    "stumble": Scenario(name="stumble", script=stumble),
 }
 
 

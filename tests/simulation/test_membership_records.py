@@ -26,7 +26,7 @@ def names(nodes: list[Node]) -> list[str]:
 
 
 def together(count: int = 6) -> Fleet:
-    fleet = Fleet(count, has_papers=True)
+    fleet = Fleet(count, has_records=True)
     fleet.start_all()
     assert fleet.run_for(5.0, until=AllSee(fleet, fleet.nodes))
     fleet.run_for(2.0)
@@ -44,7 +44,7 @@ def test_founder_and_admitted_nodes_form_a_cluster() -> None:
 
 
 def test_nodes_without_a_founder_form_no_cluster() -> None:
-    fleet = Fleet(4, has_papers=True)
+    fleet = Fleet(4, has_records=True)
     _, *others = fleet.nodes
 
     for node in others:
@@ -57,7 +57,7 @@ def test_nodes_without_a_founder_form_no_cluster() -> None:
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_renewed_certificate_reaches_peers_that_gossip_already_knows(seed: int) -> None:
-    fleet = Fleet(3, has_papers=True, seed=seed)
+    fleet = Fleet(3, has_records=True, seed=seed)
     fleet.start_all()
     fleet.run_for(5.0)
     first, second, renewed = fleet.nodes
@@ -98,7 +98,7 @@ def test_member_that_lost_its_state_needs_no_new_invite() -> None:
 
 
 def test_preformed_fleet_starts_with_all_nodes_admitted() -> None:
-    fleet = Fleet(6, rack_size=3, has_papers=True)
+    fleet = Fleet(6, rack_size=3, has_records=True)
 
     fleet.begin_old()
     fleet.run_for(3.0)
@@ -148,7 +148,7 @@ def test_removal_survives_a_full_cluster_restart() -> None:
 
 
 def test_pending_node_joins_after_operator_approval() -> None:
-    fleet = Fleet(4, has_papers=True)
+    fleet = Fleet(4, has_records=True)
     members, late = fleet.nodes[:3], fleet.nodes[3]
     assert fleet.office is not None
     invite = fleet.office.invite(late.introduction.rack, needs_approval=True)
@@ -167,7 +167,7 @@ def test_pending_node_joins_after_operator_approval() -> None:
 
 
 def test_membership_sync_waits_out_a_partition_or_silent_peer() -> None:
-    fleet = Fleet(4, has_papers=True)
+    fleet = Fleet(4, has_records=True)
     members, late = fleet.nodes[:3], fleet.nodes[3]
     fleet.begin_old(members)
     faults.cut_off(fleet, [late])

@@ -12,7 +12,7 @@ from simulations.power.mutants import EagerLedger, EarlyAckLedger, HastyLedger
 ONE_TRANSFER = Plan(
     name="one",
     summary="one transfer, one death, perhaps a reboot",
-    gifts=(PlannedTransfer(giver=0, to=1, shares=10**8),),
+    gifts=(PlannedTransfer(donor=0, to=1, shares=10**8),),
     crashes=1,
     reboots=1,
 )

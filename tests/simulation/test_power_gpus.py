@@ -71,7 +71,7 @@ async def test_an_ignored_write_is_noticed_while_the_bmc_hides_it(tmp_path):
         gpu.bmc_watts = 300
     setter = PowerSetter([GpuDriver(machine, world, world.chance("driver"))], Journal(tmp_path))
     tracked = devices.PowerDevices(settle_seconds=1, rest_watts=REST_WATTS)
-    writer = CapWriter(setter, tracked, clock=lambda: 0.0, tell=lambda notice: None)
+    writer = CapWriter(setter, tracked, clock=lambda: 0.0, notify=lambda notice: None)
     await writer.discover()
 
     in_force = await writer.set_cap(3000, "test", lambda *_: None, is_overtaken=lambda: True)

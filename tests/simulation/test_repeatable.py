@@ -28,8 +28,8 @@ def test_trace_depends_only_on_the_seed() -> None:
     assert first != other
 
 
-def run_crash(*, is_checked: bool, has_papers: bool) -> str:
-    fleet = Fleet(8, rack_size=4, drift_ppm=100.0, has_papers=has_papers)
+def run_crash(*, is_checked: bool, has_records: bool) -> str:
+    fleet = Fleet(8, rack_size=4, drift_ppm=100.0, has_records=has_records)
     if is_checked:
         MembershipChecker(fleet)
     fleet.begin_old()
@@ -39,10 +39,10 @@ def run_crash(*, is_checked: bool, has_papers: bool) -> str:
     return fleet.world.trace_digest
 
 
-@pytest.mark.parametrize("has_papers", [False, True], ids=["gossip", "peers"])
-def test_checkers_do_not_affect_the_trace(has_papers: bool) -> None:
+@pytest.mark.parametrize("has_records", [False, True], ids=["gossip", "peers"])
+def test_checkers_do_not_affect_the_trace(has_records: bool) -> None:
     digests = [
-        run_crash(is_checked=is_checked, has_papers=has_papers) for is_checked in (True, False)
+        run_crash(is_checked=is_checked, has_records=has_records) for is_checked in (True, False)
     ]
 
     assert digests[0] == digests[1]

@@ -65,11 +65,13 @@ class SoakRack(PowerRack):
             return False  # its agent was stopped in the middle of a change
         return True
 
-    def told(self, name: str) -> dict[str, Any] | None:
+    def reported(self, name: str) -> dict[str, Any] | None:
         """What an agent says of its power; None while it says nothing."""
-        door = socket_endpoint(self.state_dir(name) / SOCKET_NAME)
+        endpoint = socket_endpoint(self.state_dir(name) / SOCKET_NAME)
         try:
-            return request_document(door, "/v1/power", schema="esnode.power/", timeout_seconds=2.0)
+            return request_document(
+                endpoint, "/v1/power", schema="esnode.power/", timeout_seconds=2.0
+            )
         except (AgentRefused, AgentUnreachable):
             return None
 

@@ -70,8 +70,8 @@ class Report:
     @property
     def is_good(self) -> bool:
         """Whether everything was as promised."""
-        is_set_back_told = not self.set_back or self.states[self.set_back] == "quarantined"
-        return not self.over and not self.tracebacks and is_set_back_told and self.instants > 0
+        is_rollback_reported = not self.set_back or self.states[self.set_back] == "quarantined"
+        return not self.over and not self.tracebacks and is_rollback_reported and self.instants > 0
 
 
 def percentiles(values: Sequence[float]) -> dict[str, float | int | None]:
@@ -98,12 +98,12 @@ def run(options: argparse.Namespace, folder: Path) -> Report:
         rack = SoakRack(folder, stack, options.nodes, has_disks=has_disks)
         rack.form()
         rack.create_budget()
-        tell(f"{options.nodes} agents hold {rack.budget_watts:,} W; faults: {', '.join(kinds)}")
+        notify(f"{options.nodes} agents hold {rack.budget_watts:,} W; faults: {', '.join(kinds)}")
         faults = Faults(rack, random.Random(rng.getrandbits(64)), kinds)
         shifts = Shifts(rack, random.Random(rng.getrandbits(64)))
         _soak(rack, faults, shifts, options.seconds, has_backup=BACKUP in kinds)
-        states = {name: _state(rack.told(name)) for name in rack.names}
-        grades = [_grade(rack.told(name)) for name in rack.names]
+        states = {name: _state(rack.reported(name)) for name in rack.names}
+        grades = [_grade(rack.reported(name)) for name in rack.names]
         ends = boottime_seconds()
         for agent in rack.agents.values():
             agent.end()
@@ -115,7 +115,7 @@ def _soak(
 ) -> None:
     began = boottime_seconds()
     ends = began + seconds
-    witness, told = rack.budget_checker(), began
+    witness, reported = rack.budget_checker(), began
     is_set_back = not has_backup
     while (now := boottime_seconds()) < ends:
         shifts.play(now)
@@ -125,10 +125,10 @@ def _soak(
         if not is_set_back and now > began + BACKUP_USED_RATIO * seconds:
             faults.set_back(now)
             is_set_back = True
-        if now - told >= PROGRESS_SECONDS:
-            told = now
+        if now - reported >= PROGRESS_SECONDS:
+            reported = now
             seen = witness.poll(now)
-            tell(
+            notify(
                 f"{now - began:5.0f} s  limits in force {seen.now_watts or 0:,.0f} W of "
                 f"{rack.allowed_watts:,.0f} W, at most {seen.worst_watts or 0:,.0f} W; "
                 f"{seen.instants:,} instants, {seen.over} over; faults {dict(faults.counts)}"
@@ -181,24 +181,24 @@ def _report(
     )
 
 
-def _state(told: dict[str, Any] | None) -> str:
-    return "silent" if told is None else str(told["state"])
+def _state(reported: dict[str, Any] | None) -> str:
+    return "silent" if reported is None else str(reported["state"])
 
 
-def _grade(told: dict[str, Any] | None) -> str:
+def _grade(reported: dict[str, Any] | None) -> str:
     """With what it says of those who do not hold the promise."""
-    if told is None:
+    if reported is None:
         return "-"
     waiting = [
         f"{slot['node']} {slot['state']}: {slot['why']}"
-        for one in told["currencies"]
+        for one in reported["currencies"]
         for slot in one["slots"]
         if slot["state"] not in ENFORCED
     ]
-    return " ".join([*(str(one["grade"]) for one in told["currencies"]), *waiting])
+    return " ".join([*(str(one["grade"]) for one in reported["currencies"]), *waiting])
 
 
-def tell(line: str) -> None:
+def notify(line: str) -> None:
     print(line, file=sys.stderr, flush=True)
 
 

@@ -59,14 +59,14 @@ class Account:
     `Ledger` returns the queue to its caller with `drain`.
     """
 
-    def __init__(self, book: LedgerState) -> None:
-        self.state = book
+    def __init__(self, state: LedgerState) -> None:
+        self.state = state
         """The durable state."""
-        self.pending_state = book
+        self.pending_state = state
         """The state including pending writes."""
         self.reserved: dict[NodeId, int] = {}
         """Shares reserved by recipient while the cap is being lowered."""
-        self.decreed = book.version
+        self.decreed = state.version
         """The latest configured budget. A decrease applies before it is persisted."""
         self.limit_watts: int | None = None
         """The value of all shares under a temporary limit. Never persisted."""

@@ -20,7 +20,7 @@ def claim_slot(domain_id: PowerDomainId, slot: Slot, node_id: NodeId) -> ChangeP
     """Return the change that claims a slot for a node."""
     unchanged = Slot(name=slot.name, floor_watts=slot.floor_watts)
     return ChangePrepared(
-        currency=domain_id, slots=(unchanged,), removed=(_PREFIX + node_id.hex(),)
+        domain_id=domain_id, slots=(unchanged,), removed=(_PREFIX + node_id.hex(),)
     )
 
 

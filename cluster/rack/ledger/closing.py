@@ -161,11 +161,11 @@ class EpochCloser:
         """When to resend the closing statement."""
         return self._resend_seconds
 
-    def obey(self, charter: DomainConfig, *, is_kept: bool) -> None:
+    def obey(self, config: DomainConfig, *, is_kept: bool) -> None:
         """Load the current epoch's retirements. Nothing is signed unless `is_kept`."""
         state = self._account.state
-        self._statements.named = charter.retired
-        self._retirements = () if state.epoch is None else charter.closings_of(state.epoch)
+        self._statements.named = config.retired
+        self._retirements = () if state.epoch is None else config.closings_of(state.epoch)
         self._is_persisted = is_kept
         if self._retirements:
             self._account.reserved.clear()  # cancel transfers not yet debited

@@ -74,7 +74,7 @@ class ClosingStatementStore:
         if not self._is_eligible(key):
             return False
         if not self._is_signed(
-            statement.node_id, signed.currency, signed.payload, signed.signature
+            statement.node_id, signed.domain_id, signed.payload, signed.signature
         ):
             return False
         if known is None:
@@ -93,7 +93,7 @@ class ClosingStatementStore:
         key = _Key.of(switch)
         if key in self._switches or self._record_of(key) is None or not self._is_eligible(key):
             return False
-        if not self._is_signed(switch.node_id, signed.currency, signed.payload, signed.signature):
+        if not self._is_signed(switch.node_id, signed.domain_id, signed.payload, signed.signature):
             return False
         self._switches[key] = signed
         if self._switch_count(key.signer, key.epoch) > 1:
@@ -162,7 +162,7 @@ class ClosingStatementStore:
         payload = encode_statement(state.domain_id, statement)
         signature = self._signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
         return SignedClosingStatement(
-            currency=state.domain_id, statement=statement, payload=payload, signature=signature
+            domain_id=state.domain_id, statement=statement, payload=payload, signature=signature
         )
 
     def switch(self, ended: ClosingStatement) -> SignedSwitch:
@@ -174,7 +174,7 @@ class ClosingStatementStore:
         payload = encode_switch(state.domain_id, switch)
         signature = self._signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
         return SignedSwitch(
-            currency=state.domain_id, switch=switch, payload=payload, signature=signature
+            domain_id=state.domain_id, switch=switch, payload=payload, signature=signature
         )
 
     def statement_of(self, record: RetireCommand, node_id: NodeId) -> SignedClosingStatement | None:

@@ -11,7 +11,6 @@ from dataclasses import field
 from functools import cache
 from typing import TypeAlias
 
-from cluster._compat import FieldAlias
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.fields import read_array, read_printable
@@ -68,14 +67,13 @@ class Slot:
 class GenesisCommand:
     """The genesis record, which creates a power domain and all its shares."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     budget_watts: int
     margin_ppm: int
     """Parts per million of the budget reserved for measurement error."""
     slots: tuple[Slot, ...]
     shares: tuple[tuple[NodeId, int], ...]
     """Initial balances, summing to `SHARES_TOTAL`."""
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
     @property
     def digest(self) -> bytes:
@@ -87,31 +85,29 @@ class GenesisCommand:
 class BudgetSet:
     """Changes a power domain's budget."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     budget_watts: int
     settles: tuple[bytes, ...] = field(default=(), repr=False)
     """Head hashes of the log branches that this record overrides."""
     peak_watts: int | None = None
     """If set, caps may total this much, and the budget bounds the mean draw of each minute."""
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinCommand:
     """Adds a member with no shares."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     node_id: NodeId
     slot: str
     epoch: Epoch
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetireCommand:
     """Closes an epoch and reclaims the shares of nodes confirmed to be powered off."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     epoch: Epoch
     """The epoch to close."""
     rank: int
@@ -126,7 +122,6 @@ class RetireCommand:
     reset_tokens: tuple[str, ...] | None = None
     """Set in a reset, which quarantines all ledgers instead of collecting their statements. Empty
     in its first record; the second has a token from each signer, and opens new ledgers."""
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
     @property
     def signers(self) -> tuple[NodeId, ...]:
@@ -149,24 +144,22 @@ class RetireCommand:
 class ChangePrepared:
     """First phase of a change to slots or margin: nodes lower their caps (see `layout`)."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     slots: tuple[Slot, ...] = ()
     """Slots to add, and existing slots with a new floor."""
     removed: tuple[str, ...] = ()
     margin_ppm: int | None = None
     """None leaves the margin as it is."""
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeFinished:
     """Second phase: a prepared change is committed or cancelled."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     change_id: str
     """The first hexadecimal digits of the hash of the record that prepared the change."""
     is_committed: bool
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 PowerCommand: TypeAlias = (
@@ -207,11 +200,11 @@ def _above_floors(genesis: GenesisCommand, budget_watts: int) -> int:
     return budget_watts * (MILLION - genesis.margin_ppm) // MILLION - floors
 
 
-def check_power_command(decree: PowerCommand) -> None:
+def check_power_command(command: PowerCommand) -> None:
     """Raise `Malformed` if a power command is invalid."""
-    match decree:
+    match command:
         case GenesisCommand():
-            _check_genesis(decree)
+            _check_genesis(command)
         case BudgetSet(budget_watts=watts, peak_watts=peak):
             _check_watts(watts, "the budget")
             if peak is not None and not watts < peak <= WATTS_MAX:
@@ -219,9 +212,9 @@ def check_power_command(decree: PowerCommand) -> None:
         case JoinCommand(epoch=epoch):
             _check_epoch(epoch)
         case RetireCommand():
-            _check_retirement(decree)
+            _check_retirement(command)
         case ChangePrepared():
-            _check_change(decree)
+            _check_change(command)
         case ChangeFinished(change_id=change_id):
             if len(change_id) != CHANGE_ID_CHARACTERS or not change_id.isalnum():
                 raise Malformed(f"a change ID has {CHANGE_ID_CHARACTERS} hexadecimal digits")
@@ -303,39 +296,39 @@ def _check_epoch(epoch: Epoch) -> None:
         raise Malformed("invalid epoch")
 
 
-def encode_power_command(decree: PowerCommand) -> tuple[str, bytes]:
+def encode_power_command(command: PowerCommand) -> tuple[str, bytes]:
     """Return a command's operator log kind and body, or raise `Malformed`."""
-    check_power_command(decree)
-    match decree:
+    check_power_command(command)
+    match command:
         case GenesisCommand():
-            slots = _encode_slots(decree.slots)
-            body: Document = (decree.domain_id, decree.budget_watts, decree.margin_ppm, slots)
-            return GENESIS, encode_document((*body, decree.shares))
+            slots = _encode_slots(command.slots)
+            body: Document = (command.domain_id, command.budget_watts, command.margin_ppm, slots)
+            return GENESIS, encode_document((*body, command.shares))
         case BudgetSet(peak_watts=peak):
-            body = (decree.domain_id, decree.budget_watts, decree.settles)
+            body = (command.domain_id, command.budget_watts, command.settles)
             if peak is None:
                 return BUDGET, encode_document(body)
             return _PEAK, encode_document((*body, peak))
         case JoinCommand():
-            body = (decree.domain_id, decree.node_id, decree.slot, decree.epoch)
+            body = (command.domain_id, command.node_id, command.slot, command.epoch)
             return JOIN, encode_document(body)
         case RetireCommand():
-            body = (decree.domain_id, decree.epoch, decree.rank, decree.members, decree.out)
-            body = (*body, decree.added, decree.evidence)
-            if decree.reset_tokens is None:
+            body = (command.domain_id, command.epoch, command.rank, command.members, command.out)
+            body = (*body, command.added, command.evidence)
+            if command.reset_tokens is None:
                 return RETIRE, encode_document(body)
-            return _RESET, encode_document((*body, decree.reset_tokens))
+            return _RESET, encode_document((*body, command.reset_tokens))
         case ChangePrepared():
             body = (
-                decree.domain_id,
-                _encode_slots(decree.slots),
-                decree.removed,
-                decree.margin_ppm,
+                command.domain_id,
+                _encode_slots(command.slots),
+                command.removed,
+                command.margin_ppm,
             )
             return PREPARE, encode_document(body)
         case ChangeFinished():
             return FINISH, encode_document(
-                (decree.domain_id, decree.change_id, decree.is_committed)
+                (command.domain_id, command.change_id, command.is_committed)
             )
 
 
@@ -373,7 +366,7 @@ def _decode(kind: str, document: Document) -> PowerCommand:
     match kind, document:
         case "power-genesis", (str() as name, int() as budget, int() as margin, slots, shares):
             return GenesisCommand(
-                currency=read_domain_id(name),
+                domain_id=read_domain_id(name),
                 budget_watts=budget,
                 margin_ppm=margin,
                 slots=tuple(_read_slot(item) for item in read_array(slots)),
@@ -381,21 +374,21 @@ def _decode(kind: str, document: Document) -> PowerCommand:
             )
         case "power-budget", (str() as name, int() as budget, settles):
             hashes = tuple(_read_hash(item) for item in read_array(settles))
-            return BudgetSet(currency=read_domain_id(name), budget_watts=budget, settles=hashes)
+            return BudgetSet(domain_id=read_domain_id(name), budget_watts=budget, settles=hashes)
         case "power-peak", (name, budget, settles, int() as peak):
             command = _decode(BUDGET, (name, budget, settles))
             assert isinstance(command, BudgetSet)
             return replace(command, peak_watts=peak)
         case "power-join", (str() as name, bytes() as node_id, str() as slot, epoch):
             return JoinCommand(
-                currency=read_domain_id(name),
+                domain_id=read_domain_id(name),
                 node_id=NodeId.from_wire(node_id),
                 slot=read_printable(slot, NAME_CHARACTERS_MAX),
                 epoch=read_epoch(epoch),
             )
         case "power-retire", (str() as name, epoch, int() as rank, members, out, added, evidence):
             return RetireCommand(
-                currency=read_domain_id(name),
+                domain_id=read_domain_id(name),
                 epoch=read_epoch(epoch),
                 rank=rank,
                 members=tuple(NodeId.from_wire(item) for item in read_array(members)),
@@ -410,7 +403,7 @@ def _decode(kind: str, document: Document) -> PowerCommand:
             return replace(command, reset_tokens=tuple(texts))
         case "power-prepare", (str() as name, slots, removed, int() | None as new_margin):
             return ChangePrepared(
-                currency=read_domain_id(name),
+                domain_id=read_domain_id(name),
                 slots=tuple(_read_slot(item) for item in read_array(slots)),
                 removed=tuple(
                     read_printable(item, NAME_CHARACTERS_MAX) for item in read_array(removed)
@@ -419,7 +412,7 @@ def _decode(kind: str, document: Document) -> PowerCommand:
             )
         case "power-finish", (str() as name, str() as change_id, bool() as is_committed):
             return ChangeFinished(
-                currency=read_domain_id(name), change_id=change_id, is_committed=is_committed
+                domain_id=read_domain_id(name), change_id=change_id, is_committed=is_committed
             )
         case _:
             raise Malformed(f"this version cannot read an operator record of kind {kind}")

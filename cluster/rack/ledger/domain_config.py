@@ -26,7 +26,6 @@ from collections.abc import Container, Iterable, Mapping
 from dataclasses import field
 from operator import itemgetter
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.identity._log_history import History, subject_of
@@ -69,7 +68,7 @@ class DomainConfig:
     a node has persisted and enforced so far is in its `LedgerState`.
     """
 
-    founded: GenesisCommand
+    genesis: GenesisCommand
     version: BudgetVersion
     """The dynamic part of the current budget, or of the peak if there is one."""
     budget_watts: int
@@ -96,7 +95,6 @@ class DomainConfig:
     """IDs of the meters that measure a domain above racks."""
     fallback: Fallback | None = None
     """The limit that applies unless every feed is known to work."""
-    genesis = FieldAlias[GenesisCommand]("founded")
 
     @property
     def is_removed(self) -> bool:
@@ -332,7 +330,7 @@ def _charge_fixed_racks(
             raised.append(replace(slot, floor_watts=highest))
     if not raised:
         return config
-    layout = config.layout.applying(ChangePrepared(currency=config.domain_id, slots=tuple(raised)))
+    layout = config.layout.applying(ChangePrepared(domain_id=config.domain_id, slots=tuple(raised)))
     version = replace(config.version, watts=layout.shared_watts(config.limit_watts))
     return replace(
         config, changed_layout=layout, version=version, budgets=(*config.budgets, version)
@@ -402,7 +400,7 @@ def _read_domain_config(
         )
     is_changed = any(isinstance(command, ChangePrepared) for _, command in commands)
     return DomainConfig(
-        founded=genesis,
+        genesis=genesis,
         version=budgets.in_force,
         budget_watts=budgets.budget_watts,
         budgets=(*budgets.history_versions, budgets.in_force),
@@ -559,7 +557,7 @@ class _Budgets:
         siblings: Container[str],
     ) -> None:
         """`layouts` has the layout after each record, by the hash of the record."""
-        first_budget = BudgetSet(currency=genesis.domain_id, budget_watts=genesis.budget_watts)
+        first_budget = BudgetSet(domain_id=genesis.domain_id, budget_watts=genesis.budget_watts)
         self._branches = branches
         self._commands: dict[bytes, BudgetSet] = {}
         self._records: list[SignedRecord] = []

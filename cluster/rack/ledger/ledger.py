@@ -46,7 +46,6 @@ Guarantee: the enforced caps above the floors, summed over the domain, never exc
 import random
 from functools import partial
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import dataclass, replace
@@ -87,7 +86,7 @@ _GENESIS = "genesis"
 class LedgerView:
     """A snapshot of the local account."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     epoch: Epoch | None
     members: tuple[NodeId, ...]
     own_shares: int
@@ -105,7 +104,6 @@ class LedgerView:
     """Nodes whose closing statement a pending retirement still needs."""
     quarantine: str
     alarms: tuple[str, ...]
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 class Ledger:
@@ -122,7 +120,7 @@ class Ledger:
     def __init__(
         self,
         *,
-        book: LedgerState,
+        state: LedgerState,
         signer: Signer,
         verifier: Verifier,
         public_key_of: PublicKeyOf,
@@ -130,7 +128,7 @@ class Ledger:
         may_found: bool = True,
     ) -> None:
         """Start from replayed state. `may_found` is False if an expected log is missing."""
-        self._account = Account(book)
+        self._account = Account(state)
         self._rollback_detector = RollbackDetector(self._account)
         self._transfers = Transfers(self._account, self._rollback_detector)
         self._epoch_closer = EpochCloser(
@@ -207,7 +205,7 @@ class Ledger:
         account = self._account
         state = self._account.state
         return LedgerView(
-            currency=state.domain_id,
+            domain_id=state.domain_id,
             epoch=state.epoch,
             members=state.members,
             own_shares=state.own_shares,
@@ -327,14 +325,14 @@ class Ledger:
         return self._run_enabled_steps(now)
 
     def apply_config(
-        self, charter: DomainConfig, now: float, *, is_kept: bool = True
+        self, config: DomainConfig, now: float, *, is_kept: bool = True
     ) -> list[Effect]:
         """Apply the current domain configuration.
 
         `is_kept` means that its records are durable. No retirement is signed before that, because
         after a crash the node would not know what it had signed.
         """
-        self._config = charter
+        self._config = config
         self._is_config_persisted = is_kept
         self._apply_membership_and_budget()
         return self._run_enabled_steps(now)
@@ -486,7 +484,7 @@ class Ledger:
             epoch=state.epoch or FIRST_EPOCH,
             shares=account.spendable_shares,
             version=self.reported_version,
-            wants=self._demand,
+            demand=self._demand,
             is_refusing=self._transfers.is_refusing,
             is_frozen=account.pending_state.frozen is not None or not account.is_believed,
             promises=self._transfers.promises(),
@@ -494,20 +492,20 @@ class Ledger:
         )
 
 
-def opening_of(charter: DomainConfig, own: NodeId) -> Opened | None:
+def opening_of(config: DomainConfig, own: NodeId) -> Opened | None:
     """Return the entry that opens a node's account, or None if it is not a member."""
     openings: list[Opened] = []
-    if own in charter.retired_nodes:
+    if own in config.retired_nodes:
         return None
-    for node_id, shares in charter.genesis.shares:
+    for node_id, shares in config.genesis.shares:
         if node_id == own:
-            openings.append(_opened(charter, FIRST_EPOCH, shares))
+            openings.append(_opened(config, FIRST_EPOCH, shares))
     openings += [
-        _opened(charter, joined.epoch, 0) for joined in charter.joined if joined.node_id == own
+        _opened(config, joined.epoch, 0) for joined in config.joined if joined.node_id == own
     ]
-    closing = charter.closing_of_newcomer(own)
+    closing = config.closing_of_newcomer(own)
     if closing is not None:
-        opened = _opened(charter, closing.epoch, 0)
+        opened = _opened(config, closing.epoch, 0)
         openings.append(replace(opened, members=closing.members))
     return max(openings, key=lambda opening: opening.epoch, default=None)
 

@@ -7,7 +7,6 @@ they carry their own signatures.
 from dataclasses import field
 from typing import TypeAlias
 
-from cluster._compat import FieldAlias
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
@@ -71,7 +70,7 @@ class ClosingStatement:
 class SignedClosingStatement:
     """A closing statement with its signed bytes and signature."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     statement: ClosingStatement
     payload: bytes = field(repr=False)
     signature: bytes = field(repr=False)
@@ -104,7 +103,7 @@ class Switch:
 class SignedSwitch:
     """A switch notice with its signed bytes and signature."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     switch: Switch
     payload: bytes = field(repr=False)
     signature: bytes = field(repr=False)
@@ -131,15 +130,13 @@ class RollbackResponse:
 
     epoch: Epoch
     """The responder's epoch."""
-    life: int
+    incarnation: int
     """The incarnation in the request."""
-    known_life: int
+    known_incarnation: int
     """The requester's highest incarnation known to the responder."""
     sequence: int
     """The last sequence credited from the requester; 0 for none."""
     row: AccountReport
-    incarnation = FieldAlias[int]("life")
-    known_incarnation = FieldAlias[int]("known_life")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -175,9 +172,9 @@ Message: TypeAlias = (
 )
 
 
-def encode_message(currency: PowerDomainId, message: Message) -> bytes:
+def encode_message(domain_id: PowerDomainId, message: Message) -> bytes:
     """Encode a ledger message canonically."""
-    return encode_document((_FORMAT, currency, *_encode(message)))
+    return encode_document((_FORMAT, domain_id, *_encode(message)))
 
 
 def _encode(message: Message) -> Document:
@@ -245,8 +242,8 @@ def _decode(document: Document) -> Message:
         case "recall", epoch, incarnation, known_incarnation, sequence, tuple() as row:
             return RollbackResponse(
                 epoch=read_epoch(epoch),
-                life=read_number(incarnation),
-                known_life=read_number(known_incarnation),
+                incarnation=read_number(incarnation),
+                known_incarnation=read_number(known_incarnation),
                 sequence=read_number(sequence),
                 row=decode_row(row),
             )
@@ -260,13 +257,13 @@ def _decode(document: Document) -> Message:
             raise Malformed("unsupported power ledger message")
 
 
-def encode_statement(currency: PowerDomainId, statement: ClosingStatement) -> bytes:
+def encode_statement(domain_id: PowerDomainId, statement: ClosingStatement) -> bytes:
     """Return a closing statement's signed payload, bound to its power domain."""
     return encode_document(
         (
             _FORMAT,
             "closing-statement",
-            currency,
+            domain_id,
             statement.node_id,
             statement.epoch,
             statement.rank,
@@ -305,7 +302,7 @@ def read_statement(payload: bytes, signature: bytes) -> SignedClosingStatement:
                 last_in=tuple(read_number(item) for item in last_in),
             )
             return SignedClosingStatement(
-                currency=read_domain_id(name),
+                domain_id=read_domain_id(name),
                 statement=statement,
                 payload=payload,
                 signature=signature,
@@ -314,10 +311,10 @@ def read_statement(payload: bytes, signature: bytes) -> SignedClosingStatement:
             raise Malformed("invalid closing statement")
 
 
-def encode_switch(currency: PowerDomainId, switch: Switch) -> bytes:
+def encode_switch(domain_id: PowerDomainId, switch: Switch) -> bytes:
     """Return a switch notice's signed payload, bound to its power domain."""
     fields = (switch.node_id, switch.epoch, switch.rank, switch.digest)
-    return encode_document((_FORMAT, "closing-switch", currency, *fields))
+    return encode_document((_FORMAT, "closing-switch", domain_id, *fields))
 
 
 def read_switch(payload: bytes, signature: bytes) -> SignedSwitch:
@@ -341,7 +338,7 @@ def read_switch(payload: bytes, signature: bytes) -> SignedSwitch:
                 digest=digest,
             )
             return SignedSwitch(
-                currency=read_domain_id(name), switch=switch, payload=payload, signature=signature
+                domain_id=read_domain_id(name), switch=switch, payload=payload, signature=signature
             )
         case _:
             raise Malformed("invalid epoch switch notice")

@@ -219,12 +219,12 @@ class RollbackDetector:
         # pending state already belongs to the next epoch.
         sequence = 0 if account.is_deaf else account.pending_state.last_in.get(asker, 0)
         sequence = max(sequence, state.last_in.get(asker, 0))
-        report = replace(row, credits=(Credit(giver=asker, sequence=sequence),))
+        report = replace(row, credits=(Credit(donor=asker, sequence=sequence),))
         known_incarnation = self._peer_incarnations.get(asker, 0)
         response = RollbackResponse(
             epoch=state.epoch,
-            life=asked.life,
-            known_life=known_incarnation,
+            incarnation=asked.life,
+            known_incarnation=known_incarnation,
             sequence=sequence,
             row=report,
         )
@@ -281,15 +281,15 @@ class RollbackDetector:
                 witness, f"transfer {sequence} from this node (last recorded locally: {known})"
             )
 
-    def handle_gap(self, giver: NodeId, sequence: int) -> None:
+    def handle_gap(self, donor: NodeId, sequence: int) -> None:
         """Handle a grant that skips a sequence number.
 
         A donor starts a transfer only after the receipt for its previous one, so this node must
         have credited a transfer that its ledger lacks.
         """
-        last = self._account.pending_state.last_in.get(giver, 0)
+        last = self._account.pending_state.last_in.get(donor, 0)
         self._record_claim(
-            giver, f"a receipt for transfer {sequence - 1} (last recorded locally: {last})"
+            donor, f"a receipt for transfer {sequence - 1} (last recorded locally: {last})"
         )
 
     def _record_claim(self, peer: NodeId, evidence: str) -> None:

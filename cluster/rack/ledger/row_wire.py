@@ -65,7 +65,7 @@ def decode_row(document: Document) -> AccountReport:
                 epoch=read_epoch(epoch),
                 shares=read_shares(shares),
                 version=read_version(version),
-                wants=_read_demand(demand),
+                demand=_read_demand(demand),
                 is_refusing=is_refusing,
                 is_frozen=is_frozen,
                 promises=tuple(_read_pending_transfer(item) for item in promises[:PROMISES_MAX]),
@@ -103,7 +103,7 @@ def _read_pending_transfer(value: Value) -> PendingTransfer:
 def _read_credit(value: Value) -> Credit:
     match value:
         case (bytes() as donor, sequence):
-            return Credit(giver=NodeId.from_wire(donor), sequence=read_number(sequence))
+            return Credit(donor=NodeId.from_wire(donor), sequence=read_number(sequence))
         case _:
             raise Malformed("invalid credit in power account report")
 

@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import field
 from typing import TypeAlias
 
-from cluster._compat import FieldAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
@@ -38,7 +37,7 @@ class LedgerState:
     """A node's account state in one power domain."""
 
     node_id: NodeId
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     incarnation: int = 0
     """The number of agent starts with this ledger."""
     epoch: Epoch | None = None
@@ -63,7 +62,6 @@ class LedgerState:
     """Digest of the genesis that opened the account; empty in older logs."""
     quarantine: str = ""
     """Why the ledger is untrusted; empty if it is trusted."""
-    domain_id = FieldAlias[PowerDomainId]("currency")
 
     @property
     def is_open(self) -> bool:
@@ -113,10 +111,9 @@ class Debited:
 class Credited:
     """Shares were received."""
 
-    giver: NodeId
+    donor: NodeId
     sequence: int
     shares: int
-    donor = FieldAlias[NodeId]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -176,8 +173,7 @@ class Quarantined:
 class LedgerSnapshot:
     """A snapshot that replaces all earlier entries."""
 
-    book: LedgerState
-    state = FieldAlias[LedgerState]("book")
+    state: LedgerState
 
 
 LedgerEntry: TypeAlias = (
@@ -196,14 +192,14 @@ LedgerEntry: TypeAlias = (
 )
 
 
-def apply_entry(book: LedgerState, entry: LedgerEntry) -> LedgerState:
+def apply_entry(state: LedgerState, entry: LedgerEntry) -> LedgerState:
     """Return the state after an entry. Raises `Malformed` if they are inconsistent."""
     match entry:
-        case Started(incarnation=incarnation) if incarnation > book.incarnation:
-            return replace(book, incarnation=incarnation)
-        case Opened() if _can_open(book, entry):
+        case Started(incarnation=incarnation) if incarnation > state.incarnation:
+            return replace(state, incarnation=incarnation)
+        case Opened() if _can_open(state, entry):
             return replace(
-                book,
+                state,
                 epoch=entry.epoch,
                 members=entry.members,
                 own_shares=entry.own_shares,
@@ -212,27 +208,27 @@ def apply_entry(book: LedgerState, entry: LedgerEntry) -> LedgerState:
                 frozen=None,
             )
         case Debited():
-            return _debit(book, entry)
+            return _debit(state, entry)
         case Credited():
-            return _credit(book, entry)
+            return _credit(state, entry)
         case Settled():
-            return _settle(book, entry)
+            return _settle(state, entry)
         case BudgetTaken(version=version):
-            return replace(book, version=version)
+            return replace(state, version=version)
         case Complied(version=version):
-            return replace(book, complied=version)
+            return replace(state, complied=version)
         case MemberAdded(node_id=node_id):
-            return replace(book, members=tuple(dict.fromkeys((*book.members, node_id))))
+            return replace(state, members=tuple(dict.fromkeys((*state.members, node_id))))
         case Froze(frozen=frozen):
-            previous = book.frozen
+            previous = state.frozen
             if previous is not None and frozen != previous and frozen.rank <= previous.rank:
                 raise Malformed("closing statement does not increase the retirement rank")
-            return replace(book, frozen=frozen)
+            return replace(state, frozen=frozen)
         case Switched():
-            return _switch(book, entry)
+            return _switch(state, entry)
         case Quarantined(reason=reason):
-            return replace(book, quarantine=reason)
-        case LedgerSnapshot(book=snapshot) if _is_same_account(book, snapshot):
+            return replace(state, quarantine=reason)
+        case LedgerSnapshot(state=snapshot) if _is_same_account(state, snapshot):
             return snapshot
         case _:
             raise Malformed(f"unexpected ledger entry: {type(entry).__name__}")
@@ -299,8 +295,8 @@ def _switch(state: LedgerState, entry: Switched) -> LedgerState:
     )
 
 
-def replay(book: LedgerState, entries: Iterable[LedgerEntry]) -> LedgerState:
+def replay(state: LedgerState, entries: Iterable[LedgerEntry]) -> LedgerState:
     """Apply entries in order. Raises `Malformed` if they are inconsistent."""
     for entry in entries:
-        book = apply_entry(book, entry)
-    return book
+        state = apply_entry(state, entry)
+    return state

@@ -48,7 +48,7 @@ def _encode(entry: LedgerEntry) -> Document:
             return (*opened, entry.founded) if entry.founded else opened
         case Debited(to=to, sequence=sequence, shares=shares):
             return "debited", to, sequence, shares
-        case Credited(giver=donor, sequence=sequence, shares=shares):
+        case Credited(donor=donor, sequence=sequence, shares=shares):
             return "credited", donor, sequence, shares
         case Settled(to=to, sequence=sequence):
             return "settled", to, sequence
@@ -64,7 +64,7 @@ def _encode(entry: LedgerEntry) -> Document:
             return "switched", entry.epoch, entry.members, entry.own_shares, entry.statement
         case Quarantined(reason=reason):
             return "quarantined", reason
-        case LedgerSnapshot(book=state):
+        case LedgerSnapshot(state=state):
             return "summed", _encode_state(state)
 
 
@@ -116,7 +116,7 @@ def _decode(document: Document) -> LedgerEntry:
         case "debited", bytes() as to, int() as sequence, int() as shares:
             return Debited(to=NodeId.from_wire(to), sequence=sequence, shares=shares)
         case "credited", bytes() as donor, int() as sequence, int() as shares:
-            return Credited(giver=NodeId.from_wire(donor), sequence=sequence, shares=shares)
+            return Credited(donor=NodeId.from_wire(donor), sequence=sequence, shares=shares)
         case "settled", bytes() as to, int() as sequence:
             return Settled(to=NodeId.from_wire(to), sequence=sequence)
         case "budget", version:
@@ -137,7 +137,7 @@ def _decode(document: Document) -> LedgerEntry:
         case "quarantined", str() as reason:
             return Quarantined(reason=reason)
         case "summed", tuple() as encoded_state:
-            return LedgerSnapshot(book=_decode_state(encoded_state))
+            return LedgerSnapshot(state=_decode_state(encoded_state))
         case _:
             raise Malformed("this version cannot read a ledger entry")
 
@@ -163,7 +163,7 @@ def _decode_state(document: Document) -> LedgerState:
         ):
             return LedgerState(
                 node_id=NodeId.from_wire(node_id),
-                currency=read_domain_id(domain_id),
+                domain_id=read_domain_id(domain_id),
                 incarnation=incarnation,
                 epoch=None if epoch is None else read_epoch(epoch),
                 members=_read_members(members),

@@ -25,7 +25,7 @@ RESEND_FIRST_SECONDS = 0.15
 RESEND_GROWTH_RATIO = 1.6
 RESEND_SECONDS_MAX = 2.0
 RESEND_AFTER_START_SECONDS = 0.3
-CREDIT_TOLD_SECONDS = 5.0
+CREDIT_REPORT_SECONDS = 5.0
 """How long credits are reported, so that peers do not count a completed transfer twice."""
 OUTBOX_MAX = 24
 """The most that fit in an account report, or in a closing statement for a full rack."""
@@ -130,30 +130,30 @@ class Transfers:
         return min((due for due, _ in self._resends.values()), default=None)
 
     def handle_grant(
-        self, giver: NodeId, grant: Grant, row: AccountReport, *, is_closing: bool
+        self, donor: NodeId, grant: Grant, row: AccountReport, *, is_closing: bool
     ) -> None:
         """Credit a valid grant, or acknowledge it again if it is already durable."""
         account = self._account
         state = account.state
-        if grant.epoch != state.epoch or giver not in state.members:
+        if grant.epoch != state.epoch or donor not in state.members:
             return
-        if grant.sequence <= state.last_in.get(giver, 0):
-            self._acknowledge(giver, row)  # a duplicate; the receipt may have been lost
+        if grant.sequence <= state.last_in.get(donor, 0):
+            self._acknowledge(donor, row)  # a duplicate; the receipt may have been lost
             return
-        last = account.pending_state.last_in.get(giver, 0)
+        last = account.pending_state.last_in.get(donor, 0)
         if grant.sequence <= last:
             return  # the credit is being written, and is acknowledged once it is durable
         if is_closing or account.is_deaf:
             return  # the closing statement must be final; it settles open transfers
         if not account.is_believed or grant.shares <= 0:
             return
-        if not self._rollback_detector.trusts(giver):
+        if not self._rollback_detector.trusts(donor):
             return
         if grant.sequence != last + 1:
-            self._rollback_detector.handle_gap(giver, grant.sequence)
+            self._rollback_detector.handle_gap(donor, grant.sequence)
             return
-        if self._is_covered(giver, grant):
-            account.persist(Credited(giver=giver, sequence=grant.sequence, shares=grant.shares))
+        if self._is_covered(donor, grant):
+            account.persist(Credited(donor=donor, sequence=grant.sequence, shares=grant.shares))
 
     def _is_covered(self, donor: NodeId, grant: Grant) -> bool:
         """Whether the sender's report, under the same signature, backs the grant.
@@ -184,18 +184,18 @@ class Transfers:
         if state.epoch is not None and last:
             self._account.send((donor,), Receipt(epoch=state.epoch, sequence=last, row=row))
 
-    def handle_receipt(self, taker: NodeId, receipt: Receipt) -> None:
+    def handle_receipt(self, recipient: NodeId, receipt: Receipt) -> None:
         """Complete an acknowledged transfer."""
         account = self._account
         if receipt.epoch != account.state.epoch or account.is_deaf:
             return
-        if receipt.sequence > account.pending_state.out_sequences.get(taker, 0):
-            self._rollback_detector.check_credit(taker, receipt.sequence)
+        if receipt.sequence > account.pending_state.out_sequences.get(recipient, 0):
+            self._rollback_detector.check_credit(recipient, receipt.sequence)
             return
-        transfer = account.pending_state.outbox.get(taker)
-        is_on_disk = account.state.outbox.get(taker) == transfer
+        transfer = account.pending_state.outbox.get(recipient)
+        is_on_disk = account.state.outbox.get(recipient) == transfer
         if transfer is not None and is_on_disk and transfer.sequence == receipt.sequence:
-            account.persist(Settled(to=taker, sequence=receipt.sequence))
+            account.persist(Settled(to=recipient, sequence=receipt.sequence))
 
     def kept(self, entry: LedgerEntry, row: AccountReport, now: float) -> None:
         """Continue a transfer once its entry is durable."""
@@ -203,7 +203,7 @@ class Transfers:
             case Debited(to=to):
                 self._send(to, row, copies=GRANT_COPIES)
                 self._resends[to] = (now + RESEND_FIRST_SECONDS, RESEND_FIRST_SECONDS)
-            case Credited(giver=donor):
+            case Credited(donor=donor):
                 self._credited_seconds[donor] = now
                 self._acknowledge(donor, row)
             case Settled(to=to):
@@ -235,7 +235,7 @@ class Transfers:
         """Return the last credit from each recent sender."""
         last_in = self._account.state.last_in
         return tuple(
-            Credit(giver=donor, sequence=last_in[donor])
+            Credit(donor=donor, sequence=last_in[donor])
             for donor, credited_seconds in self._credited_seconds.items()
-            if now - credited_seconds < CREDIT_TOLD_SECONDS and donor in last_in
+            if now - credited_seconds < CREDIT_REPORT_SECONDS and donor in last_in
         )

@@ -89,20 +89,20 @@ def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
     )
 
 
-def encode_workload_command(decree: WorkloadCommand) -> tuple[str, bytes]:
+def encode_workload_command(command: WorkloadCommand) -> tuple[str, bytes]:
     """Return a command's operator log kind and body."""
-    match decree:
+    match command:
         case Drain():
-            reason = _check_text(decree.reason)
-            return DRAIN, encode_document((_FORMAT, decree.node_id, decree.is_on, reason))
+            reason = _check_text(command.reason)
+            return DRAIN, encode_document((_FORMAT, command.node_id, command.is_on, reason))
         case Reclaim():
             fields = (
                 _FORMAT,
-                decree.job,
-                decree.epoch,
-                decree.from_node,
-                decree.to_node,
-                _check_text(decree.evidence),
+                command.job,
+                command.epoch,
+                command.from_node,
+                command.to_node,
+                _check_text(command.evidence),
             )
             return RECLAIM, encode_document(fields)
 

@@ -10,7 +10,6 @@ from dataclasses import field
 from enum import StrEnum
 from typing import Protocol, TypeAlias
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.migration.messages import (
@@ -56,13 +55,12 @@ class JobOwnership:
     epoch: int
     came_epoch: int
     """The epoch at which the job arrived or was submitted."""
-    giver: NodeId | None = None
+    source: NodeId | None = None
     """The source node; None if submitted locally."""
     is_settled: bool = False
     """Whether the source has confirmed that it will not retry."""
     passed_to: NodeId | None = None
     """The destination of an unacknowledged outbound migration."""
-    source = FieldAlias[NodeId | None]("giver")
 
 
 class OwnershipJournal(Protocol):
@@ -109,18 +107,17 @@ class InboundRecord:
     job: str
     epoch: int
     """The epoch accepted or declined."""
-    giver: NodeId
+    source: NodeId
     reason: str = ""
     right: SignedOwnershipToken | None = None
     work: bytes = field(default=b"", repr=False)
-    source = FieldAlias[NodeId]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FetchCheckpoint:
     """Fetch a checkpoint, unless it is already being fetched."""
 
-    giver: NodeId
+    source: NodeId
     stage: Stage
 
 
@@ -139,7 +136,7 @@ class Progress:
 
     verified_bytes: int = 0
     is_whole: bool = False
-    trouble: str = ""
+    error: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -148,9 +145,8 @@ class InboundReservation:
 
     job: str
     epoch: int
-    giver: NodeId
+    source: NodeId
     until_seconds: float
-    source = FieldAlias[NodeId]("giver")
 
     def _is_for(self, source: NodeId, epoch: int) -> bool:
         return self.source == source and self.epoch == epoch
@@ -173,13 +169,13 @@ class MigrationDestination:
         *,
         own: Callable[[], NodeId | None],
         rights: OwnershipJournal,
-        judge: AdmissionPolicy,
+        admission: AdmissionPolicy,
         progress_of: ProgressOf,
     ) -> None:
         """`own` returns the current node ID, which can change on rejoining."""
         self._own_id = own
         self._ownership = rights
-        self._admission = judge
+        self._admission = admission
         self._progress_of = progress_of
         self._places: dict[str, InboundReservation] = {}
 
@@ -188,22 +184,22 @@ class MigrationDestination:
         """Current reservations by job."""
         return dict(self._places)
 
-    def receive(self, question: Question, giver: NodeId, now: float) -> InboundResponse:
+    def receive(self, question: Question, source: NodeId, now: float) -> InboundResponse:
         """Handle a request. Ownership changes only when the returned record is persisted."""
         match question:
             case Reserve():
-                return self._reserve(question, giver, now)
+                return self._reserve(question, source, now)
             case Cancel():
                 reservation = self._places.get(question.job)
-                if reservation is not None and reservation._is_for(giver, question.epoch):
+                if reservation is not None and reservation._is_for(source, question.epoch):
                     self._drop(question.job)
                 return InboundResponse(reply=Done(job=question.job, epoch=question.epoch))
             case Stage():
-                return self._stage(question, giver, now)
+                return self._stage(question, source, now)
             case Commit():
-                return self._commit(question, giver)
+                return self._commit(question, source)
             case Settle():
-                return self._settle(question, giver)
+                return self._settle(question, source)
 
     def advance(self, now: float) -> None:
         """Release expired reservations."""
@@ -215,13 +211,15 @@ class MigrationDestination:
         for job in expired:
             self._drop(job)
 
-    def give_up(self, givers: Collection[NodeId]) -> None:
+    def give_up(self, sources: Collection[NodeId]) -> None:
         """Release the reservations of departed sources, so a job's next owner can reserve.
 
         A late commit from such a source is still accepted.
         """
         abandoned = [
-            reservation.job for reservation in self._places.values() if reservation.source in givers
+            reservation.job
+            for reservation in self._places.values()
+            if reservation.source in sources
         ]
         for job in abandoned:
             self._drop(job)
@@ -255,7 +253,7 @@ class MigrationDestination:
         if reason:
             return _refuse(request, reason)
         self._places[request.job] = InboundReservation(
-            job=request.job, epoch=request.epoch, giver=source, until_seconds=now + TTL_SECONDS
+            job=request.job, epoch=request.epoch, source=source, until_seconds=now + TTL_SECONDS
         )
         return InboundResponse(
             reply=Reserved(job=request.job, epoch=request.epoch, ttl_seconds=TTL_SECONDS)
@@ -266,24 +264,24 @@ class MigrationDestination:
         if reservation is None or not reservation._is_for(source, request.epoch):
             return _refuse(request, "the job has no reservation")
         self._places[request.job] = InboundReservation(
-            job=request.job, epoch=request.epoch, giver=source, until_seconds=now + TTL_SECONDS
+            job=request.job, epoch=request.epoch, source=source, until_seconds=now + TTL_SECONDS
         )
         progress = self._progress_of(request.digest)
-        if progress.trouble:
-            return _refuse(request, progress.trouble)
+        if progress.error:
+            return _refuse(request, progress.error)
         if progress.is_whole:
             return InboundResponse(reply=Staged(job=request.job, epoch=request.epoch))
         return InboundResponse(
             reply=Staging(
                 job=request.job, epoch=request.epoch, verified_bytes=progress.verified_bytes
             ),
-            fetch=FetchCheckpoint(giver=source, stage=request),
+            fetch=FetchCheckpoint(source=source, stage=request),
         )
 
     def _commit(self, request: Commit, source: NodeId) -> InboundResponse:
         """Accept or decline an ownership token. A refusal decides nothing, and is retried."""
         token = request.signed_token.token
-        terms = (token.job, token.epoch, token.source, token.taker)
+        terms = (token.job, token.epoch, token.source, token.destination)
         if terms != (request.job, request.epoch + 1, source, self._own_id()):
             return _refuse(request, "the ownership token does not match this migration")
         if token.work_digest != digest_of(request.work):
@@ -323,7 +321,7 @@ class MigrationDestination:
             kind=kind,
             job=request.job,
             epoch=token.epoch,
-            giver=source,
+            source=source,
             reason=reason,
             right=request.signed_token,
             work=b"" if reason else request.work,
@@ -365,7 +363,7 @@ class MigrationDestination:
         if not is_this_migration:
             return InboundResponse(reply=done)
         record = InboundRecord(
-            kind=InboundRecordKind.SETTLED, job=request.job, epoch=request.epoch + 1, giver=source
+            kind=InboundRecordKind.SETTLED, job=request.job, epoch=request.epoch + 1, source=source
         )
         return InboundResponse(reply=done, record=record)
 

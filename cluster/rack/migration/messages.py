@@ -7,7 +7,6 @@ Mutual TLS authenticates them. Only the ownership token is signed, because it is
 from dataclasses import field
 from typing import TypeAlias
 
-from cluster._compat import FieldAlias
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.fields import read_number
@@ -68,9 +67,8 @@ class Stage(About):
 class Commit(About):
     """Transfer ownership; repeated until durably accepted or declined."""
 
-    right: SignedOwnershipToken
+    signed_token: SignedOwnershipToken
     work: bytes = field(repr=False)
-    signed_token = FieldAlias[SignedOwnershipToken]("right")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,7 +197,10 @@ def _read(tag: int, job: str, epoch: int, fields: list[Value]) -> Message:
             return _read_stage(job, epoch, digest, fields)
         case 4, [bytes() as token, bytes() as work, *_]:
             return Commit(
-                job=job, epoch=epoch, right=read_ownership_token(token), work=_read_work(work)
+                job=job,
+                epoch=epoch,
+                signed_token=read_ownership_token(token),
+                work=_read_work(work),
             )
         case 5, _:
             return Settle(job=job, epoch=epoch)

@@ -6,7 +6,6 @@ A token does not prove that its signer owned the job; `docs/protocol.md` has the
 import hashlib
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import KEY_ID_BYTES, NodeId
@@ -27,25 +26,23 @@ class OwnershipToken:
     job: str
     epoch: int
     """The job's epoch at the destination: the source's plus one."""
-    giver: NodeId
-    taker: NodeId
+    source: NodeId
+    destination: NodeId
     decision: str
     """The decision ID, recorded in both nodes' audit logs."""
     work_digest: bytes = field(repr=False)
     """SHA-256 of the encoded job specification."""
     data_digest: bytes = field(default=b"", repr=False)
     """Digest of the checkpoint to resume from; empty for none."""
-    source = FieldAlias[NodeId]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SignedOwnershipToken:
     """An ownership token with its signed bytes and the source's signature."""
 
-    right: OwnershipToken
+    token: OwnershipToken
     payload: bytes = field(repr=False)
     signature: bytes = field(repr=False)
-    token = FieldAlias[OwnershipToken]("right")
 
     @property
     def encoded(self) -> bytes:
@@ -68,21 +65,21 @@ def sign_ownership_token(right: OwnershipToken, signer: Signer) -> SignedOwnersh
             right.job,
             right.epoch,
             right.source,
-            right.taker,
+            right.destination,
             right.decision,
             right.work_digest,
             right.data_digest,
         )
     )
     signature = signer.sign(Purpose.RUN_RIGHT.wrap(payload))
-    return SignedOwnershipToken(right=right, payload=payload, signature=signature)
+    return SignedOwnershipToken(token=right, payload=payload, signature=signature)
 
 
 def read_ownership_token(data: bytes) -> SignedOwnershipToken:
     """Parse a token without verifying its signature, or raise `Malformed`."""
     match decode_document(data):
         case (bytes() as payload, bytes() as signature) if len(signature) == SIGNATURE_BYTES:
-            return SignedOwnershipToken(right=_read(payload), payload=payload, signature=signature)
+            return SignedOwnershipToken(token=_read(payload), payload=payload, signature=signature)
     raise Malformed("not a signed ownership token")
 
 
@@ -106,8 +103,8 @@ def _read(payload: bytes) -> OwnershipToken:
             return OwnershipToken(
                 job=read_job(job),
                 epoch=read_epoch(epoch),
-                giver=_read_node(source),
-                taker=_read_node(destination),
+                source=_read_node(source),
+                destination=_read_node(destination),
                 decision=read_decision(decision),
                 work_digest=_read_digest(work_digest),
                 data_digest=data_digest and _read_digest(data_digest),

@@ -78,7 +78,7 @@ class NodeConditions:
     """Time since the last observed membership change."""
     why_alone: str = ""
     """Why this node must not start migrations, such as being isolated or leaving."""
-    mates_moving_count: int = 0
+    peers_migrating_count: int = 0
     """Rack peers that report an outbound migration."""
 
 
@@ -254,8 +254,8 @@ def _why_not_now(conditions: NodeConditions, cause: causes.Cause) -> str:
         return conditions.why_alone
     if conditions.steady_seconds < STEADY_SECONDS and cause is not causes.Cause.DRAIN:
         return f"cluster membership changed {conditions.steady_seconds:.0f} s ago"
-    if conditions.mates_moving_count >= RACK_OUTGOING_MAX:
-        return f"{conditions.mates_moving_count} other nodes of the rack are moving jobs"
+    if conditions.peers_migrating_count >= RACK_OUTGOING_MAX:
+        return f"{conditions.peers_migrating_count} other nodes of the rack are moving jobs"
     return ""
 
 

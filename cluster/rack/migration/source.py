@@ -322,7 +322,7 @@ class MigrationSource:
     def _commit(self) -> Commit:
         assert self._token is not None
         return Commit(
-            job=self.plan.job, epoch=self.plan.epoch, right=self._token, work=self.plan.work
+            job=self.plan.job, epoch=self.plan.epoch, signed_token=self._token, work=self.plan.work
         )
 
     def _send(self, message: Question) -> None:

@@ -8,45 +8,45 @@ from esnode.telemetry.derive.gpu_detail import link_bytes
 Document = dict[str, object]
 
 
-def describe_detail(told: GpuDetail | None) -> GpuDetailFields:
+def describe_detail(detail: GpuDetail | None) -> GpuDetailFields:
     """Return the detail fields of a GPU; they are null before the first slow reading."""
-    if told is None:
+    if detail is None:
         return {"activity": None, "pcie": None, "nvlink": None, "fabric": None, "mig_tree": None}
     return {
-        "activity": dict(told.activity) or None,
+        "activity": dict(detail.activity) or None,
         "pcie": {
-            "tx_bytes_per_sec": told.pcie_transmit_bytes_per_second,
-            "rx_bytes_per_sec": told.pcie_receive_bytes_per_second,
+            "tx_bytes_per_sec": detail.pcie_transmit_bytes_per_second,
+            "rx_bytes_per_sec": detail.pcie_receive_bytes_per_second,
             "errors": {
                 errors.severity: {"total": errors.errors_total, **dict(errors.kinds)}
-                for errors in told.pcie_errors
+                for errors in detail.pcie_errors
             },
         },
-        "nvlink": _links(told) if told.links else None,
+        "nvlink": _links(detail) if detail.links else None,
         "fabric": None
-        if told.fabric is None
+        if detail.fabric is None
         else {
-            "state": told.fabric.state,
-            "status": told.fabric.status,
-            "cluster_uuid": told.fabric.cluster_uuid,
-            "clique_id": told.fabric.clique_id,
-            "problems": None if told.fabric.problems is None else list(told.fabric.problems),
+            "state": detail.fabric.state,
+            "status": detail.fabric.status,
+            "cluster_uuid": detail.fabric.cluster_uuid,
+            "clique_id": detail.fabric.clique_id,
+            "problems": None if detail.fabric.problems is None else list(detail.fabric.problems),
         },
         "neighbours": {
-            link.uuid: {"path": link.path, "nvlink": link.has_nvlink} for link in told.neighbours
+            link.uuid: {"path": link.path, "nvlink": link.has_nvlink} for link in detail.neighbours
         },
-        "scope_power_watts": dict(told.scope_power_watts),
-        "remap_banks": dict(told.remap_banks),
-        "page_retirement_pending": told.is_retirement_pending,
+        "scope_power_watts": dict(detail.scope_power_watts),
+        "remap_banks": dict(detail.remap_banks),
+        "page_retirement_pending": detail.is_retirement_pending,
         "mig_tree": None
-        if told.instances is None
-        else [_instance(instance) for instance in told.instances],
+        if detail.instances is None
+        else [_instance(instance) for instance in detail.instances],
     }
 
 
-def absences_of(told: GpuDetail | None) -> tuple[Absence, ...]:
+def absences_of(detail: GpuDetail | None) -> tuple[Absence, ...]:
     """Return the values missing from a slow reading."""
-    return told.absent if told is not None else ()
+    return detail.absent if detail is not None else ()
 
 
 def _links(reading: GpuDetail) -> Document:

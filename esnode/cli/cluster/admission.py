@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from cluster._compat import FieldAlias
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.exits import exiting
 from esnode.cli.shared.node_jobs import note_abandoned_jobs
@@ -51,12 +50,14 @@ class OperatorSession(Session):
     # `endpoint` and `submit` were released as members of this class itself.
     __slots__ = ("endpoint",)
     submit = Session.submit
-    door = FieldAlias["AgentEndpoint"]("endpoint")
-    folder = FieldAlias["OperatorCredentials"]("keys")
 
-    def __init__(self, *, door: "AgentEndpoint", path: Path, folder: "OperatorCredentials") -> None:
-        super().__init__(door, operator_dir=path, on_progress=ProgressPrinter(prints_records=False))
-        self._loaded = path, folder
+    def __init__(
+        self, *, endpoint: "AgentEndpoint", path: Path, keys: "OperatorCredentials"
+    ) -> None:
+        super().__init__(
+            endpoint, operator_dir=path, on_progress=ProgressPrinter(prints_records=False)
+        )
+        self._loaded = path, keys
 
     @exiting
     def require_operator(self, rack: str | None = None) -> None:
@@ -72,7 +73,7 @@ def operator_session(
 ) -> OperatorSession:
     """Load the operator's keys and locate the control socket."""
     path, folder = load_operator_folder(operator_dir, cluster_name)
-    return OperatorSession(door=control_endpoint(ctx, socket_path), path=path, folder=folder)
+    return OperatorSession(endpoint=control_endpoint(ctx, socket_path), path=path, keys=folder)
 
 
 def print_accepted(lines: list[str], *, as_json: bool) -> None:

@@ -23,9 +23,9 @@ _VERDICTS = {
 }
 
 
-def preview_drain(door: AgentEndpoint, node: str | None, *, as_json: bool) -> bool:
+def preview_drain(endpoint: AgentEndpoint, node: str | None, *, as_json: bool) -> bool:
     """Print the drain plan of a host list or of each node; True if all of them can be emptied."""
-    cluster = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
+    cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
     members = [row for row in cluster["nodes"] if row["state"] not in ("left", "removed")]
     nodes = (
         members
@@ -34,7 +34,7 @@ def preview_drain(door: AgentEndpoint, node: str | None, *, as_json: bool) -> bo
     )
     plans = []
     with ThreadPoolExecutor(PARALLEL_REQUESTS) as pool:
-        for plan in pool.map(partial(_fetch_plan, door), nodes):
+        for plan in pool.map(partial(_fetch_plan, endpoint), nodes):
             plans.append(plan)
             if not as_json:
                 _print_plan(plan)

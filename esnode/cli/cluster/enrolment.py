@@ -45,7 +45,9 @@ def default_node_name(given: str | None, remote: "AgentEndpoint | None" = None) 
     return parsed
 
 
-def request_join(door: "AgentEndpoint", token: "InviteToken", name: "NodeName") -> dict[str, Any]:
+def request_join(
+    endpoint: "AgentEndpoint", token: "InviteToken", name: "NodeName"
+) -> dict[str, Any]:
     """Ask the running agent to join.
 
     Raises:
@@ -56,7 +58,7 @@ def request_join(door: "AgentEndpoint", token: "InviteToken", name: "NodeName") 
     from esnode.client import request_document
 
     return request_document(
-        door,
+        endpoint,
         "/v1/control/cluster/join",
         schema=JOIN_SCHEMA,
         order={"token": format_token(token), "name": name},
@@ -64,12 +66,12 @@ def request_join(door: "AgentEndpoint", token: "InviteToken", name: "NodeName") 
     )
 
 
-def request_rejoin(door: "AgentEndpoint") -> dict[str, Any]:
+def request_rejoin(endpoint: "AgentEndpoint") -> dict[str, Any]:
     """Ask the running agent to rejoin with its stored identity. Raises as `request_join` does."""
     from esnode.client import request_document
 
     return request_document(
-        door,
+        endpoint,
         "/v1/control/cluster/rejoin",
         schema=JOIN_SCHEMA,
         order={},

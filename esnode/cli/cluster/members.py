@@ -89,7 +89,7 @@ def rack(ctx: click.Context, /, rack_id: str, as_json: bool, **looks: Any) -> No
 
 def _render(document: dict[str, Any], options: StatusOptions) -> str:
     options = dataclasses.replace(
-        options, look=dataclasses.replace(options.style, width=terminal_width())
+        options, style=dataclasses.replace(options.style, width=terminal_width())
     )
     head = dataclasses.replace(options, columns=None, condition=None, order=None)
     blocks = [

@@ -4,7 +4,6 @@ import re
 from collections.abc import Sequence
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.cli.shared.text import UNKNOWN, at_width, table
 from esnode.display._folding import (
@@ -52,12 +51,11 @@ class StatusOptions:
     """Display options of the status screen."""
 
     parts: tuple[str, ...] = ("summary", "racks", "nodes")
-    look: TableStyle = field(default_factory=TableStyle)
+    style: TableStyle = field(default_factory=TableStyle)
     is_wide: bool = False
     columns: tuple[Column, ...] | None = None
     condition: Condition | None = None
     order: SortOrder | None = None
-    style = FieldAlias[TableStyle]("look")
 
     @property
     def may_fold(self) -> bool:
@@ -71,29 +69,31 @@ class StatusOptions:
         return RACK_COLUMNS if self.parts == ("racks",) else NODE_COLUMNS
 
 
-def render(document: ClusterStatus, wish: StatusOptions) -> str:
+def render(document: ClusterStatus, options: StatusOptions) -> str:
     """Render the status screen."""
     is_large = len(document["nodes"]) > ROWS_MAX or "summarized_racks" in document
-    if is_large and wish.may_fold:
-        return _folded_screen(document, wish)
+    if is_large and options.may_fold:
+        return _folded_screen(document, options)
     blocks = []
-    if "summary" in wish.parts:
-        blocks.append(summary(document, wish.style))
-    if "summary" in wish.parts and _only_verdict(document) is None:
-        blocks.append(_verdicts(document["racks"], wish.style))
-    is_filtered = wish.condition is not None  # an empty result is then reported
-    if "racks" in wish.parts and not is_filtered and (domains := overview_rows(document)):
-        blocks.append(_domains(domains, wish.style))
-    if "racks" in wish.parts and (document["racks"] or (is_filtered and len(wish.parts) == 1)):
-        is_asked = wish.parts == ("racks",)
-        blocks.append(table_of(document["racks"], RACK_COLUMNS, wish, is_asked=is_asked))
-    if "nodes" in wish.parts and (document["nodes"] or is_filtered):
-        blocks.append(table_of(document["nodes"], NODE_COLUMNS, wish, is_asked=True))
+    if "summary" in options.parts:
+        blocks.append(summary(document, options.style))
+    if "summary" in options.parts and _only_verdict(document) is None:
+        blocks.append(_verdicts(document["racks"], options.style))
+    is_filtered = options.condition is not None  # an empty result is then reported
+    if "racks" in options.parts and not is_filtered and (domains := overview_rows(document)):
+        blocks.append(_domains(domains, options.style))
+    if "racks" in options.parts and (
+        document["racks"] or (is_filtered and len(options.parts) == 1)
+    ):
+        is_asked = options.parts == ("racks",)
+        blocks.append(table_of(document["racks"], RACK_COLUMNS, options, is_asked=is_asked))
+    if "nodes" in options.parts and (document["nodes"] or is_filtered):
+        blocks.append(table_of(document["nodes"], NODE_COLUMNS, options, is_asked=True))
     if "views" in document:
-        blocks.append(views(document, wish.style))
-    if "summary" in wish.parts or document["warnings"]:
+        blocks.append(views(document, options.style))
+    if "summary" in options.parts or document["warnings"]:
         given = document["warnings"]
-        blocks.append(warnings(list(folded_warnings(given)) if is_large else given, wish.style))
+        blocks.append(warnings(list(folded_warnings(given)) if is_large else given, options.style))
     return "\n\n".join(block for block in blocks if block)
 
 
@@ -171,24 +171,26 @@ def _domains(domains: Sequence[SiteRow], style: TableStyle) -> str:
     return table(head, list(map(cells, domains)), right=(2, 3, 4))
 
 
-def selected_rows(rows: Sequence[Row], wish: StatusOptions) -> list[Row]:
+def selected_rows(rows: Sequence[Row], options: StatusOptions) -> list[Row]:
     """Filter and sort rows."""
-    condition = wish.condition
+    condition = options.condition
     matching = [row for row in rows if condition is None or condition(row)]
-    return sort_rows(matching, wish.order)
+    return sort_rows(matching, options.order)
 
 
 def table_of(
-    rows: Sequence[Row], columns: Sequence[Column], wish: StatusOptions, *, is_asked: bool
+    rows: Sequence[Row], columns: Sequence[Column], options: StatusOptions, *, is_asked: bool
 ) -> str:
     """Render a table; apply --filter, --sort and --columns only if `is_asked`."""
-    shown = selected_rows(rows, wish) if is_asked else list(rows)
-    chosen = choose_columns(columns, wish.columns if is_asked else None, is_wide=wish.is_wide)
+    shown = selected_rows(rows, options) if is_asked else list(rows)
+    chosen = choose_columns(columns, options.columns if is_asked else None, is_wide=options.is_wide)
     if not shown:
         return "(no rows match --filter)"
-    laid_out = lay_out(shown, chosen, wish.style, is_fixed=is_asked and wish.columns is not None)
+    laid_out = lay_out(
+        shown, chosen, options.style, is_fixed=is_asked and options.columns is not None
+    )
     # The default columns are ranked so that a narrow screen loses only details.
-    return with_left_out(laid_out, wish.style) if wish.is_wide else laid_out.text
+    return with_left_out(laid_out, options.style) if options.is_wide else laid_out.text
 
 
 def summary(document: ClusterStatus, look: TableStyle) -> str:

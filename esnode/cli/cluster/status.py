@@ -176,7 +176,7 @@ def parse_status_options(
     paint = colored if wants_color(ctx) else plain
     options = StatusOptions(
         parts=("summary", "racks", "nodes") if part is None else _PARTS[part],
-        look=TableStyle(units=Units(units), has_header=not no_header, paint=paint),
+        style=TableStyle(units=Units(units), has_header=not no_header, paint=paint),
         is_wide=is_wide,
     )
     known = options.table_columns
@@ -200,7 +200,7 @@ def usage_errors() -> Iterator[None]:
 
 
 def _at_width(options: StatusOptions, width: int | None) -> StatusOptions:
-    return dataclasses.replace(options, look=dataclasses.replace(options.style, width=width))
+    return dataclasses.replace(options, style=dataclasses.replace(options.style, width=width))
 
 
 def _reader(

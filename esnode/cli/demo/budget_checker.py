@@ -12,7 +12,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 from pathlib import Path
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 
 SUPPLY_RATIO = 0.92
@@ -57,10 +56,9 @@ BOARDS: Mapping[str, GpuPowerSpec] = {
 class GpuLimitHistory:
     """The power limit history of one GPU."""
 
-    board: GpuPowerSpec
+    spec: GpuPowerSpec
     limits: list[tuple[float, int]] = field(default_factory=list)
     """Pairs of request time and watts."""
-    spec = FieldAlias[GpuPowerSpec]("board")
 
     def in_force_watts(self, at_seconds: float) -> int | None:
         """Return the effective limit at an instant; None before the first."""
@@ -108,7 +106,7 @@ class MachineHistory:
     def _read_boards(self) -> None:
         machine = json.loads(self._path.read_bytes())["state"]["machine"]
         self.gpus = {
-            str(value["uuid"]): GpuLimitHistory(board=BOARDS[value["part"]])
+            str(value["uuid"]): GpuLimitHistory(spec=BOARDS[value["part"]])
             for value in machine["gpus"]
         }
 

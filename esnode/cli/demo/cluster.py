@@ -174,7 +174,7 @@ class DemoCluster:
         ]
         self.operator_folder = folder / "operator"
 
-    def begin(self, tell: Callable[[str], None]) -> None:
+    def begin(self, show_progress: Callable[[str], None]) -> None:
         """Create the cluster and start all agents.
 
         Raises:
@@ -186,12 +186,12 @@ class DemoCluster:
             machine.folder.mkdir(parents=True)
         _enrol(keys, first, seeds=(), may_found=True)
         first.start()
-        tell(f"{first.name} created cluster demo")
+        show_progress(f"{first.name} created cluster demo")
         address = self._address_of(first)
         for machine in others:
             _enrol(keys, machine, seeds=(address,), may_found=False)
             machine.start()
-            tell(f"{machine.name} is joining rack {machine.rack} through {address}")
+            show_progress(f"{machine.name} is joining rack {machine.rack} through {address}")
         for number, machine in enumerate(self.machines):
             self._address_of(machine)
             apply_load(machine.folder, SCENES[1 + number % 3][1])
@@ -278,12 +278,12 @@ def _remove_folder(folder: Path) -> None:
 
 @contextmanager
 def running_demo(
-    folder: Path, *, nodes: int, racks: int, hardware: str, tell: Callable[[str], None]
+    folder: Path, *, nodes: int, racks: int, hardware: str, show_progress: Callable[[str], None]
 ) -> Iterator[DemoCluster]:
     """Run a cluster in `folder`, and delete the folder on exit."""
     demo = DemoCluster(folder, nodes=nodes, racks=racks, hardware=hardware)
     try:
-        demo.begin(tell)
+        demo.begin(show_progress)
         yield demo
     finally:
         # a second Ctrl-C must not abort cleanup

@@ -58,7 +58,7 @@ class DemoRacks:
         self._turn = -1
         self._shift_seconds: float | None = None
 
-    def found(self, tell: Callable[[str], None]) -> None:
+    def found(self, show_progress: Callable[[str], None]) -> None:
         """Create each rack's budget and wait until it is enforced.
 
         Raises:
@@ -76,10 +76,10 @@ class DemoRacks:
             spec = _rack_spec(rack, machines, (lowest, highest), self._wanted_watts, ratio)
             _apply(session, partial(_plan_rack, session, spec))
             self._budgets_watts[rack] = spec.budget_watts
-            tell(f"rack {rack} has a budget of {spec.budget_watts:,} W")
+            show_progress(f"rack {rack} has a budget of {spec.budget_watts:,} W")
         if self._has_row:
             self._create_row(session, (lowest, highest))
-            tell(f"the racks share the {self._budgets_watts[ROW]:,} W of {ROW}")
+            show_progress(f"the racks share the {self._budgets_watts[ROW]:,} W of {ROW}")
         for rack, machines in self._groups().items():
             for machine in machines:
                 self._wait_protected(rack, machine)
@@ -178,7 +178,7 @@ def _rack_spec(
         margin = 1.0 - MARGIN_PPM_DEFAULT / 1_000_000
         budget_watts = round(len(machines) * each / margin / ROUND_WATTS) * ROUND_WATTS
     return RackSpec(
-        currency=domain_id_of(rack),
+        domain_id=domain_id_of(rack),
         budget_watts=budget_watts,
         margin_ppm=MARGIN_PPM_DEFAULT,
         slots=tuple(

@@ -52,24 +52,28 @@ class ClusterDemoOptions:
     has_row: bool = False
 
 
-def show_cluster(ctx: click.Context, folder: Path, wish: ClusterDemoOptions) -> None:
+def show_cluster(ctx: click.Context, folder: Path, options: ClusterDemoOptions) -> None:
     """Run the demo: settled once, or live until Ctrl-C."""
     is_colored = wants_color(ctx)
     style = TableStyle(paint=colored if is_colored else plain, width=terminal_width())
     code = 0
     try:
         with running_demo(
-            folder, nodes=wish.nodes, racks=wish.racks, hardware=wish.hardware, tell=_report
+            folder,
+            nodes=options.nodes,
+            racks=options.racks,
+            hardware=options.hardware,
+            show_progress=_report,
         ) as demo:
-            racks = _create_budgets(demo, wish)
-            if wish.is_once:
-                code = _show_once(demo, racks, style, wish)
+            racks = _create_budgets(demo, options)
+            if options.is_once:
+                code = _show_once(demo, racks, style, options)
             else:
                 screen = Screen(is_colored=is_colored)
                 with demo_console(
                     demo.machines[0].folder, "power", demo.operator_folder
                 ) as caption:
-                    code = _show_live(demo, racks, caption or screen, style, wish, folder)
+                    code = _show_live(demo, racks, caption or screen, style, options, folder)
     except DemoFailed as error:
         fail(f"demo failed: {error}", code=EXIT_DEGRADED)
     except KeyboardInterrupt:
@@ -102,7 +106,7 @@ def _show_once(
     if options.as_json:
         echo(json.dumps(document, indent=2))
         return exit_code(document, None)
-    echo_colored(render(cast("ClusterStatus", document), StatusOptions(look=style)))
+    echo_colored(render(cast("ClusterStatus", document), StatusOptions(style=style)))
     for rack in seen:
         echo_colored(f"\n{_rack_text(rack, style)}\n{_verdict_text(rack, style)}")
     is_over = racks is not None and _conclude(racks)
@@ -198,7 +202,7 @@ def _draw(
 
 def _cluster_text(document: dict[str, Any], style: TableStyle, *, has_budget: bool) -> str:
     """Render the cluster status, without the node table if rack tables show the nodes."""
-    options = StatusOptions(look=style)
+    options = StatusOptions(style=style)
     return render(
         cast("ClusterStatus", document),
         replace(options, parts=("summary",)) if has_budget else options,

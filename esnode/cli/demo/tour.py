@@ -71,7 +71,9 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
     echo("It takes about a minute and leaves nothing behind. Ctrl-C stops it.\n")
     has_passed = False
     try:
-        with running_demo(folder, nodes=3, racks=1, hardware="h100x2", tell=lambda _: None) as demo:
+        with running_demo(
+            folder, nodes=3, racks=1, hardware="h100x2", show_progress=lambda _: None
+        ) as demo:
             state_dir = demo.machines[0].folder
             echo(f"Watch it in a browser: {demo.machines[0].web_address}\n")
             tour = _Tour(demo, folder, started)

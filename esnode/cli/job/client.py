@@ -19,17 +19,17 @@ only_job = exiting(_jobs.only_job)
 
 
 @exiting
-def fetch_jobs(door: "AgentEndpoint") -> dict[str, Any]:
+def fetch_jobs(endpoint: "AgentEndpoint") -> dict[str, Any]:
     """Fetch all jobs of the agent's node."""
-    return _jobs.fetch_jobs(door)
+    return _jobs.fetch_jobs(endpoint)
 
 
 @exiting
-def find_job(door: "AgentEndpoint", word: str) -> str:
+def find_job(endpoint: "AgentEndpoint", word: str) -> str:
     """Return the id of a job that this node has or had; exit unless exactly one matches."""
-    return _jobs.find_job(door, word)
+    return _jobs.find_job(endpoint, word)
 
 
-def fetch_job(door: "AgentEndpoint", job_id: str) -> dict[str, Any]:
+def fetch_job(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     """Fetch the full document of a job."""
-    return _jobs.fetch_job(door, job_id)
+    return _jobs.fetch_job(endpoint, job_id)

@@ -112,8 +112,8 @@ class LocalJobsScreen:
 
     def render(self, document: dict[str, Any], *, is_all: bool) -> str:
         """Render the job list, followed by the resource use."""
-        trouble = document["trouble"] and one_line(f"! jobs cannot start: {document['trouble']}")
-        blocks = (trouble, _list_table(document, is_all=is_all), self.usage(document))
+        error = document["trouble"] and one_line(f"! jobs cannot start: {document['trouble']}")
+        blocks = (error, _list_table(document, is_all=is_all), self.usage(document))
         return "\n\n".join(filter(None, blocks))
 
     def usage(self, document: dict[str, Any], *, if_idle: str = "") -> str:

@@ -60,9 +60,9 @@ class PowerContext(_context.PowerContext):
     """A snapshot of the cluster state."""
 
     @exiting
-    def known_of(self, currency: "PowerDomainId") -> "InventoryDomain":
+    def known_of(self, domain_id: "PowerDomainId") -> "InventoryDomain":
         """Return the state of a power domain; exit if the agent is not a member."""
-        return self.member_domain(currency)
+        return self.member_domain(domain_id)
 
     @classmethod
     def _of(cls, context: _context.PowerContext) -> Self:
@@ -70,9 +70,9 @@ class PowerContext(_context.PowerContext):
 
 
 @exiting
-def read_power(door: "AgentEndpoint") -> dict[str, Any]:
+def read_power(endpoint: "AgentEndpoint") -> dict[str, Any]:
     """Fetch the agent's power document; exit if the agent is too old."""
-    return _context.read_power(door)
+    return _context.read_power(endpoint)
 
 
 read_rack_power = exiting(_context.read_rack_power)
@@ -85,7 +85,7 @@ def fetch_power_context(speaks: Session) -> PowerContext:
 
 
 @exiting
-def sign(speaks: Session, look: _context.PowerContext, decree: "PowerCommand") -> list[str]:
+def sign(speaks: Session, look: _context.PowerContext, command: "PowerCommand") -> list[str]:
     """Sign and submit a command; exit if the log has changed since the snapshot."""
     from esnode.sdk._errors import LOG_CHANGED, LogChanged
     from esnode.sdk._plan import Run
@@ -93,5 +93,5 @@ def sign(speaks: Session, look: _context.PowerContext, decree: "PowerCommand") -
     if speaks.read_log().log.heads != look.log.log.heads:
         raise LogChanged(LOG_CHANGED)
     run = Run(speaks, 0)
-    run.append_power("record", decree, look)
+    run.append_power("record", command, look)
     return run.records

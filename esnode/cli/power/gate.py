@@ -72,21 +72,21 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     _print(True, line, as_json=as_json)
 
 
-def query_gate(door: "AgentEndpoint", seconds: float) -> tuple[bool, str]:
+def query_gate(endpoint: "AgentEndpoint", seconds: float) -> tuple[bool, str]:
     """Query the gate and return its state and reason. Any error counts as closed."""
     from esnode.cli.shared.slot_advice import PATH, SCHEMA
     from esnode.client import TIMEOUT_SECONDS, AgentRefused, AgentUnreachable, request_document
 
     try:
         document = request_document(
-            door, PATH, schema=SCHEMA, timeout_seconds=min(TIMEOUT_SECONDS, seconds)
+            endpoint, PATH, schema=SCHEMA, timeout_seconds=min(TIMEOUT_SECONDS, seconds)
         )
         return evaluate_gate(document)
     except (AgentUnreachable, AgentRefused) as error:
         return False, str(error)
     except (KeyError, TypeError, AttributeError):
         return False, (
-            f"cannot parse the response from {door.shown}; the agent may run another version"
+            f"cannot parse the response from {endpoint.shown}; the agent may run another version"
         )
 
 

@@ -180,7 +180,7 @@ def _caps_table(
 
 def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
     """Preview the nodes that are removed and added, and those that must acknowledge."""
-    command = plan.decree
+    command = plan.command
     lines = [
         f"remove    {sentence_list(plan.gone)}",
         *(f"add       {name} into slot {slot}" for name, slot in newcomers.items()),
@@ -201,10 +201,10 @@ def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
     )
 
 
-def preview_join(decree: JoinCommand, name: str) -> str:
+def preview_join(command: JoinCommand, name: str) -> str:
     """Preview a node joining a power domain."""
     return (
-        f"JOIN {decree.domain_id}: {name} ({decree.node_id.short}) into slot {decree.slot}, "
+        f"JOIN {command.domain_id}: {name} ({command.node_id.short}) into slot {command.slot}, "
         "starting at its floor; it gets more watts from its peers as load requires"
     )
 

@@ -28,7 +28,7 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     from esnode.client import _problems_path, request_document
     from esnode.display._folding import ROWS_MAX, summaries_note
     from esnode.display.freeze import freeze_line
-    from esnode.display.site_tree import _fold_tree, is_in_trouble, render_tree, site_rows
+    from esnode.display.site_tree import _fold_tree, needs_attention, render_tree, site_rows
     from esnode.inputs.errors import BadValue
 
     path = "/v1/cluster" if as_json else _problems_path()
@@ -40,10 +40,10 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     document = {"schema": "esnode.site_status/1", "domains": rows}
     shown, lines = _fold_tree(rows, ROWS_MAX)
     if lines:
-        verdict = f"{sum(map(is_in_trouble, rows)):,} of {len(rows):,} domains have a problem."
+        verdict = f"{sum(map(needs_attention, rows)):,} of {len(rows):,} domains have a problem."
         hint = "Name a domain to see its parts."
         lines = [verdict, render_tree(shown) if shown else "", *lines, hint]
     lines = [*(lines or [render_tree(rows)]), summaries_note(cluster)]
     lines += map(freeze_line, cluster["cluster"].get("freezes") or ())
     echo(json.dumps(document, indent=2) if as_json else "\n".join(filter(None, lines)))
-    sys.exit(EXIT_DEGRADED if any(map(is_in_trouble, rows)) else 0)
+    sys.exit(EXIT_DEGRADED if any(map(needs_attention, rows)) else 0)

@@ -64,7 +64,7 @@ def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
     slots += _others("static load (switch, pump, a machine that cannot be capped)", is_static=True)
     slots += _others("empty slot to reserve for a future machine", is_static=False)
     return RackSpec(
-        currency=rack_domain_id(rack_name),
+        domain_id=rack_domain_id(rack_name),
         budget_watts=budget,
         margin_ppm=int(margin * MILLION),
         slots=tuple(slots),

@@ -16,10 +16,10 @@ _SESSION = "esnode.forwarding_session"
 
 
 def endpoint_for_node(
-    ctx: click.Context, door: "AgentEndpoint", *, via: str, to: str
+    ctx: click.Context, endpoint: "AgentEndpoint", *, via: str, to: str
 ) -> "AgentEndpoint":
     """Return an endpoint for node `to`, reached through the local agent, which is node `via`."""
-    return forwarding_session(ctx, door).endpoint_for(via=via, to=to)
+    return forwarding_session(ctx, endpoint).endpoint_for(via=via, to=to)
 
 
 def forwarding_session(ctx: click.Context, endpoint: "AgentEndpoint") -> Session:

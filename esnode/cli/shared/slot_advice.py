@@ -20,17 +20,17 @@ FREE = ("empty", "off")
 """States of available slots."""
 
 
-def fetch_slot_hint(door: "AgentEndpoint", node: Mapping[str, Any]) -> str:
+def fetch_slot_hint(endpoint: "AgentEndpoint", node: Mapping[str, Any]) -> str:
     """Return `slot_hint` for the agent's rack; empty if the request fails."""
     from esnode.client import AgentRefused, AgentUnreachable, request_document
     from esnode.power.admin._blocked_udp import udp_advice
     from esnode.power.admin.inventory import read_machines
 
     try:
-        power = request_document(door, PATH, schema=SCHEMA)
+        power = request_document(endpoint, PATH, schema=SCHEMA)
         with contextlib.suppress(AgentRefused):
             # A node that has just joined has no power report, and so no name, for a dead node.
-            status = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
+            status = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
             old = [one for one in status["nodes"] if one["name"] == node["name"]]
             machines = read_machines({"nodes": old})
             others = [one.node_id for one in machines if one.node_id.hex() != node["id"]]

@@ -9,7 +9,7 @@ from esnode.console.table import Table
 from esnode.console.theme import GREEN, RED
 from esnode.display import fields
 from esnode.display.columns import ALWAYS, Row
-from esnode.display.site_tree import indented_name, is_in_trouble, notes_of, overview_rows
+from esnode.display.site_tree import indented_name, needs_attention, notes_of, overview_rows
 
 _COLUMNS = (
     replace(fields.text("DOMAIN", "name", keeps=ALWAYS), write=lambda row, _: row["name"]),
@@ -25,7 +25,7 @@ def site_tables(view: View) -> list[Table]:
     """Return the table of the budgets above racks, if there are any."""
     rows = [
         cast("dict[str, Any]", row)
-        | {"name": indented_name(row), "note": notes_of(row), "is_bad": is_in_trouble(row)}
+        | {"name": indented_name(row), "note": notes_of(row), "is_bad": needs_attention(row)}
         for row in overview_rows(view.require_cluster())
     ]
     table = Table(

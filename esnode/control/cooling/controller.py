@@ -88,23 +88,23 @@ class CoolingController:
     def __init__(
         self,
         *,
-        acting: ActionExecutor,
+        executor: ActionExecutor,
         heat: ThermalMonitor,
         limits: ThermalLimits,
         work: WorkloadManager,
         interval_seconds: float,
         unix_clock: Callable[[], float],
-        tell: Callable[[str], None],
+        notify: Callable[[str], None],
     ) -> None:
-        """`tell` receives warnings for the operator."""
+        """`notify` receives warnings for the operator."""
         self.limits = limits
-        self._executor = acting
+        self._executor = executor
         self._monitor = heat
         self._workloads = work
         self._interval_seconds = interval_seconds
         self._unix_clock = unix_clock
-        self._notify = tell
-        self._folder = acting.folder
+        self._notify = notify
+        self._folder = executor.folder
         self._episodes: dict[str, _Episode] = {}
         self._is_file_newer = False
         """The state file is from a newer esnode. It is never overwritten, so no limit is

@@ -31,13 +31,13 @@ class ThermalMonitor:
     def __init__(
         self,
         rules_line: Callable[[str], str],
-        tell: Callable[[str], None],
+        notify: Callable[[str], None],
         settings: ThermalSettings | None = None,
     ) -> None:
-        """`rules_line` returns why a controller cannot act; `tell` receives state changes."""
+        """`rules_line` returns why a controller cannot act; `notify` receives state changes."""
         self._policy = ThermalPolicy(settings)
         self._why_cannot_act = rules_line
-        self._notify = tell
+        self._notify = notify
         self._reported_states: dict[str, str] = {}
         """The last reported state of each GPU, such as ``hot``."""
         self.decisions: tuple[ThermalDecision, ...] = ()

@@ -19,7 +19,6 @@ from collections import deque
 from collections.abc import Iterable
 from dataclasses import field
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.readings.limits import round_up
 from esnode.readings.thermal_severity import RISING, ThermalLevel, ThermalSample, worst_of
@@ -78,13 +77,12 @@ class ThermalDecision:
     is_degraded: bool
     """Thermal slowdown occurred since the level was last OK."""
     level: ThermalLevel
-    look: ThermalSample | None
+    sample: ThermalSample | None
     """The latest sample, possibly stale."""
     lines: tuple[str, ...]
     """Evidence and consequences, for display."""
     is_cooling: bool = False
     """The temperature is already below `level`, which falls with a delay."""
-    sample = FieldAlias[ThermalSample | None]("look")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -366,7 +364,7 @@ class ThermalPolicy:
             must_leave=must_stop or self._is_limiting_exhausted(gpu, now),
             is_degraded=gpu.is_degraded,
             level=gpu.level,
-            look=gpu.sample,
+            sample=gpu.sample,
             is_cooling=is_known and gpu.newest < gpu.level,
             lines=tuple(self._detail_lines(gpu, now, is_known=is_known)),
         )

@@ -120,7 +120,7 @@ class Components:
             config, self.executor, self.thermal_monitor, self.power, self.work, self.emitter("heat")
         )
         self.condition_monitor = ConditionMonitor(
-            neighbours=ClusterPeers(self.cluster, self.state_folder),
+            peers=ClusterPeers(self.cluster, self.state_folder),
             heat=self.thermal_monitor,
             power=self.power,
             work=self.work,

@@ -23,7 +23,7 @@ from esnode.runtime.clock import boottime_seconds, monotonic_seconds, unix_secon
 def make_executor(
     config: Config,
     state_folder: Path,
-    tell: Callable[[str], None],
+    notify: Callable[[str], None],
     freeze: Callable[[], Pause | None] = lambda: None,
 ) -> ActionExecutor:
     """Build the action executor, without I/O."""
@@ -58,7 +58,7 @@ def make_executor(
         },
         state_folder,
         clocks=Clocks(boottime=boottime_seconds, monotonic=monotonic_seconds, unix=unix_seconds),
-        tell=tell,
+        notify=notify,
         settling_seconds=config.control_settle,
         freeze=freeze,
     )

@@ -24,12 +24,12 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
 
     _register_control_status_sections(components)
     return Endpoints(
-        board=components.snapshots,
-        peering=components.cluster,
+        snapshots=components.snapshots,
+        cluster_service=components.cluster,
         power=components.power,
         work=components.work,
-        acting=components.executor,
-        moves=components.migration,
+        executor=components.executor,
+        migration=components.migration,
         events=components.hardware_events,
         settings=settings,
         policies=components.policies,

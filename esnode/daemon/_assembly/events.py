@@ -18,7 +18,7 @@ def make_events(
     hardware: Hardware,
     state_folder: Path,
     power: PowerController,
-    tell: Callable[[str], None],
+    notify: Callable[[str], None],
 ) -> EventWatch:
     """Build the event watcher, without I/O."""
     boot_id = Path(config.procfs_path) / "sys/kernel/random/boot_id"
@@ -40,6 +40,6 @@ def make_events(
             read_host_boot_id=read_host_boot_id,
             read_boot_id=power.read_boot_id,
             clocks=LogClocks(unix_seconds=unix_seconds, monotonic_seconds=monotonic_seconds),
-            tell=tell,
+            notify=notify,
         )
     )

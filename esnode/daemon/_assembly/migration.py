@@ -62,21 +62,20 @@ GIB = 1024**3
 def make_migration_service(
     config: Config,
     work: WorkloadManager,
-    peering: ClusterService,
-    acting: ActionExecutor,
+    cluster: ClusterService,
+    executor: ActionExecutor,
     heat: ThermalMonitor,
     power: PowerController,
     state_folder: Path,
-    tell: Callable[[str, JobId, str], None],
+    emit: Callable[[str, JobId, str], None],
     monitor: ConditionMonitor | None = None,
 ) -> MigrationService:
     """Build the migration service, without I/O."""
-    cluster, emit = peering, tell
     local_scheduler = work.deps.scheduler
     assert isinstance(local_scheduler, LocalScheduler)
     peers = ClusterPeers(cluster, state_folder)
     monitor = monitor or ConditionMonitor(
-        neighbours=peers, heat=heat, power=power, work=work, clock=boottime_seconds
+        peers=peers, heat=heat, power=power, work=work, clock=boottime_seconds
     )
     checkpoints, offers, serving = _checkpoint_transfer(
         config, work, local_scheduler, peers, state_folder
@@ -86,9 +85,9 @@ def make_migration_service(
     ownership = OwnershipMonitor(
         backup_of=lambda job: recovery.store.latest(job),
         work=work,
-        neighbours=peers,
+        peers=peers,
         unix_clock=unix_seconds,
-        tell=emit,
+        notify=emit,
         roster=peers.roster,
         is_state_outdated=lambda: bool(power.governor and power.governor.power.outdated),
     )
@@ -101,11 +100,11 @@ def make_migration_service(
 
     outbound = OutboundManager(
         work=work,
-        neighbours=peers,
+        peers=peers,
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         checkpoint_of=offers,
-        tell=emit_outbound,
+        notify=emit_outbound,
     )
     checker = FeasibilityChecker(inbound.admission, peers, is_sending=config.jobs_to_peers)
     cluster.rpc_handlers[FEASIBILITY_RPC] = checker.answer
@@ -114,9 +113,9 @@ def make_migration_service(
         checker=checker,
         work=work,
         curves=local_scheduler.curves,
-        placer=local_scheduler,
-        neighbours=peers,
-        mover=outbound,
+        local_scheduler=local_scheduler,
+        peers=peers,
+        outbound=outbound,
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         rng=random.Random(secrets.randbits(64)),
@@ -124,23 +123,23 @@ def make_migration_service(
     )
     replacer = Replacer(
         work=outbound.work,
-        neighbours=outbound.peers,
+        peers=outbound.peers,
         copies=outbound.copies,
         is_leaving=lambda job: job in outbound.migrations,
         unix_clock=unix_seconds,
-        tell=emit,
+        notify=emit,
     )
     rules = EvictionAuthorizer(
-        acting, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
+        executor, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
     )
     evacuator = Evacuator(
         work=outbound.work,
-        mover=outbound,
-        seeker=scheduler,
+        outbound=outbound,
+        scheduler=scheduler,
         condition=monitor.poll,
         rules=rules,
         restarts=LocalRestarts(work, local_scheduler, rules),
-        is_enforcing=lambda: not acting.rules_line("migration"),
+        is_enforcing=lambda: not executor.rules_line("migration"),
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         history_file=StateFile(state_folder / "evacuations.json", list[float]),
@@ -152,11 +151,11 @@ def make_migration_service(
             for migration in evacuator.held
             if JobId(migration.job) not in outbound.migrations
         ],
-        neighbours=peers,
+        peers=peers,
     )
     listing = JobLister(
         work=work,
-        neighbours=peers,
+        peers=peers,
         clock=boottime_seconds,
         held_jobs=recovery.held_jobs,
         curves=local_scheduler.curves,
@@ -166,16 +165,16 @@ def make_migration_service(
     )
     gpus = GpuLister(listing, peers)
     migration = MigrationService(
-        mover=outbound,
-        seeker=scheduler,
+        outbound=outbound,
+        scheduler=scheduler,
         evacuator=evacuator,
-        answering=inbound,
-        luggage=checkpoints,
-        standing=ownership,
+        inbound=inbound,
+        receiver=checkpoints,
+        ownership=ownership,
         replacer=replacer,
         staying=blocked_jobs,
         listing=listing,
-        neighbours=peers,
+        peers=peers,
         is_sending=config.jobs_to_peers,
         backups=backups,
         recovery=recovery,
@@ -242,7 +241,7 @@ def _inbound(
 
     admission = JobAdmission(
         work=workloads,
-        placer=local_scheduler,
+        scheduler=local_scheduler,
         account=LocalAccounts(own_uid=system.user_id(), name_of=_name_of),
         takes=config.jobs_from_peers,
         unix_clock=unix_seconds,
@@ -251,14 +250,14 @@ def _inbound(
     )
     return InboundMigrations(
         work=workloads,
-        placer=local_scheduler,
-        neighbours=peers,
+        scheduler=local_scheduler,
+        peers=peers,
         arrivals=_destination(workloads, admission, peers, receiver),
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         why_closed=closed,
-        judge=admission,
-        tell=emit_event,
+        admission=admission,
+        notify=emit_event,
         fetch=receiver.fetch,
     )
 
@@ -280,7 +279,7 @@ def _checkpoint_transfer(
 
     checkpoints = CheckpointReceiver(
         work=workloads,
-        neighbours=peers,
+        peers=peers,
         staging=StagingArea(state_folder, limits),
         threads=threads,
         clock=boottime_seconds,
@@ -306,7 +305,7 @@ def _destination(
     return MigrationDestination(
         own=own,
         rights=JournalOwnership(lambda: workloads.job_table, peers),
-        judge=admission,
+        admission=admission,
         progress_of=receiver.progress_of,
     )
 

@@ -39,7 +39,7 @@ def make_power_controller(
     config: Config,
     hardware: Hardware,
     state_folder: Path,
-    tell: Callable[[str], None],
+    notify: Callable[[str], None],
     *,
     guard: Callable[[str], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
     environment: Mapping[str, str] = os.environ,
@@ -47,7 +47,7 @@ def make_power_controller(
     """Build the power controller, without opening a device."""
     audit = PowerAudit(state_folder / FOLDER, unix_seconds)
     deps = PowerDependencies(
-        terms=NodePowerSettings(
+        settings=NodePowerSettings(
             settle_seconds=config.power_settle,
             priority=config.power_priority,
             limit_watts=None if config.power_limit_watts is None else int(config.power_limit_watts),
@@ -60,15 +60,15 @@ def make_power_controller(
             may_be_workstation=_may_be_workstation(config, hardware, state_folder),
         ),
         gate=PowerGate(),
-        logs=LedgerStore(state_folder, lambda line: deps.alarm(line, is_standing=True)),
+        ledger_store=LedgerStore(state_folder, lambda line: deps.alarm(line, is_standing=True)),
         audit=audit,
         clock=boottime_seconds,
         rng=random.Random(secrets.randbits(64)),
         read_boot_id=_boot_id_reader(hardware),
-        tell=tell,
+        notify=notify,
         guard=guard,
-        is_let_go=lambda: hardware.access.refusal is not None,
-        wishes=NodeDemandEstimator(priority=config.power_priority),
+        is_released=lambda: hardware.access.refusal is not None,
+        demand_estimator=NodeDemandEstimator(priority=config.power_priority),
         budget_marker=_make_marker(hardware, state_folder, environment),
     )
     return PowerController(deps, _make_hardware(config, hardware, state_folder, deps))
@@ -146,7 +146,7 @@ def _make_hardware(
         setter,
         devices,
         clock=boottime_seconds,
-        tell=report_notice,
+        notify=report_notice,
         ignored=config.power_ignore_devices,
     )
 

@@ -62,7 +62,7 @@ def make_scheduler(
             executor=executor,
             monitor=monitor
             or ConditionMonitor(
-                neighbours=peers,
+                peers=peers,
                 heat=heat,
                 power=power,
                 work=migration.outbound.work,

@@ -49,9 +49,9 @@ def make_workloads(
     hardware: Hardware,
     state_folder: Path,
     power: PowerController,
-    acting: ActionExecutor,
+    executor: ActionExecutor,
     heat: ThermalMonitor,
-    tell: Callable[[str, Job, str], None],
+    notify: Callable[[str, Job, str], None],
     *,
     risk_scores: Callable[[], Mapping[str, int]] = dict,
     describe_own_limit: Callable[[Job], str] = lambda job: "",
@@ -67,7 +67,7 @@ def make_workloads(
         node=partial(_node_name, power),
         power=partial(_power_headroom, power),
         boot_id=power.read_boot_id,
-        why_no_preemption=partial(acting.rules_line, "preemption"),
+        why_no_preemption=partial(executor.rules_line, "preemption"),
         is_preemption_off=config.control_preemption == "off",
         refusals=heat.refusals,
         risk_scores=risk_scores,
@@ -78,10 +78,10 @@ def make_workloads(
     deps = WorkloadDependencies(
         journal=journal,
         adapter=_adapter(hardware, local),
-        placer=local_scheduler,
+        scheduler=local_scheduler,
         gate=power.gate,
         room_rules=PreemptionAuthorizer(
-            acting, interval_seconds=config.scrape_interval, unix_clock=unix_seconds
+            executor, interval_seconds=config.scrape_interval, unix_clock=unix_seconds
         ),
         meter=JobMeter(),
         drain=drain,
@@ -91,7 +91,7 @@ def make_workloads(
         why_left_on_gpus=contexts.why_left,
         other_work_on_gpus=contexts.other_work,
         why_no_memory_limit=lambda: local.groups.why_no_memory_limit,
-        tell=tell,
+        notify=notify,
         binding_domain=partial(binding_domain_of, power),
         is_peak_binding=partial(_is_peak_binding, power),
         temporary_limit=partial(temporary_limit_of, power),
@@ -106,23 +106,22 @@ def make_workloads(
 
 def make_local_controllers(
     config: Config,
-    acting: ActionExecutor,
+    executor: ActionExecutor,
     heat: ThermalMonitor,
     power: PowerController,
     work: WorkloadManager,
-    tell: Callable[[str], None],
+    notify: Callable[[str], None],
 ) -> LocalControllers:
     """Build the cooling and priority throttling controllers, without I/O."""
-    executor = acting
     limits = ThermalLimits(power)
     cooling = CoolingController(
-        acting=executor,
+        executor=executor,
         heat=heat,
         limits=limits,
         work=work,
         interval_seconds=config.scrape_interval,
         unix_clock=unix_seconds,
-        tell=tell,
+        notify=notify,
     )
     adapter = work.adapter
     prober = CapabilityProber(

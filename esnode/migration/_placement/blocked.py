@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Sequence
 
-from cluster._compat import FieldAlias
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
@@ -35,8 +34,7 @@ class BlockedJobs:
 
     work: WorkloadManager
     held: Callable[[], Sequence[BlockedMigration]]
-    neighbours: MigrationPeers
-    peers = FieldAlias[MigrationPeers]("neighbours")
+    peers: MigrationPeers
 
     def own(self) -> tuple[BlockedJob, ...]:
         """Return this node's blocked jobs."""

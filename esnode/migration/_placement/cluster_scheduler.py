@@ -13,7 +13,6 @@ from dataclasses import field
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.federation.fanout import ask_peers
@@ -145,10 +144,10 @@ class ClusterScheduler:
     """Offers this node's queued jobs to better nodes."""
 
     work: WorkloadManager
-    placer: LocalScheduler
+    local_scheduler: LocalScheduler
     curves: LearnedCurves = field(default_factory=LearnedCurves)
-    neighbours: MigrationPeers
-    mover: OutboundManager
+    peers: MigrationPeers
+    outbound: OutboundManager
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     rng: random.Random
@@ -167,9 +166,6 @@ class ClusterScheduler:
     _woken: trio.Event = field(default_factory=trio.Event)
     _ready_at: float | None = None
     """When outbound migration became available; None until then."""
-    peers = FieldAlias[MigrationPeers]("neighbours")
-    outbound = FieldAlias[OutboundManager]("mover")
-    local_scheduler = FieldAlias[LocalScheduler]("placer")
 
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return jobs that must wait for the cluster search before starting, with reasons."""

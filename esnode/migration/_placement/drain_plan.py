@@ -49,18 +49,18 @@ SchedulerPlan = Callable[[], Awaitable[tuple[list[DrainStep], set[str]]]]
 
 
 async def plan_drain(
-    seeker: ClusterScheduler, node: NodeId, scheduled: SchedulerPlan | None = None
+    scheduler: ClusterScheduler, node: NodeId, scheduled: SchedulerPlan | None = None
 ) -> list[DrainStep]:
     """The drain plan of any node.
 
     Raises:
         PeerRequestFailed: the node does not answer or cannot compute a plan.
     """
-    local_node = seeker.peers.own()
+    local_node = scheduler.peers.own()
     try:
         if local_node is not None and local_node.node_id == node:
-            return await _plan_local(seeker, scheduled)
-        answer = await seeker.peers.ask(node, REQUEST, encode_document((_FORMAT,)))
+            return await _plan_local(scheduler, scheduled)
+        answer = await scheduler.peers.ask(node, REQUEST, encode_document((_FORMAT,)))
         match decode_document(answer):
             case (1, tuple(rows), *_):
                 return [_read_step(row) for row in rows]
@@ -71,7 +71,7 @@ async def plan_drain(
 
 
 async def answer_peer(
-    seeker: ClusterScheduler,
+    scheduler: ClusterScheduler,
     asker: NodeIdentity,
     body: bytes,
     scheduled: SchedulerPlan | None = None,
@@ -79,7 +79,7 @@ async def answer_peer(
     """Send this node's drain plan to a peer."""
     rows = tuple(
         (step.job, step.name, step.destination, step.detail[:REASON_CHARACTERS_MAX])
-        for step in await _plan_local(seeker, scheduled)
+        for step in await _plan_local(scheduler, scheduled)
     )
     return [encode_document((_FORMAT, rows))]
 

@@ -4,14 +4,14 @@ Every cause except an operator's drain needs a permit from the guardrails.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import Protocol
 
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
+from cluster.base._standard_dataclass import dataclass
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.migration.causes import Cause
@@ -80,8 +80,8 @@ class Evacuator:
     """Evaluates node conditions and starts evacuations."""
 
     work: WorkloadManager
-    mover: OutboundManager
-    seeker: ClusterScheduler
+    outbound: OutboundManager
+    scheduler: ClusterScheduler
     condition: Callable[[], NodeConditions]
     rules: EvacuationGuardrails
     clock: Callable[[], float]
@@ -97,8 +97,6 @@ class Evacuator:
     """Shared with the scheduler integration and policies."""
     _restored_unix_seconds: list[float] = field(default_factory=list, init=False)
     _nursery: trio.Nursery | None = field(default=None, init=False)
-    outbound = FieldAlias[OutboundManager]("mover")
-    scheduler = FieldAlias[ClusterScheduler]("seeker")
 
     def __post_init__(self) -> None:
         self.evictions = Evictions(

@@ -67,7 +67,7 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
 
 
 def describe_reservation(
-    place: InboundReservation, neighbours: MigrationPeers, now_seconds: float
+    place: InboundReservation, peers: MigrationPeers, now_seconds: float
 ) -> dict[str, Any]:
     """Describe a reservation for an inbound job."""
     reservation = place
@@ -75,7 +75,7 @@ def describe_reservation(
         "job": reservation.job,
         "epoch": reservation.epoch,
         "from_node": reservation.source.hex(),
-        "from_name": neighbours.name_of(reservation.source),
+        "from_name": peers.name_of(reservation.source),
         "left_seconds": round(max(0.0, reservation.until_seconds - now_seconds), 1),
     }
 
@@ -144,7 +144,7 @@ def describe_whereabouts(
     job: Job,
     own: PeerNode | None,
     known: Mapping[NodeId, PeerJobRecord | str],
-    neighbours: MigrationPeers,
+    peers: MigrationPeers,
 ) -> dict[str, Any]:
     """Describe every node's record of a job."""
     return {
@@ -160,7 +160,7 @@ def describe_whereabouts(
         "others": [
             {
                 "node": node_id.hex(),
-                "name": neighbours.name_of(node_id),
+                "name": peers.name_of(node_id),
                 "phase": None if isinstance(record, str) else record.phase,
                 "epoch": None if isinstance(record, str) else record.epoch,
                 "reclaimed_epoch": None if isinstance(record, str) else record.reclaimed_epoch,
@@ -186,9 +186,9 @@ def describe_cluster_jobs(found: ClusterJobs) -> dict[str, Any]:
             {
                 "node": node_jobs.node.node_id.hex(),
                 "name": node_jobs.node.name,
-                "trouble": node_jobs.trouble,
-                "held_count": listed[node_jobs.node.node_id] if node_jobs.trouble else 0,
-                "more_count": None if node_jobs.trouble else node_jobs.more_count,
+                "trouble": node_jobs.error,
+                "held_count": listed[node_jobs.node.node_id] if node_jobs.error else 0,
+                "more_count": None if node_jobs.error else node_jobs.more_count,
             }
             for node_jobs in listing.nodes
         ],
@@ -224,5 +224,5 @@ def describe_trace(job: Job, found: Trace) -> dict[str, Any]:
         "phase": trace.phase or None,
         "result": trace.result or None,
         "reason": trace.reason,
-        "trouble": trace.trouble,
+        "trouble": trace.error,
     }

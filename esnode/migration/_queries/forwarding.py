@@ -14,7 +14,6 @@ import msgspec
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.errors import PeerFault
 from cluster.base.ids import WORK, NodeId
 from cluster.base.structs import dataclass
@@ -57,7 +56,7 @@ class _Call:
     expires_at: float = inf
 
 
-async def forward(neighbours: MigrationPeers, to: NodeId, envelope: Envelope) -> Reply:
+async def forward(peers: MigrationPeers, to: NodeId, envelope: Envelope) -> Reply:
     """Send a request to a peer and return its reply.
 
     Raises:
@@ -68,7 +67,7 @@ async def forward(neighbours: MigrationPeers, to: NodeId, envelope: Envelope) ->
     try:
         with trio.fail_after(REQUEST_SECONDS):
             while not reply:
-                reply = await neighbours.ask(to, FORWARD, data)
+                reply = await peers.ask(to, FORWARD, data)
         return msgspec.json.decode(reply, type=Reply)
     except trio.TooSlowError:
         raise PeerRequestFailed(f"no reply within {REQUEST_SECONDS:g} s") from None
@@ -81,16 +80,14 @@ class ForwardedRequests:
     """Authorizes and runs the requests that peers forward to this node."""
 
     work: WorkloadManager
-    neighbours: MigrationPeers
-    judge: JobAdmission
+    peers: MigrationPeers
+    admission: JobAdmission
     verify_operator: Callable[[Envelope, JobRequest], str]
     """Returns the signer's name, or raises `PeerFault`."""
     execute: Callable[[JobRequest, str], Awaitable[Reply]]
     """Runs an authorized request on behalf of the named caller."""
     _nursery: trio.Nursery | None = None
     _calls: dict[tuple[NodeId, bytes], _Call] = field(default_factory=dict)
-    peers = FieldAlias[MigrationPeers]("neighbours")
-    admission = FieldAlias[JobAdmission]("judge")
 
     async def run(self) -> None:
         """Run requests until cancelled."""

@@ -5,7 +5,6 @@ from dataclasses import field
 
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
@@ -57,7 +56,7 @@ class NodeJobs:
     jobs: tuple[ListedJob, ...] = ()
     more_count: int = 0
     """Jobs omitted because of the size limit."""
-    trouble: str = ""
+    error: str = ""
     """Why the listing failed; empty on success. `jobs` then come from other nodes' backups."""
 
 
@@ -75,7 +74,7 @@ class JobLister:
     """Queries and serves job listings."""
 
     work: WorkloadManager
-    neighbours: MigrationPeers
+    peers: MigrationPeers
     clock: Callable[[], float]
     scheduler_jobs: Callable[[bool], list[ListedJob]] = lambda is_all: []
     """Returns this node's Slurm jobs or pods."""
@@ -92,7 +91,6 @@ class JobLister:
     _querying: trio.Lock = field(default_factory=trio.Lock)
     _cache: dict[tuple[bool, str], tuple[float, ClusterJobs]] = field(default_factory=dict)
     """Expiry time and cached result, by `is_all` and rack."""
-    peers = FieldAlias[MigrationPeers]("neighbours")
 
     def attach_scheduler(
         self, jobs: Callable[[bool], list[ListedJob]], answering: Callable[[], str] = lambda: ""
@@ -230,12 +228,12 @@ class JobLister:
         )
         for peer in others:
             if isinstance(result := results[peer.node_id], PeerRequestFailed):
-                jobs_by_node[peer.node_id] = NodeJobs(node=peer, trouble=str(result))
+                jobs_by_node[peer.node_id] = NodeJobs(node=peer, error=str(result))
             else:
                 jobs_by_node[peer.node_id] = NodeJobs(
                     node=peer, jobs=tuple(result[0]), more_count=result[1]
                 )
-        down = [node_id for node_id, node in jobs_by_node.items() if node.trouble]
+        down = [node_id for node_id, node in jobs_by_node.items() if node.error]
         backups = await self.held_jobs(down) if self.held_jobs else ()
         owners = {held.backup.node for held in backups}
         running = await self._query_failed_nodes(
@@ -248,8 +246,8 @@ class JobLister:
             if rack and node_id not in jobs_by_node:  # a removed node belongs to no rack
                 continue
             removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_here=False)
-            node = jobs_by_node.get(node_id) or NodeJobs(node=removed, trouble=_REMOVED)
-            if held.has_spec or is_all or node.trouble != _REMOVED:
+            node = jobs_by_node.get(node_id) or NodeJobs(node=removed, error=_REMOVED)
+            if held.has_spec or is_all or node.error != _REMOVED:
                 jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, _held_job(held)))
         merged = merge_job_lists({node_id: node.jobs for node_id, node in jobs_by_node.items()})
         with_jobs = {node_id for node_id, _ in merged}
@@ -258,7 +256,7 @@ class JobLister:
             nodes=tuple(
                 node
                 for node_id, node in jobs_by_node.items()
-                if node_id in with_jobs or not (node.node.is_replaced or node.trouble == _REMOVED)
+                if node_id in with_jobs or not (node.node.is_replaced or node.error == _REMOVED)
             ),
         )
 

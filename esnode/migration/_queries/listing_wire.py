@@ -124,7 +124,7 @@ def listed(view: JobView) -> ListedJob:
     """Return the public fields of a job."""
     job = view.job
     spec = view.job.spec
-    reason = view.trouble or "".join(view.waits[:1]) or job.public_reason
+    reason = view.error or "".join(view.waits[:1]) or job.public_reason
     own_limit = view.power_limit_status if job.is_live else ""
     reason = "; ".join(filter(None, (reason, own_limit)))
     if len(reason) > REASON_CHARACTERS_MAX:
@@ -149,9 +149,8 @@ def listed(view: JobView) -> ListedJob:
     )
 
 
-def encode_job_list(told: Sequence[ListedJob], more_count: int) -> bytes:
+def encode_job_list(jobs: Sequence[ListedJob], more_count: int) -> bytes:
     """Encode a job list response. Scheduler jobs come last, where older agents ignore them."""
-    jobs = told
     own = tuple(_row(job) for job in jobs if not job.scheduler)
     scheduled = tuple(_row(job) for job in jobs if job.scheduler)
     return encode_document((_FORMAT, own, more_count, *([scheduled] if scheduled else [])))
@@ -167,13 +166,14 @@ def decode_job_list(data: bytes) -> tuple[list[ListedJob], int]:
             raise Malformed("malformed job list")
 
 
-def merge_job_lists(told: Mapping[Node, Iterable[ListedJob]]) -> list[tuple[Node, ListedJob]]:
+def merge_job_lists(
+    jobs_by_node: Mapping[Node, Iterable[ListedJob]],
+) -> list[tuple[Node, ListedJob]]:
     """Return each job once with its owning node, oldest first.
 
     Two nodes can list a job during a migration or after a reclaim. The higher epoch wins; the
     source is shown until the destination has accepted the job.
     """
-    jobs_by_node = told
     merged: dict[str, tuple[Node, ListedJob]] = {}
     scheduled = []
     for node, jobs in jobs_by_node.items():

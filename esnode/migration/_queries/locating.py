@@ -68,10 +68,9 @@ def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
 
 
 async def locate(
-    jobs: Iterable[Job], own: PeerNode, neighbours: MigrationPeers, text: str
+    jobs: Iterable[Job], own: PeerNode, peers: MigrationPeers, text: str
 ) -> dict[str, Any]:
     """Search every node; the document also names the nodes that did not respond."""
-    peers = neighbours
     matches = [(own, record) for record in matching(jobs, text)]
     replies, unreachable = await ask_all(
         peers, peers.others(), LOCATE, text.encode(errors="replace"), list[JobRecord]

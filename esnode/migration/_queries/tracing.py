@@ -20,7 +20,7 @@ class Trace:
     """Empty if unknown."""
     result: str = ""
     reason: str = ""
-    trouble: str = ""
+    error: str = ""
     """Why tracing stopped early."""
 
 
@@ -46,7 +46,7 @@ async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
             return Trace(
                 node=destination,
                 name=name or destination,
-                trouble="the node is unknown, or the job is still migrating",
+                error="the node is unknown, or the job is still migrating",
             )
         found, destination = await _ask(job, node, ownership)
         name = others[destination].name if destination in others else ""
@@ -60,10 +60,10 @@ async def _ask(job: Job, node: PeerNode, ownership: OwnershipMonitor) -> tuple[T
     try:
         rows = await ownership.ask(node, [job.id])
     except PeerRequestFailed as failed:
-        return Trace(node=node_id, name=name, trouble=str(failed)), ""
+        return Trace(node=node_id, name=name, error=str(failed)), ""
     if not rows or not rows[0].phase:
         error = "the node no longer has a record of the job"
-        return Trace(node=node_id, name=name, phase=FORGOTTEN, trouble=error), ""
+        return Trace(node=node_id, name=name, phase=FORGOTTEN, error=error), ""
     row = rows[0]
     found = Trace(node=node_id, name=name, phase=row.phase, result=row.result, reason=row.reason)
     return found, row.to_node

@@ -13,7 +13,6 @@ from pathlib import Path
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.codec import Value, decode_document, encode_document
 from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed
@@ -107,9 +106,9 @@ class OwnershipMonitor:
     """Confirms job ownership after a reboot and applies reclaims."""
 
     work: WorkloadManager
-    neighbours: MigrationPeers
+    peers: MigrationPeers
     unix_clock: Callable[[], float]
-    tell: Callable[[str, JobId, str], None]
+    notify: Callable[[str, JobId, str], None]
     cleared: trio.Event = field(default_factory=trio.Event)
     """Set once ownership of the jobs found at startup is confirmed."""
     _before: dict[JobId, None] | None = None
@@ -129,7 +128,6 @@ class OwnershipMonitor:
     """The jobs and epochs of reclaims that another node has overtaken."""
     _retry: tuple[object, float, float] = (None, 0.0, 0.0)
     """The reclaims of the last unsuccessful check, when they were first checked, and when last."""
-    peers = FieldAlias[MigrationPeers]("neighbours")
 
     async def run(self) -> None:
         """Confirm ownership and apply reclaims until cancelled."""
@@ -295,23 +293,23 @@ class OwnershipMonitor:
 
     async def _take_reclaimed(self) -> None:
         local_node = self.peers.own()
-        decrees = self.peers.decrees()
+        operator_commands = self.peers.decrees()
         commands = [
             command
-            for command in decrees.reclaimed.values()
+            for command in operator_commands.reclaimed.values()
             if local_node and command.to_node == local_node.node_id and self._records(command)
         ]
         if local_node is None or not commands:
             self.waiting = {}
             return
-        if not self._is_due((commands, decrees.powered_off)):
+        if not self._is_due((commands, operator_commands.powered_off)):
             return
         peers = [peer for peer in (self.roster or self.peers.others)() if not peer.has_left]
         found = await self.records_of(peers, [command.job for command in commands])
         del found[local_node.node_id]
         waiting = {}
         for command in commands:
-            off = decrees.powered_off.get(command.job, frozenset()) | {command.from_node}
+            off = operator_commands.powered_off.get(command.job, frozenset()) | {command.from_node}
             if reason := await self._take(command, found, off):
                 waiting[command.job] = reason
         self.waiting = waiting
@@ -372,7 +370,7 @@ class OwnershipMonitor:
             self._busy.discard(job_id)
         if not is_taken:
             return "cannot write the job journal"
-        self.tell("reclaimed", job_id, self._reason(command))
+        self.notify("reclaimed", job_id, self._reason(command))
         self.work.wake()
         return ""
 
@@ -392,7 +390,7 @@ class OwnershipMonitor:
         )
         if await self._persist(record):
             await trio.to_thread.run_sync(self.work.adapter.kill, job, abandon_on_cancel=True)
-            self.tell("overtaken", job.id, record.reason)
+            self.notify("overtaken", job.id, record.reason)
             self.work.wake()
 
     async def _persist(self, *records: AnyRecord) -> bool:

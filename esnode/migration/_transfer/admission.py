@@ -5,7 +5,6 @@ from dataclasses import field
 
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
@@ -43,7 +42,7 @@ class JobAdmission:
     """Decides whether this node accepts a remote job, and reserves capacity for it."""
 
     work: WorkloadManager
-    placer: LocalScheduler
+    scheduler: LocalScheduler
     account: LocalAccounts
     takes: str
     """The `jobs_from_peers` policy: `TAKES_NONE`, `TAKES_USERS` (all but root) or `TAKES_ALL`."""
@@ -57,7 +56,6 @@ class JobAdmission:
     """Missing-file errors, by job digest."""
     _crowded: dict[bytes, str] = field(default_factory=dict)
     """Disk space errors, by job digest."""
-    scheduler = FieldAlias[LocalScheduler]("placer")
 
     async def resolve_user(self, uid: int) -> None:
         """Resolve and cache a user name, with a timeout because directory services can hang."""

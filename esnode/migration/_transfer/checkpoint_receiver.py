@@ -3,7 +3,7 @@
 import os
 import random
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -11,7 +11,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
+from cluster.base._standard_dataclass import dataclass
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
 from cluster.rack.migration.destination import FetchCheckpoint, Progress
@@ -128,7 +128,7 @@ class CheckpointReceiver:
     """Fetches, restores and expires the checkpoints of inbound jobs."""
 
     work: WorkloadManager
-    neighbours: MigrationPeers
+    peers: MigrationPeers
     staging: StagingArea
     threads: DiskThreadPool
     clock: Callable[[], float]
@@ -148,7 +148,6 @@ class CheckpointReceiver:
     _verified: VerifiedCheckpoints = field(init=False)
     _expiry: StoredExpiryClock | None = None
     _nursery: trio.Nursery | None = None
-    peers = FieldAlias[MigrationPeers]("neighbours")
 
     def __post_init__(self) -> None:
         self._verified = VerifiedCheckpoints(self.work.journal.folder, self.threads)
@@ -194,7 +193,7 @@ class CheckpointReceiver:
             return Progress(is_whole=digest in self._whole)
         if transfer.error:
             del self._coming[digest]
-            return Progress(trouble=transfer.error)
+            return Progress(error=transfer.error)
         progress = transfer.pull.progress()
         return Progress(verified_bytes=0 if progress is None else progress.verified_bytes)
 
@@ -213,7 +212,7 @@ class CheckpointReceiver:
         transfer_id = TransferId(job=stage.job, epoch=stage.epoch, digest=claim.digest)
         download = CheckpointDownload(
             DownloadTicket(passage=transfer_id, claim=claim, token=stage.token),
-            carrier=_PeerTransport(self.peers, fetch.giver),
+            carrier=_PeerTransport(self.peers, fetch.source),
             staging=self.staging,
             threads=self.threads,
             clock=self.clock,

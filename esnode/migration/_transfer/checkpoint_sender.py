@@ -40,13 +40,13 @@ class CheckpointSender(CheckpointProvider):
         work: WorkloadManager,
         serving: CheckpointServer,
         threads: DiskThreadPool,
-        luggage: CheckpointReceiver,
+        receiver: CheckpointReceiver,
     ):
-        self._preflight = PreflightClient(luggage.peers)
+        self._preflight = PreflightClient(receiver.peers)
         self._work = work
         self._server = serving
         self._threads = threads
-        self._checkpoints = luggage
+        self._checkpoints = receiver
         self._transfer_ids = dict[JobId, TransferId]()
 
     async def refusal_reason(self, job: Job, to: NodeId) -> str:
@@ -143,7 +143,7 @@ class CheckpointSender(CheckpointProvider):
         token = self._server.offer(
             CheckpointOffer(
                 passage=transfer_id,
-                taker_id=plan.to,
+                destination_id=plan.to,
                 place=location,
                 manifest=hashed.manifest,
                 encoded=hashed.encoded,

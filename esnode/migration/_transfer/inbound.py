@@ -9,7 +9,6 @@ from dataclasses import field
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import NodeId
@@ -49,19 +48,16 @@ class InboundMigrations:
     """Handles inbound migration and capacity requests."""
 
     work: WorkloadManager
-    placer: LocalScheduler
-    neighbours: MigrationPeers
+    scheduler: LocalScheduler
+    peers: MigrationPeers
     arrivals: MigrationDestination
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     why_closed: Callable[[], str]
-    judge: JobAdmission
-    tell: Callable[[str, JobId, str], None]
+    admission: JobAdmission
+    notify: Callable[[str, JobId, str], None]
     fetch: Callable[[FetchCheckpoint], None]
     _turn: trio.Lock = field(default_factory=trio.Lock)
-    peers = FieldAlias[MigrationPeers]("neighbours")
-    scheduler = FieldAlias[LocalScheduler]("placer")
-    admission = FieldAlias[JobAdmission]("judge")
 
     async def run(self) -> None:
         """Expire abandoned reservations until cancelled."""
@@ -129,7 +125,7 @@ class InboundMigrations:
         self.arrivals.kept(record)
         source_name = self.peers.name_of(record.source)
         if record.kind is InboundRecordKind.ACCEPTED:
-            self.tell("came", job, f"from {source_name}")
+            self.notify("came", job, f"from {source_name}")
             self.work.wake()
         elif record.kind is InboundRecordKind.DECLINED:
-            self.tell("declined", job, f"to {source_name}: {record.reason}")
+            self.notify("declined", job, f"to {source_name}: {record.reason}")

@@ -8,7 +8,6 @@ from dataclasses import field
 
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
@@ -70,13 +69,12 @@ class MigrationDependencies:
     """The dependencies of an outbound migration."""
 
     work: WorkloadManager
-    neighbours: MigrationPeers
+    peers: MigrationPeers
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     checkpoint_of: "CheckpointProvider"
-    tell: Callable[["OutboundMigration", str], None]
+    notify: Callable[["OutboundMigration", str], None]
     """Called with a message at every step."""
-    peers = FieldAlias[MigrationPeers]("neighbours")
 
 
 class CheckpointProvider:
@@ -105,7 +103,7 @@ class CheckpointProvider:
 class OutboundMigration:
     """One migration, on its source node."""
 
-    means: MigrationDependencies
+    deps: MigrationDependencies
     departure: MigrationSource
     cause: str
     """``operator``, ``placement``, ``resumed`` (after a restart) or an evacuation cause."""
@@ -118,13 +116,13 @@ class OutboundMigration:
     """When the job stopped; None if it is still running or was only queued."""
     down_seconds: float | None = None
     """Time from job stop to the destination's acknowledgement."""
-    last_trouble: str = ""
+    last_error: str = ""
     """The last RPC or journal error."""
     reserved: trio.Event = field(default_factory=trio.Event)
     """Set once the reservation has succeeded or failed."""
     decided: trio.Event = field(default_factory=trio.Event)
     """Set once the job's final ownership is persisted."""
-    is_told: bool = False
+    is_reported: bool = False
     """The outcome event has been emitted."""
     _step: MigrationStep | None = None
     _step_at: float = 0.0
@@ -139,8 +137,6 @@ class OutboundMigration:
     """The checkpoint request timed out."""
     loss: str = ""
     """Describes any lost progress."""
-    deps = FieldAlias[MigrationDependencies]("means")
-    last_error = FieldAlias[str]("last_trouble")
 
     @property
     def job(self) -> JobId:
@@ -233,7 +229,7 @@ class OutboundMigration:
             case PersistOutcome(what=what, reason=reason):
                 await self._persist(what, reason)
             case MigrationEnded(step=step, reason=reason):
-                self.deps.tell(self, reason or str(step))
+                self.deps.notify(self, reason or str(step))
 
     async def _ask(self, say: SendRequest) -> None:
         try:
@@ -395,7 +391,7 @@ class OutboundMigration:
         self._step = step
         self._step_at = now
         if not self.departure.is_over:
-            self.deps.tell(self, self.departure.reason if self.departure.outcome else self.line)
+            self.deps.notify(self, self.departure.reason if self.departure.outcome else self.line)
 
 
 async def save_before_move(workloads: WorkloadManager, job_id: JobId) -> bool:

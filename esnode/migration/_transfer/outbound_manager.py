@@ -2,12 +2,12 @@
 
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
+from cluster.base._standard_dataclass import dataclass
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.migration.effects import MigrationPlan, MigrationStep
@@ -73,20 +73,18 @@ class OutboundManager:
     """Manages this node's outbound migrations."""
 
     work: WorkloadManager
-    neighbours: MigrationPeers
+    peers: MigrationPeers
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     checkpoint_of: CheckpointProvider
-    tell: Callable[[str, JobId, str], None]
-    trips: dict[JobId, OutboundMigration] = field(default_factory=dict)
+    notify: Callable[[str, JobId, str], None]
+    migrations: dict[JobId, OutboundMigration] = field(default_factory=dict)
     """Active migrations, by job."""
     past: deque[OutboundMigration] = field(default_factory=lambda: deque(maxlen=HISTORY_MAX))
     counts: MigrationCounters = field(default_factory=MigrationCounters)
     copies: ReplacementJobs = field(init=False)
     """Replacements of replicated model servers."""
     _nursery: trio.Nursery | None = None
-    migrations = FieldAlias[dict[JobId, OutboundMigration]]("trips")
-    peers = FieldAlias[MigrationPeers]("neighbours")
 
     def __post_init__(self) -> None:
         self.copies = ReplacementJobs(work=self.work, unix_clock=self.unix_clock)
@@ -267,11 +265,11 @@ class OutboundManager:
         assert self._nursery is not None
         deps = MigrationDependencies(
             work=self.work,
-            neighbours=self.peers,
+            peers=self.peers,
             clock=self.clock,
             unix_clock=self.unix_clock,
             checkpoint_of=self.checkpoint_of,
-            tell=self._emit_event,
+            notify=self._emit_event,
         )
         migration = OutboundMigration(deps, departure, cause=cause, by=by)
         migration.began_unix_seconds = self.unix_clock()
@@ -302,9 +300,9 @@ class OutboundManager:
 
     def _emit_event(self, migration: OutboundMigration, line: str) -> None:
         outcome = migration.departure.outcome
-        if outcome and migration.is_told:
+        if outcome and migration.is_reported:
             return
-        migration.is_told = outcome is not None
+        migration.is_reported = outcome is not None
         name = self.peers.name_of(migration.departure.plan.to)
         is_first = migration.cause == "placement"
         words = {
@@ -318,5 +316,5 @@ class OutboundManager:
         if outcome and migration.loss:
             text += f"; {migration.loss}"
         log.info("job_" + kind.replace(" ", "_"), job=migration.job, detail=text)
-        self.tell(kind, migration.job, text)
+        self.notify(kind, migration.job, text)
         self.work.wake()

@@ -56,7 +56,7 @@ def ownership_of(job: Job | None) -> JobOwnership | None:
         standing=_STANDINGS[job.phase],
         epoch=job.epoch,
         came_epoch=job.came_epoch,
-        giver=NodeId(bytes.fromhex(job.from_node)) if job.from_node else None,
+        source=NodeId(bytes.fromhex(job.from_node)) if job.from_node else None,
         is_settled=job.is_settled,
         passed_to=NodeId(bytes.fromhex(job.to_node)) if job.phase is Phase.HANDED else None,
     )
@@ -65,9 +65,9 @@ def ownership_of(job: Job | None) -> JobOwnership | None:
 class JournalOwnership:
     """Looks up job ownership in the journal and the operator log."""
 
-    def __init__(self, book: Callable[[], JobTable], neighbours: MigrationPeers) -> None:
-        self._job_table = book
-        self._peers = neighbours
+    def __init__(self, job_table: Callable[[], JobTable], peers: MigrationPeers) -> None:
+        self._job_table = job_table
+        self._peers = peers
 
     def known(self, job: str) -> JobOwnership | None:
         """Return a job's persisted ownership state, if any."""
@@ -123,8 +123,8 @@ def ownership_token_for(plan: MigrationPlan, own: NodeId, data_digest: bytes) ->
     return OwnershipToken(
         job=plan.job,
         epoch=plan.epoch + 1,
-        giver=own,
-        taker=plan.to,
+        source=own,
+        destination=plan.to,
         decision=plan.decision,
         work_digest=digest_of(plan.work),
         data_digest=data_digest,
@@ -189,9 +189,9 @@ def departure_of(job: Job, *, now_unix_seconds: float) -> MigrationSource | None
 
 
 def end_record(
-    what: OutboundRecordKind, job: JobId, giver_epoch: int, reason: str, *, now_unix_seconds: float
+    what: OutboundRecordKind, job: JobId, source_epoch: int, reason: str, *, now_unix_seconds: float
 ) -> Released | Reowned:
-    """Build the source's final record; `giver_epoch` is the epoch before the migration."""
+    """Build the source's final record; `source_epoch` is the epoch before the migration."""
     if what is OutboundRecordKind.RELEASED:
-        return Released(job=job, epoch=giver_epoch + 1, at_unix_seconds=now_unix_seconds)
-    return Reowned(job=job, epoch=giver_epoch + 2, at_unix_seconds=now_unix_seconds, reason=reason)
+        return Released(job=job, epoch=source_epoch + 1, at_unix_seconds=now_unix_seconds)
+    return Reowned(job=job, epoch=source_epoch + 2, at_unix_seconds=now_unix_seconds, reason=reason)

@@ -12,7 +12,6 @@ from enum import StrEnum
 import structlog
 import trio
 
-from cluster._compat import FieldAlias
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import KEY_ID_BYTES, NodeId
@@ -112,15 +111,14 @@ class Replacer:
     """Monitors the replacements started by this node and retires their originals."""
 
     work: WorkloadManager
-    neighbours: MigrationPeers
+    peers: MigrationPeers
     copies: ReplacementJobs
     is_leaving: Callable[[JobId], bool]
     """Whether a job is migrating."""
     unix_clock: Callable[[], float]
-    tell: Callable[[str, JobId, str], None]
+    notify: Callable[[str, JobId, str], None]
     known: dict[JobId, Replacement] = field(default_factory=dict)
     """By replacement job id, oldest first."""
-    peers = FieldAlias[MigrationPeers]("neighbours")
 
     async def run(self, cleared: trio.Event) -> None:
         """Monitor replacements until cancelled."""
@@ -354,7 +352,7 @@ class Replacer:
             text = EventMessage(
                 detail or f"on {replacement.to_name}", EventCode.REPLACEMENT_ADVANCED
             )
-            self.tell(f"second copy {stage}", replacement.original, text)
+            self.notify(f"second copy {stage}", replacement.original, text)
         replacement.stage = stage
         replacement.detail = detail
 

@@ -26,24 +26,26 @@ def may_overlap(job: Job) -> bool:
     return job.spec is not None and job.spec.is_replicated and job.phase is Phase.RUNNING
 
 
-def original_of(copy: Job, book: JobTable) -> Job | None:
+def original_of(copy: Job, job_table: JobTable) -> Job | None:
     """Return the job that `copy` replaces, if this node still owns that job."""
-    original = book.get(JobId(copy.replaces)) if copy.replaces else None
+    original = job_table.get(JobId(copy.replaces)) if copy.replaces else None
     return original if original is not None and original.is_held else None
 
 
-def replacement_of(job: Job, book: JobTable) -> Job | None:
+def replacement_of(job: Job, job_table: JobTable) -> Job | None:
     """Return the remote replacement for which this job was stopped, if any."""
-    replacement = book.get(JobId(job.stop.decision)) if job.stop and job.stop.decision else None
+    replacement = (
+        job_table.get(JobId(job.stop.decision)) if job.stop and job.stop.decision else None
+    )
     is_away = (
         replacement is not None and replacement.replaces == job.id and bool(replacement.to_node)
     )
     return replacement if is_away and job.phase is Phase.ENDED else None
 
 
-def is_superfluous(copy: Job, book: JobTable) -> bool:
+def is_superfluous(copy: Job, job_table: JobTable) -> bool:
     """Return whether the original of this replacement was stopped or has succeeded."""
-    original = book.get(JobId(copy.replaces)) if copy.replaces else None
+    original = job_table.get(JobId(copy.replaces)) if copy.replaces else None
     return original is not None and original.result in (Result.STOPPED, Result.SUCCEEDED)
 
 

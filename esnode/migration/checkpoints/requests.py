@@ -90,15 +90,15 @@ class CheckpointRequest:
     wanted: RequestedRanges
 
 
-def make_token(secret: bytes, passage: TransferId, taker_id: bytes) -> bytes:
+def make_token(secret: bytes, passage: TransferId, destination_id: bytes) -> bytes:
     """Return a token valid for one destination and one transfer (HMAC-SHA-256, RFC 2104)."""
-    signed_fields = (_TOKEN_LABEL, passage.job, passage.epoch, taker_id, passage.digest)
+    signed_fields = (_TOKEN_LABEL, passage.job, passage.epoch, destination_id, passage.digest)
     return hmac.digest(secret, encode_document(signed_fields), hashlib.sha256)
 
 
-def is_token(token: bytes, secret: bytes, passage: TransferId, taker_id: bytes) -> bool:
+def is_token(token: bytes, secret: bytes, passage: TransferId, destination_id: bytes) -> bool:
     """Verify a token in constant time."""
-    return hmac.compare_digest(token, make_token(secret, passage, taker_id))
+    return hmac.compare_digest(token, make_token(secret, passage, destination_id))
 
 
 def encode_checkpoint_request(question: CheckpointRequest) -> bytes:

@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Protocol
 
-from cluster._compat import FieldAlias
 from cluster.base.errors import PeerFault
 from cluster.base.ids import KeyId
 from cluster.base.structs import dataclass
@@ -56,7 +55,7 @@ class CheckpointOffer:
     """A checkpoint that one destination may download."""
 
     passage: TransferId
-    taker_id: KeyId
+    destination_id: KeyId
     place: TreeLocation
     manifest: Manifest
     encoded: bytes
@@ -64,7 +63,6 @@ class CheckpointOffer:
     """File fingerprints at hashing time, to detect later changes."""
     is_shared: bool = False
     """The files are on shared storage, so only the manifest is served."""
-    destination_id = FieldAlias[KeyId]("taker_id")
 
 
 class _Parts:

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.rack.domain_ids import (
@@ -45,7 +44,7 @@ class CapChange:
 class BudgetPlan:
     """A budget change and its effect."""
 
-    decree: BudgetSet
+    command: BudgetSet
     old_watts: int
     new_watts: int
     floors_watts: int
@@ -56,11 +55,10 @@ class BudgetPlan:
     """Slots whose jobs must stop because the budget cannot cover every minimum."""
     notes: tuple[str, ...]
     old_peak_watts: int | None = None
-    command = FieldAlias[BudgetSet]("decree")
 
 
 def find_domain_config(
-    text: str, charters: Mapping[PowerDomainId, DomainConfig], racks: Sequence[str]
+    text: str, configs: Mapping[PowerDomainId, DomainConfig], racks: Sequence[str]
 ) -> DomainConfig:
     """Look up a power domain by rack name or full domain name.
 
@@ -68,7 +66,7 @@ def find_domain_config(
         PowerCommandError: the rack is unknown or has no budget.
     """
     domain_id = domain_id_of(text)
-    config = charters.get(domain_id)
+    config = configs.get(domain_id)
     if config is not None:
         return config
     rack = rack_of(domain_id)
@@ -87,9 +85,9 @@ def find_domain_config(
     )
 
 
-def lowest_budget_watts(charter: DomainConfig) -> int:
+def lowest_budget_watts(config: DomainConfig) -> int:
     """Return the lowest budget that covers all floors and the margin."""
-    return charter.layout.lowest_budget_watts
+    return config.layout.lowest_budget_watts
 
 
 def oversized_notes(
@@ -115,7 +113,7 @@ def oversized_notes(
 
 
 def plan_budget(
-    charter: DomainConfig,
+    config: DomainConfig,
     watts: int,
     *,
     known: InventoryDomain | None,
@@ -128,62 +126,62 @@ def plan_budget(
     Raises:
         PowerCommandError: the budget is out of range, or an agent is too old to apply it.
     """
-    lowest = lowest_budget_watts(charter)
-    floors = charter.layout.charged_watts
+    lowest = lowest_budget_watts(config)
+    floors = config.layout.charged_watts
     if watts < lowest:
-        margin = percent_text(charter.layout.charged_margin_ppm / MILLION)
+        margin = percent_text(config.layout.charged_margin_ppm / MILLION)
         advice = ""
-        if replace(charter.layout, pending={}).lowest_budget_watts < lowest:
-            cancel = f"esnode power slot cancel {domain_argument(charter.domain_id)}"
+        if replace(config.layout, pending={}).lowest_budget_watts < lowest:
+            cancel = f"esnode power slot cancel {domain_argument(config.domain_id)}"
             advice = f". That includes a pending change; `{cancel}` drops it"
-        raised = ChangePrepared(currency=charter.domain_id, slots=needed_floors(charter, machines))
-        needed = charter.layout.applying(raised)
+        raised = ChangePrepared(domain_id=config.domain_id, slots=needed_floors(config, machines))
+        needed = config.layout.applying(raised)
         more_watts = needed.charged_watts - floors
         more = f", and its nodes need {watts_text(more_watts)} more" if more_watts else ""
         raise _FloorsDoNotFit(
             f"a budget of {watts_text(watts)} is too low: floors and static loads of "
-            f"{charter.domain_id} total {watts_text(floors)}{more}; with {margin} margin the "
+            f"{config.domain_id} total {watts_text(floors)}{more}; with {margin} margin the "
             f"minimum is {watts_text(needed.lowest_budget_watts)}{advice}",
-            node_ids=charter.holders,
+            node_ids=config.holders,
         )
     support = {} if known is None else known.layout_support or {}
     outdated = [
         node.name
         for node in machines
-        if support.get(node.node_id) is False and node.node_id in charter.holders
+        if support.get(node.node_id) is False and node.node_id in config.holders
     ]
-    if outdated and charter.changed_layout is not None:
+    if outdated and config.changed_layout is not None:
         raise PowerCommandError(
             f"upgrade {', '.join(outdated)} first: an older esnode agent would compute its cap "
             "from the rack's original slots and margin"
         )
     if watts > WATTS_MAX:
         raise PowerCommandError(f"the budget cannot exceed {watts_text(WATTS_MAX)}", is_usage=True)
-    shared = charter.layout.shared_watts(peak_watts or watts)
-    changes = cap_changes(charter, shared, known)
+    shared = config.layout.shared_watts(peak_watts or watts)
+    changes = cap_changes(config, shared, known)
     return BudgetPlan(
-        decree=BudgetSet(
-            currency=charter.domain_id, budget_watts=watts, settles=settles, peak_watts=peak_watts
+        command=BudgetSet(
+            domain_id=config.domain_id, budget_watts=watts, settles=settles, peak_watts=peak_watts
         ),
-        old_watts=charter.budget_watts,
+        old_watts=config.budget_watts,
         new_watts=watts,
         floors_watts=floors,
-        old_shared_watts=charter.version.watts,
+        old_shared_watts=config.version.watts,
         new_shared_watts=shared,
         changes=changes,
         parked=parked_slots(changes, shared, known),
-        notes=tuple(_notes(charter, watts, changes, machines, settles, peak_watts)),
-        old_peak_watts=charter.peak_watts,
+        notes=tuple(_notes(config, watts, changes, machines, settles, peak_watts)),
+        old_peak_watts=config.peak_watts,
     )
 
 
 def cap_changes(
-    charter: DomainConfig, shared_watts: int, known: InventoryDomain | None
+    config: DomainConfig, shared_watts: int, known: InventoryDomain | None
 ) -> tuple[CapChange, ...]:
     """Return each node's cap now and with a shared pool of `shared_watts`."""
-    gone = charter.retired_nodes
+    gone = config.retired_nodes
     changes = []
-    for slot in charter.slots:
+    for slot in config.slots:
         if slot.is_static or slot.node_id is None or slot.node_id in gone:
             continue
         reported = None if known is None else known.slot_of(slot.node_id)
@@ -194,7 +192,7 @@ def cap_changes(
                 node_id=slot.node_id,
                 floor_watts=slot.floor_watts,
                 before_watts=before,
-                after_watts=_scaled(before, slot.floor_watts, charter.version.watts, shared_watts),
+                after_watts=_scaled(before, slot.floor_watts, config.version.watts, shared_watts),
                 minimum_watts=None if reported is None else reported.minimum_watts,
             )
         )

@@ -4,7 +4,6 @@ import math
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
-from cluster._compat import FieldAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
@@ -46,11 +45,10 @@ class GenesisSlot:
 class GenesisPlan:
     """A genesis record and its effect."""
 
-    founded: GenesisCommand
+    genesis: GenesisCommand
     slots: tuple[GenesisSlot, ...]
     notes: tuple[str, ...]
     """Warnings to show before confirmation."""
-    genesis = FieldAlias[GenesisCommand]("founded")
 
     @property
     def floors_watts(self) -> int:
@@ -77,30 +75,30 @@ class GenesisPlan:
 
 
 def plan_genesis(
-    wish: RackSpec,
+    spec: RackSpec,
     machines: Sequence[InventoryNode],
-    charters: Mapping[PowerDomainId, DomainConfig],
+    configs: Mapping[PowerDomainId, DomainConfig],
 ) -> GenesisPlan:
     """Build the genesis record and preview its effect.
 
     Raises:
         PowerCommandError: the specification is invalid, or the rack already has a budget.
     """
-    domain_id = PowerDomainId(wish.domain_id)
+    domain_id = PowerDomainId(spec.domain_id)
     racks = tuple(dict.fromkeys(node.rack for node in machines))
-    check_new(domain_id, charters, racks)
+    check_new(domain_id, configs, racks)
     lines: list[str] = []
-    node_by_slot = _resolve_nodes(wish, machines, racks, lines)
-    holders = [slot for slot in wish.slots if slot.name in node_by_slot and not slot.is_static]
-    lines += _share_problems(wish.slots)
-    if floor_problems := _floor_problems(wish):
+    node_by_slot = _resolve_nodes(spec, machines, racks, lines)
+    holders = [slot for slot in spec.slots if slot.name in node_by_slot and not slot.is_static]
+    lines += _share_problems(spec.slots)
+    if floor_problems := _floor_problems(spec):
         node_ids = (node_by_slot[slot.name].node_id for slot in holders)
         raise _FloorsDoNotFit(*lines, *floor_problems, node_ids=node_ids)
     raise_if_any(lines)
     genesis = GenesisCommand(
-        currency=domain_id,
-        budget_watts=wish.budget_watts,
-        margin_ppm=wish.margin_ppm,
+        domain_id=domain_id,
+        budget_watts=spec.budget_watts,
+        margin_ppm=spec.margin_ppm,
         slots=tuple(
             Slot(
                 name=slot.name,
@@ -108,7 +106,7 @@ def plan_genesis(
                 node_id=node_by_slot[slot.name].node_id if slot.name in node_by_slot else None,
                 is_static=slot.is_static,
             )
-            for slot in wish.slots
+            for slot in spec.slots
         ),
         shares=_allocate_shares(holders, node_by_slot),
     )
@@ -117,28 +115,28 @@ def plan_genesis(
     notes = _notes(genesis, slots, [node for node in machines if node.rack == rack_of(domain_id)])
     noun = domain_kind(genesis.domain_id)
     notes = [*oversized_notes(genesis.budget_watts, genesis.slots, machines, noun), *notes]
-    return GenesisPlan(founded=genesis, slots=slots, notes=tuple(notes))
+    return GenesisPlan(genesis=genesis, slots=slots, notes=tuple(notes))
 
 
 def check_new(
-    currency: PowerDomainId, charters: Mapping[PowerDomainId, DomainConfig], racks: Sequence[str]
+    domain_id: PowerDomainId, configs: Mapping[PowerDomainId, DomainConfig], racks: Sequence[str]
 ) -> None:
     """Raise `PowerCommandError` if the power domain already exists or its rack is unknown."""
-    if currency in charters and charters[currency].is_removed:
+    if domain_id in configs and configs[domain_id].is_removed:
         raise PowerCommandError(
-            f"the budget of {currency} was removed, but its slots remain. Restore it with "
-            f"`esnode power budget set {domain_argument(currency)} WATTS`"
+            f"the budget of {domain_id} was removed, but its slots remain. Restore it with "
+            f"`esnode power budget set {domain_argument(domain_id)} WATTS`"
         )
-    if currency in charters:
-        budget = watts_text(charters[currency].budget_watts)
+    if domain_id in configs:
+        budget = watts_text(configs[domain_id].budget_watts)
         raise PowerCommandError(
-            f"{currency} already has a power budget ({budget}). Change it with "
+            f"{domain_id} already has a power budget ({budget}). Change it with "
             "`esnode power budget set`, `slot`, `margin`, `join` or `retire`"
         )
-    if is_rack_domain(currency) and rack_of(currency) not in racks:
+    if is_rack_domain(domain_id) and rack_of(domain_id) not in racks:
         choices = ", ".join(sorted(racks)) or "none"
         raise PowerCommandError(
-            f"unknown rack {rack_of(currency)}; known racks: {choices}", is_usage=True
+            f"unknown rack {rack_of(domain_id)}; known racks: {choices}", is_usage=True
         )
 
 

@@ -4,7 +4,6 @@ import difflib
 from collections.abc import Callable, Mapping
 from fractions import Fraction
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import parse_node_name, parse_rack
 from cluster.base.structs import dataclass
 from cluster.rack.domain_ids import rack_domain_id
@@ -39,11 +38,10 @@ class SlotSpec:
 class RackSpec:
     """A rack specification: budget, margin and slots."""
 
-    currency: str
+    domain_id: str
     budget_watts: int
     margin_ppm: int
     slots: tuple[SlotSpec, ...]
-    domain_id = FieldAlias[str]("currency")
 
 
 def read_rack_spec(document: Mapping[str, object]) -> RackSpec:
@@ -59,7 +57,7 @@ def read_rack_spec(document: Mapping[str, object]) -> RackSpec:
     margin = reading.margin(document.get("margin"))
     slots = reading.slots(document.get("slots"))
     raise_if_any(first_errors(reading.lines), is_usage=True)
-    return RackSpec(currency=domain_id, budget_watts=budget, margin_ppm=margin, slots=slots)
+    return RackSpec(domain_id=domain_id, budget_watts=budget, margin_ppm=margin, slots=slots)
 
 
 class _SpecParser:

@@ -27,7 +27,7 @@ class InventoryNode:
     name: str
     rack: str
     state: str
-    heard_seconds: float | None = None
+    last_contact_seconds: float | None = None
     is_asked: bool = False
     draw_watts: float | None = None
     is_draw_estimated: bool = False
@@ -79,7 +79,7 @@ class InventorySlot:
 class InventoryDomain:
     """One power domain of the power document."""
 
-    currency: PowerDomainId
+    domain_id: PowerDomainId
     epoch: Epoch | None
     version: int | None
     slots: tuple[InventorySlot, ...]
@@ -108,7 +108,7 @@ def read_machines(cluster: Document) -> tuple[InventoryNode, ...]:
             name=str(node["name"]),
             rack=str(node["rack"]),
             state=str(node["state"]),
-            heard_seconds=number_of(node, "last_heard_seconds"),
+            last_contact_seconds=number_of(node, "last_heard_seconds"),
             is_asked=node.get("is_asked") is True,
             draw_watts=number_of(node, "power", "draw_watts", "value"),
             is_draw_estimated=find(node, "power", "draw_watts", "estimated") is True,
@@ -133,7 +133,7 @@ def read_domains(power: Document) -> tuple[InventoryDomain, ...]:
     """
     return tuple(
         InventoryDomain(
-            currency=PowerDomainId(str(domain["currency"])),
+            domain_id=PowerDomainId(str(domain["currency"])),
             epoch=_epoch(domain.get("epoch")),
             version=integer_of(domain, "version"),
             slots=tuple(_slot(slot) for slot in domain["slots"]),
@@ -146,10 +146,10 @@ def read_domains(power: Document) -> tuple[InventoryDomain, ...]:
 
 
 def find_domain(
-    known: Sequence[InventoryDomain], currency: PowerDomainId
+    known: Sequence[InventoryDomain], domain_id: PowerDomainId
 ) -> InventoryDomain | None:
     """Return the power domain with this name, if any."""
-    return next((domain for domain in known if domain.currency == currency), None)
+    return next((domain for domain in known if domain.domain_id == domain_id), None)
 
 
 def is_outside(power: Document) -> bool:

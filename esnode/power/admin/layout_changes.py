@@ -44,7 +44,7 @@ class ChangePlan:
 
 
 def plan_change(
-    charter: DomainConfig,
+    config: DomainConfig,
     change: ChangePrepared,
     *,
     known: InventoryDomain,
@@ -63,25 +63,25 @@ def plan_change(
         check_power_command(change)
     except Malformed as error:
         raise PowerCommandError(str(error), is_usage=True) from None
-    if change not in charter.layout.pending.values():
-        check_no_pending_change(charter)
-    covered = _coverable(charter, change, known, machines) if is_nested else {}
-    raise_if_any(_node_problems(charter, known, machines, covered))
-    before = replace(charter.layout, pending={})
+    if change not in config.layout.pending.values():
+        check_no_pending_change(config)
+    covered = _coverable(config, change, known, machines) if is_nested else {}
+    raise_if_any(_node_problems(config, known, machines, covered))
+    before = replace(config.layout, pending={})
     after = before.applying(change)
-    if len(after.slots) > (most := slots_max(charter.domain_id)):
-        kind = domain_kind(charter.domain_id)
+    if len(after.slots) > (most := slots_max(config.domain_id)):
+        kind = domain_kind(config.domain_id)
         raise PowerCommandError(f"a {kind} has at most {most} slots; remove an unused slot first")
-    if charter.peak_watts is not None and change.margin_ppm is not None:
-        check_peak_margin(rack_argument(charter), change.margin_ppm)
-    check_room(charter, change)
-    shared = after.shared_watts(charter.limit_watts)
+    if config.peak_watts is not None and change.margin_ppm is not None:
+        check_peak_margin(rack_argument(config), change.margin_ppm)
+    check_room(config, change)
+    shared = after.shared_watts(config.limit_watts)
     floors = {slot.name: slot.floor_watts for slot in after.slots}
-    caps = tuple(_with_floor(cap, floors[cap.slot]) for cap in cap_changes(charter, shared, known))
+    caps = tuple(_with_floor(cap, floors[cap.slot]) for cap in cap_changes(config, shared, known))
     notes = []
     if covered:
         notes.append(
-            f"{', '.join(covered.values())}: down; the other nodes of {charter.domain_id} lower "
+            f"{', '.join(covered.values())}: down; the other nodes of {config.domain_id} lower "
             "their caps further to compensate"
         )
     if change.margin_ppm is not None and change.margin_ppm <= (1 - EMERGENCY_RATIO) * MILLION:
@@ -91,8 +91,8 @@ def plan_change(
         )
     return ChangePlan(
         change=change,
-        budget_watts=charter.budget_watts,
-        peak_watts=charter.peak_watts,
+        budget_watts=config.budget_watts,
+        peak_watts=config.peak_watts,
         before=before,
         after=after,
         caps=caps,
@@ -126,38 +126,38 @@ def _coverable(
     }
 
 
-def check_no_pending_change(charter: DomainConfig) -> None:
+def check_no_pending_change(config: DomainConfig) -> None:
     """Refuse while a change is prepared and neither committed nor cancelled."""
     raise_if_any(
         [
             f"another change is pending ({change_text(change)}). Run its command again to finish "
-            f"it, or run `esnode power slot cancel {rack_argument(charter)}`"
-            for change in charter.layout.pending.values()
+            f"it, or run `esnode power slot cancel {rack_argument(config)}`"
+            for change in config.layout.pending.values()
         ]
     )
 
 
-def check_room(charter: DomainConfig, change: ChangePrepared) -> None:
+def check_room(config: DomainConfig, change: ChangePrepared) -> None:
     """Refuse a change that the budget does not cover, and name the missing watts."""
     others = {
         key: change_prepared
-        for key, change_prepared in charter.layout.pending.items()
+        for key, change_prepared in config.layout.pending.items()
         if change_prepared != change
     }
-    before = replace(charter.layout, pending=others)
+    before = replace(config.layout, pending=others)
     after = before.applying(change)
     needed = after.lowest_budget_watts
-    if needed > max(charter.budget_watts, before.lowest_budget_watts):
+    if needed > max(config.budget_watts, before.lowest_budget_watts):
         peak = ""
-        if charter.peak_watts is not None:  # without the option, the command removes the peak
-            peak = f" --peak {charter.peak_watts if charter.peak_watts > needed else 'WATTS'}"
+        if config.peak_watts is not None:  # without the option, the command removes the peak
+            peak = f" --peak {config.peak_watts if config.peak_watts > needed else 'WATTS'}"
         raise PowerCommandError(
-            f"the budget of {charter.domain_id} has no room for this change "
-            f"({change_text(change)}): {watts_text(needed - charter.budget_watts)} missing. "
+            f"the budget of {config.domain_id} has no room for this change "
+            f"({change_text(change)}): {watts_text(needed - config.budget_watts)} missing. "
             f"Floors, static loads and margin would need {watts_text(needed)}; the budget is "
-            f"{watts_text(charter.budget_watts)}. Remove a slot or, if both the breaker and the "
+            f"{watts_text(config.budget_watts)}. Remove a slot or, if both the breaker and the "
             "feed carry that much, run "
-            f"`esnode power budget set {rack_argument(charter)} {needed}{peak}`"
+            f"`esnode power budget set {rack_argument(config)} {needed}{peak}`"
         )
 
 
@@ -171,7 +171,7 @@ def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str
     if is_supported is None:
         return [
             f"{machine.name} is {machine.state}, but is not reporting its power state in "
-            f"{known.currency}. Retry in a few seconds, or check `esnode power status` there"
+            f"{known.domain_id}. Retry in a few seconds, or check `esnode power status` there"
         ]
     if not is_supported:
         return [
@@ -181,20 +181,20 @@ def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str
     return []
 
 
-def find_slot(charter: DomainConfig, name: str) -> Slot:
+def find_slot(config: DomainConfig, name: str) -> Slot:
     """The slot with this name, with its current node."""
-    slot = next((slot for slot in charter.slots if slot.name == slot_name(charter, name)), None)
+    slot = next((slot for slot in config.slots if slot.name == slot_name(config, name)), None)
     if slot is None:
-        names = ", ".join(slot.name for slot in charter.slots)
+        names = ", ".join(slot.name for slot in config.slots)
         raise PowerCommandError(
-            f"{charter.domain_id} has no slot {name!r}; its slots are {names}", is_usage=True
+            f"{config.domain_id} has no slot {name!r}; its slots are {names}", is_usage=True
         )
     return slot
 
 
-def slot_name(charter: DomainConfig, text: str) -> str:
+def slot_name(config: DomainConfig, text: str) -> str:
     """The name of the existing slot that differs from `text` only in case, or a new name."""
-    names = [slot.name for slot in charter.slots]
+    names = [slot.name for slot in config.slots]
     if text in names:
         return text
     text = text.strip()
@@ -220,7 +220,7 @@ def floor_for(machine: InventoryNode, watts: int | None) -> int:
     return math.ceil(lowest / ROUND_WATTS) * ROUND_WATTS
 
 
-def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[InventoryNode]) -> None:
+def check_removable(config: DomainConfig, slot: Slot, machines: Sequence[InventoryNode]) -> None:
     """Refuse to remove a slot whose node may still draw power."""
     if slot.node_id is None:
         return
@@ -228,7 +228,7 @@ def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[Invent
     name = slot.node_id.short if machine is None else machine.name
     if advice := udp_advice(machines, [slot.node_id]):
         raise PowerCommandError(f"slot {slot.name} is occupied: {advice}")
-    if slot.node_id in charter.holders:
+    if slot.node_id in config.holders:
         raise PowerCommandError(
             f"slot {slot.name} is occupied by {name}. Power the node off and run "
             f"`esnode cluster recover {name} --powered-off` first"
@@ -239,9 +239,9 @@ def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[Invent
         )
 
 
-def rack_argument(charter: DomainConfig) -> str:
+def rack_argument(config: DomainConfig) -> str:
     """The RACK argument that selects this budget on the command line."""
-    return domain_argument(charter.domain_id)
+    return domain_argument(config.domain_id)
 
 
 def _node_problems(

@@ -42,7 +42,7 @@ class SlotAssignment:
 class RetirePlan:
     """A retirement record and its effect."""
 
-    decree: RetireCommand
+    command: RetireCommand
     gone: tuple[str, ...]
     """Names of the retired nodes."""
     signers: tuple[str, ...]
@@ -53,7 +53,7 @@ class RetirePlan:
 
 
 def plan_join(
-    charter: DomainConfig,
+    config: DomainConfig,
     newcomer: SlotAssignment,
     *,
     known: InventoryDomain,
@@ -65,21 +65,19 @@ def plan_join(
     Raises:
         PowerCommandError: the record would be ignored, or the slot is occupied.
     """
-    epoch = _epoch_of(charter, known)
+    epoch = _epoch_of(config, known)
     raise_if_any(
-        _newcomer_problems(
-            charter, newcomer, epoch, machines, leaving=(), creates_slot=creates_slot
-        )
+        _newcomer_problems(config, newcomer, epoch, machines, leaving=(), creates_slot=creates_slot)
     )
-    _check_layout(charter, newcomer, known)
-    if charter.closings_of(epoch):
+    _check_layout(config, newcomer, known)
+    if config.closings_of(epoch):
         absent = ", ".join(known.absent) or "unknown nodes"
         raise PowerCommandError(
-            f"a retirement is in progress in {charter.domain_id} (waiting for {absent}); retry "
+            f"a retirement is in progress in {config.domain_id} (waiting for {absent}); retry "
             "when it completes, or add the node with `esnode cluster recover ... --replace-with`"
         )
     return JoinCommand(
-        currency=charter.domain_id,
+        domain_id=config.domain_id,
         node_id=newcomer.machine.node_id,
         slot=newcomer.slot,
         epoch=epoch,
@@ -87,7 +85,7 @@ def plan_join(
 
 
 def plan_retire(
-    charter: DomainConfig,
+    config: DomainConfig,
     machine: InventoryNode,
     *,
     evidence: str,
@@ -101,20 +99,18 @@ def plan_retire(
     Raises:
         PowerCommandError: the node is alive, or a required signer is not reporting.
     """
-    epoch = _epoch_of(charter, known)
-    _check_retirable(charter, machine, epoch)
+    epoch = _epoch_of(config, known)
+    _check_retirable(config, machine, epoch)
     if len(evidence) > TEXT_CHARACTERS_MAX or not evidence.isprintable():
         raise PowerCommandError(
             f"--evidence must be one line of at most {TEXT_CHARACTERS_MAX} characters",
             is_usage=True,
         )
     if newcomer is not None:
-        problems = _newcomer_problems(
-            charter, newcomer, epoch, machines, leaving=(machine.node_id,)
-        )
+        problems = _newcomer_problems(config, newcomer, epoch, machines, leaving=(machine.node_id,))
         raise_if_any(problems)
-        _check_layout(charter, newcomer, known)
-    command = _next_retirement(charter, epoch, machine.node_id, newcomer, evidence)
+        _check_layout(config, newcomer, known)
+    command = _next_retirement(config, epoch, machine.node_id, newcomer, evidence)
     names = {node.node_id: node.name for node in machines}
     absent = _absent(command, known, machines)
     if absent and not is_insisting:
@@ -123,9 +119,9 @@ def plan_retire(
             f"not reported within {SILENT_SECONDS:.0f} s: {', '.join(absent)}. Pass --insist to "
             "proceed; power trading then pauses until they return or are retired"
         )
-    before = charter.closings_of(epoch)
+    before = config.closings_of(epoch)
     return RetirePlan(
-        decree=command,
+        command=command,
         gone=tuple(names.get(node_id, node_id.short) for node_id in command.out),
         signers=tuple(names.get(node_id, node_id.short) for node_id in command.signers),
         absent=absent,
@@ -149,7 +145,7 @@ def plan_release(
     """
     epoch = _epoch_of(config, known)
     command = RetireCommand(
-        currency=config.domain_id,
+        domain_id=config.domain_id,
         epoch=epoch,
         rank=0,
         members=config.members_of(epoch),
@@ -167,10 +163,10 @@ def plan_release(
     return command
 
 
-def is_member(charter: DomainConfig, node_id: NodeId, known: InventoryDomain | None) -> bool:
+def is_member(config: DomainConfig, node_id: NodeId, known: InventoryDomain | None) -> bool:
     """Whether the node is known to be a member of the current epoch."""
     epoch = known.epoch if known is not None else None
-    return epoch is not None and node_id in charter.members_of(epoch)
+    return epoch is not None and node_id in config.members_of(epoch)
 
 
 def _check_layout(config: DomainConfig, newcomer: SlotAssignment, known: InventoryDomain) -> None:
@@ -229,7 +225,7 @@ def _check_retirable(config: DomainConfig, machine: InventoryNode, epoch: Epoch)
     if advice := udp_advice([machine], [node_id]):
         raise PowerCommandError(f"a node that draws power cannot be retired: {advice}")
     if machine.is_reporting:
-        report_age_seconds = machine.heard_seconds
+        report_age_seconds = machine.last_contact_seconds
         ago = (
             ""
             if report_age_seconds is None or machine.is_asked
@@ -256,7 +252,7 @@ def _next_retirement(
     out = (gone,) if last is None else (*last.out, gone)
     retained = () if last is None else tuple(added for added in last.added if added[0] != gone)
     command = RetireCommand(
-        currency=config.domain_id,
+        domain_id=config.domain_id,
         epoch=epoch,
         rank=0 if last is None else last.rank + 1,
         members=members,
@@ -283,7 +279,7 @@ def _absent(
             continue
         name = node_id.short if machine is None else machine.name
         ages = [
-            None if machine is None else machine.heard_seconds,
+            None if machine is None else machine.last_contact_seconds,
             None if slot is None else slot.age_seconds,
         ]
         report_age_seconds = min((age for age in ages if age is not None), default=None)

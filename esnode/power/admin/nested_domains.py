@@ -82,7 +82,7 @@ def nested_spec(
             "smaller domains"
         )
     return RackSpec(
-        currency=domain_id,
+        domain_id=domain_id,
         budget_watts=budget_watts,
         margin_ppm=max(config.layout.margin_ppm for config in racks),
         slots=tuple(slots),
@@ -131,7 +131,7 @@ def nested_change(
     removed = tuple(slot for slot in names if above.layout.slot(slot) is not None)
     if not slots and not removed:
         return None
-    return ChangePrepared(currency=above.domain_id, slots=tuple(slots), removed=removed)
+    return ChangePrepared(domain_id=above.domain_id, slots=tuple(slots), removed=removed)
 
 
 def check_any_member(racks: Collection[str], fixed: Collection[str]) -> None:

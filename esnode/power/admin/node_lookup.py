@@ -34,14 +34,14 @@ def find_machine(machines: Sequence[InventoryNode], text: str) -> InventoryNode:
     raise PowerCommandError(f"node {written!r} is ambiguous; use its ID: {ids}", is_usage=True)
 
 
-def rack_of(currency: PowerDomainId) -> str:
+def rack_of(domain_id: PowerDomainId) -> str:
     """Return the part of a power domain's name after the colon."""
-    return currency.partition(":")[2]
+    return domain_id.partition(":")[2]
 
 
-def check_rack(machine: InventoryNode, currency: PowerDomainId, racks: Sequence[str]) -> list[str]:
+def check_rack(machine: InventoryNode, domain_id: PowerDomainId, racks: Sequence[str]) -> list[str]:
     """Report a node in the wrong rack. Row and hall domains accept nodes of any rack."""
-    rack = rack_of(currency)
+    rack = rack_of(domain_id)
     if rack not in racks or machine.rack == rack:
         return []
     return [f"{machine.name} is in rack {machine.rack}, not in {rack}"]

@@ -6,7 +6,6 @@ Estimates err high: a high floor costs performance, but a low floor can breach t
 import math
 from collections.abc import Sequence
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from cluster.rack.domain_ids import rack_domain_id
 from esnode.power.admin.errors import PowerCommandError
@@ -55,10 +54,9 @@ class ProposedSlot:
 class RackProposal:
     """A proposed rack specification."""
 
-    wish: RackSpec
+    spec: RackSpec
     slots: tuple[ProposedSlot, ...]
     budget_reason: str
-    spec = FieldAlias[RackSpec]("wish")
 
 
 def read_local_bounds(power: Document) -> LocalPowerBounds:
@@ -103,12 +101,12 @@ def propose(
     )
     budget, reason = _budget(slots, budget_watts)
     spec = RackSpec(
-        currency=rack_domain_id(rack),
+        domain_id=rack_domain_id(rack),
         budget_watts=budget,
         margin_ppm=MARGIN_PPM_DEFAULT,
         slots=tuple(device.slot for device in slots),
     )
-    return RackProposal(wish=spec, slots=slots, budget_reason=reason)
+    return RackProposal(spec=spec, slots=slots, budget_reason=reason)
 
 
 def _propose_slot(

@@ -53,7 +53,7 @@ def plan_removal(
         )
     if silent := [node.name for node in nodes if not node.is_reporting]:
         notes.append(f"{', '.join(silent)}: not reporting; the cap stays until the node returns")
-    return BudgetSet(currency=config.domain_id, budget_watts=WATTS_MAX, settles=settles), notes
+    return BudgetSet(domain_id=config.domain_id, budget_watts=WATTS_MAX, settles=settles), notes
 
 
 def _withheld_watts(document: Mapping[str, Any]) -> float:

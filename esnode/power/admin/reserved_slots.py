@@ -65,7 +65,7 @@ def plan_first_budget(declared: DeclaredRack, machines: Sequence[InventoryNode])
         for name, watts in declared.static_watts.items()
     ]
     spec = RackSpec(
-        currency=declared.domain_id,
+        domain_id=declared.domain_id,
         budget_watts=declared.budget_watts,
         margin_ppm=MARGIN_PPM_DEFAULT,
         slots=tuple(slots),
@@ -140,7 +140,7 @@ def _finish(
             f"power slot cancel {domain_argument(config.domain_id)}` for each"
         )
     claimant = claimant_of(change)
-    commit = ChangeFinished(currency=config.domain_id, change_id=change_id, is_committed=True)
+    commit = ChangeFinished(domain_id=config.domain_id, change_id=change_id, is_committed=True)
     if claimant is None and change != wanted:
         check_no_pending_change(config)
     if claimant is not None and config.has_slot(claimant):
@@ -195,7 +195,7 @@ def _layout_change(
             slots.append(Slot(name=slot_name(config, name), floor_watts=watts, is_static=True))
     if not slots and not removed:
         return None
-    return ChangePrepared(currency=config.domain_id, slots=tuple(slots), removed=removed)
+    return ChangePrepared(domain_id=config.domain_id, slots=tuple(slots), removed=removed)
 
 
 def _why_waiting(

@@ -46,7 +46,7 @@ def plan_reset(
     added = () if set(config.holders) - set(off) else _successors(config, machines)
     closed = max(((one.epoch.number + 1, one.rank) for one in config.retired), default=FIRST_EPOCH)
     return RetireCommand(
-        currency=config.domain_id,
+        domain_id=config.domain_id,
         epoch=Epoch(*closed),
         rank=0,
         members=config.holders,
@@ -82,7 +82,7 @@ def _successors(
 def plan_reopening(first: RetireCommand, tokens: Mapping[NodeId, str]) -> RetireCommand:
     """Build the record that opens the new ledgers, from the token of every remaining node."""
     return RetireCommand(
-        currency=first.domain_id,
+        domain_id=first.domain_id,
         epoch=Epoch(first.epoch.number + 1, first.rank),
         rank=0,
         members=first.signers,

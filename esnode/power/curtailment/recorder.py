@@ -22,7 +22,11 @@ from cluster.rack.limit_schedule import RackLimit, Window, current_window
 from cluster.rack.units import PowerDomainId
 from esnode.power.controller import PowerController
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
-from esnode.power.report.status_limits import describe_limit, judge_limit, judge_mean_limit
+from esnode.power.report.status_limits import (
+    check_caps_within_limit,
+    check_draw_within_limit,
+    describe_limit,
+)
 from esnode.power.report.status_rack import describe_domain, metered_watts, rack_draw, scoped_to
 from esnode.power.view import observable_configs, power_status_of
 from esnode.readings.codes import EventCode, EventMessage
@@ -144,10 +148,12 @@ class LimitRecorder:
             record.end_unix_seconds = window.end
             record.draw_source = max(record.draw_source, source, key=_SOURCES.index)
             level = one.level_watts(config.budget_watts, now, now)
-            _, cause = judge_limit(record.limit_watts, config, domain, status.limit_compliance)
+            _, cause = check_caps_within_limit(
+                record.limit_watts, config, domain, status.limit_compliance
+            )
             mean = None
             if record.is_mean:
-                cause = cause and judge_mean_limit(record.limit_watts, domain, draw)[1]
+                cause = cause and check_draw_within_limit(record.limit_watts, domain, draw)[1]
                 mean = self._means.setdefault(name, MinuteMean()).add(record, now, draw)
             record.add(now, config.budget_watts if level is None else level, draw, cause, mean)
             current[name] = record

@@ -77,7 +77,7 @@ class CapWriter:
         devices: PowerDevices,
         *,
         clock: Callable[[], float],
-        tell: Callable[[DeviceNotice], None],
+        notify: Callable[[DeviceNotice], None],
         ignored: Collection[str] = (),
     ) -> None:
         """`ignored` has the PCI addresses of accelerators that need no limit."""
@@ -87,7 +87,7 @@ class CapWriter:
         self._limiter = trio.CapacityLimiter(THREADS_MAX)
         """Cap writes must not wait for trio's default pool, which hung look-ups can exhaust."""
         self._clock = clock
-        self._notify = tell
+        self._notify = notify
         self._recent_notices: deque[str] = deque(maxlen=RECENT_NOTICES_MAX)
         self._contested: dict[str, str] = {}
         """The latest `LimitContested` message per device."""

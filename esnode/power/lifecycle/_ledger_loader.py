@@ -66,7 +66,7 @@ class LedgerLoader:
         # Skip ledgers that were never started.
         initialized = {
             power_domain_id: state
-            for power_domain_id, state in ledgers.books.items()
+            for power_domain_id, state in ledgers.ledgers.items()
             if state.incarnation
         }
         return initialized, ledgers.is_lost
@@ -85,7 +85,7 @@ class LedgerLoader:
         """Empty the ledgers from before this node left a domain; return whether there were any."""
         store = self._deps.ledger_store
         void = [
-            LedgerState(node_id=old.node_id, currency=domain_id, incarnation=old.incarnation)
+            LedgerState(node_id=old.node_id, domain_id=domain_id, incarnation=old.incarnation)
             for domain_id, epoch in self._deps.rack_state.readmitted.items()
             if (old := states.get(domain_id)) and old.epoch and old.epoch < epoch
         ]

@@ -27,8 +27,8 @@ READERS = 2
 
 
 def rack_reading(
-    heard: RackStateCache,
-    currency: PowerDomainId,
+    rack_state: RackStateCache,
+    domain_id: PowerDomainId,
     own: NodeId,
     now: float,
     metered: MeteredDraw | None = None,
@@ -37,16 +37,18 @@ def rack_reading(
 
     A domain above the rack also uses its racks' meters; `metered` is this rack's.
     """
-    config = heard.domain_configs.get(currency)
-    if config is None or own not in _readers(heard, currency, now):
+    config = rack_state.domain_configs.get(domain_id)
+    if config is None or own not in _readers(rack_state, domain_id, now):
         return None
     meters = {}
-    if not is_rack_domain(currency):
-        meters = heard.remote_meters(now)
+    if not is_rack_domain(domain_id):
+        meters = rack_state.remote_meters(now)
         if metered is not None and metered.age_seconds <= AGE_SECONDS_MAX:
-            meters[heard.racks.get(own, "")] = metered
-        meters = {rack: meters[rack] for rack in contained_racks(config, heard.racks) & set(meters)}
-    reading = _sum_draws(heard, config, meters, now)
+            meters[rack_state.racks.get(own, "")] = metered
+        meters = {
+            rack: meters[rack] for rack in contained_racks(config, rack_state.racks) & set(meters)
+        }
+    reading = _sum_draws(rack_state, config, meters, now)
     return reading if reading.is_usable else None
 
 

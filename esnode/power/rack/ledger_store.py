@@ -70,7 +70,7 @@ class LedgerUnusable(Exception):
 class LoadedLedgers:
     """Ledger state loaded from disk."""
 
-    books: Mapping[PowerDomainId, LedgerState] = field(repr=False)
+    ledgers: Mapping[PowerDomainId, LedgerState] = field(repr=False)
     is_lost: bool
     """An expected log is missing."""
     notes: tuple[str, ...] = ()
@@ -126,7 +126,7 @@ class LedgerStore:
         )
 
     def begin(
-        self, own: NodeId, rack_currency: PowerDomainId, named: frozenset[PowerDomainId]
+        self, own: NodeId, rack_domain_id: PowerDomainId, named: frozenset[PowerDomainId]
     ) -> LoadedLedgers:
         """Load all logs, creating the rack's if it never existed. Blocks.
 
@@ -153,19 +153,19 @@ class LedgerStore:
             for path in paths:
                 self._read(path, own, notes)
             try:
-                self._rack_domain_id = rack_currency
+                self._rack_domain_id = rack_domain_id
                 is_lost = self._is_any_lost(named)
                 # A new, empty ledger must not hide the loss of one that held shares.
-                if rack_currency not in self._logs and not is_lost:
-                    self._create_log(own, rack_currency)
-                for domain_id in (rack_currency, *sorted(self._logs)):
+                if rack_domain_id not in self._logs and not is_lost:
+                    self._create_log(own, rack_domain_id)
+                for domain_id in (rack_domain_id, *sorted(self._logs)):
                     _touch(self._marker_path(domain_id))
             except (StorageError, OSError) as error:
                 raise LedgerUnusable(f"{self.folder}: cannot create a ledger: {error}") from None
             ledger_states = {domain_id: log.state for domain_id, log in self._logs.items()}
             notes += self._truncation_notes
             self._truncation_notes = []
-            return LoadedLedgers(books=ledger_states, is_lost=is_lost, notes=tuple(notes))
+            return LoadedLedgers(ledgers=ledger_states, is_lost=is_lost, notes=tuple(notes))
 
     def _is_any_lost(self, expected: frozenset[PowerDomainId]) -> bool:
         """Whether a log implied by a marker file or by `expected` is missing."""
@@ -224,7 +224,7 @@ class LedgerStore:
                 _move_aside(path, first.state.node_id)
                 notes.append(f"{path}: belongs to another key; renamed with that node's ID")
                 return
-            state = replay(LedgerState(node_id=local_id, currency=domain_id), entries)
+            state = replay(LedgerState(node_id=local_id, domain_id=domain_id), entries)
         except StorageError as error:
             raise LedgerUnusable(str(error)) from None
         except Malformed as error:
@@ -244,23 +244,23 @@ class LedgerStore:
     def _create_log(self, local_id: NodeId, domain_id: PowerDomainId) -> None:
         """Create a domain's log, with an empty state."""
         path = self.folder / f"{_PREFIX}{quote(domain_id, safe=':')}{_SUFFIX}"
-        state = LedgerState(node_id=local_id, currency=domain_id)
+        state = LedgerState(node_id=local_id, domain_id=domain_id)
         file = RecordLog(path, KIND, _ADVICE)
         file.load(may_lose_records=False)
-        file.append([encode_entry(LedgerSnapshot(book=state))])
+        file.append([encode_entry(LedgerSnapshot(state=state))])
         self._logs[domain_id] = _Log(file=file, state=state, entries_count=1)
 
     def replace(self, state: LedgerState) -> None:
         """Make this the state of a loaded ledger, or raise `LedgerUnusable`. Blocks."""
-        entries: list[LedgerEntry] = [LedgerSnapshot(book=state)]
+        entries: list[LedgerEntry] = [LedgerSnapshot(state=state)]
         try:
             self._write(self._generation, state.node_id, state.domain_id, entries)
         except StorageError as error:
             raise LedgerUnusable(str(error)) from None
 
-    def keep(self, currency: PowerDomainId, number: int, entry: LedgerEntry) -> None:
+    def keep(self, domain_id: PowerDomainId, number: int, entry: LedgerEntry) -> None:
         """Queue an entry for writing, in order."""
-        self._queues.setdefault(currency, deque()).append((number, entry))
+        self._queues.setdefault(domain_id, deque()).append((number, entry))
         self._has_work.set()
 
     async def run(self, own: NodeId, kept: OnPersisted) -> None:
@@ -354,7 +354,7 @@ def _is_unopened(entry: LedgerEntry) -> bool:
 def _compact(log: _Log) -> None:
     """Replace the log with one snapshot entry. A failed write leaves it unchanged."""
     with contextlib.suppress(StorageError):
-        log.file.replace([encode_entry(LedgerSnapshot(book=log.state))])
+        log.file.replace([encode_entry(LedgerSnapshot(state=log.state))])
         log.entries_count = 1
 
 

@@ -109,12 +109,12 @@ class MeterService:
         return replace(reading, node_meter=sample)
 
     def tick(
-        self, snapshot: Snapshot, host: ClusterHost | None, heard: RackStateCache, now: float
+        self, snapshot: Snapshot, host: ClusterHost | None, rack_state: RackStateCache, now: float
     ) -> None:
         """Update the rack total and PUE. After an exception they are unknown, never outdated."""
         self.rack_sample = None
         try:
-            self._update(snapshot, host, heard, now)
+            self._update(snapshot, host, rack_state, now)
         except Exception:
             self.reports = _as_stale(self.reports)
             self.domain_reports = _as_stale(self.domain_reports)

@@ -4,7 +4,6 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from math import inf
 from typing import NamedTuple
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.gossip.effects import MemberStatus
@@ -70,8 +69,6 @@ class RackStateCache:
     Everything is stored with its time, and returned with its age.
     """
 
-    charters = FieldAlias[Mapping[PowerDomainId, DomainConfig]]("domain_configs")
-
     def __init__(
         self, *, release_of: Callable[[NodeId], Release | None] = lambda node_id: None
     ) -> None:
@@ -110,7 +107,7 @@ class RackStateCache:
         self.own_id: NodeId | None = None
 
     def read_domain_configs(
-        self, host: ClusterHost | OfflineHost, rack_currency: PowerDomainId
+        self, host: ClusterHost | OfflineHost, rack_domain_id: PowerDomainId
     ) -> None:
         """Rebuild the domain configurations from the operator log."""
         identity = host.keys.identity
@@ -121,7 +118,7 @@ class RackStateCache:
         own_configs = {
             domain_id: config
             for domain_id, config in configs.items()
-            if domain_id == rack_currency
+            if domain_id == rack_domain_id
             or identity.node_id in nodes_of(config)
             or identity.rack in contained_racks(config, self.racks)
         }
@@ -147,7 +144,7 @@ class RackStateCache:
             for (domain_id, node_id), row in self._rows.items()
             if domain_id not in self.removed
         }
-        self.rack_config = self.domain_configs.get(rack_currency)
+        self.rack_config = self.domain_configs.get(rack_domain_id)
         self.limits = rack_limits(roster.limit_log.limits, identity.rack)
         self._signed_limits = {
             domain_id: rack_limits(roster.limit_log.limits, domain_argument(domain_id))
@@ -239,14 +236,14 @@ class RackStateCache:
                     new.append((domain_id, row))
         return new
 
-    def handle_report(self, currency: PowerDomainId, row: AccountReport, now: float) -> bool:
+    def handle_report(self, domain_id: PowerDomainId, row: AccountReport, now: float) -> bool:
         """Store an authenticated row if it is newer; return whether it was stored."""
-        if currency not in self.domain_configs:
+        if domain_id not in self.domain_configs:
             return False
-        previous = self._rows.get((currency, row.node_id))
+        previous = self._rows.get((domain_id, row.node_id))
         if previous is not None and previous.row.stamp >= row.stamp:
             return False
-        self._rows[currency, row.node_id] = _StoredRow(row, now)
+        self._rows[domain_id, row.node_id] = _StoredRow(row, now)
         return True
 
     def record_remote(
@@ -434,20 +431,20 @@ class RackStateCache:
         self._closed_gates.clear()
 
 
-def nodes_of(charter: DomainConfig) -> tuple[NodeId, ...]:
+def nodes_of(config: DomainConfig) -> tuple[NodeId, ...]:
     """Return the domain's past, present and pending members and slot occupants."""
     return (
-        *(node_id for node_id, _ in charter.genesis.shares),
-        *(join.node_id for join in charter.joined),
-        *(node_id for record in charter.retired for node_id, _ in record.added),
-        *(slot.node_id for slot in charter.slots if slot.node_id is not None),
+        *(node_id for node_id, _ in config.genesis.shares),
+        *(join.node_id for join in config.joined),
+        *(node_id for record in config.retired for node_id, _ in record.added),
+        *(slot.node_id for slot in config.slots if slot.node_id is not None),
     )
 
 
-def floor_of(charters: Iterable[DomainConfig], own: NodeId) -> int | None:
+def floor_of(configs: Iterable[DomainConfig], own: NodeId) -> int | None:
     """Return this node's floor. With several domains, the lowest is the safe choice."""
     floors = [
-        slot.floor_watts for config in charters for slot in config.slots if slot.node_id == own
+        slot.floor_watts for config in configs for slot in config.slots if slot.node_id == own
     ]
     return min(floors, default=None)
 

@@ -62,7 +62,7 @@ class ResetTokens:
         equal_shares, remainder = divmod(SHARES_TOTAL, len(reset.signers))
         return LedgerState(
             node_id=old.node_id,
-            currency=old.domain_id,
+            domain_id=old.domain_id,
             incarnation=max(old.incarnation, epoch.number * _INCARNATIONS_PER_EPOCH),
             epoch=epoch,
             members=reset.signers,

@@ -22,12 +22,12 @@ _ENTRY_COUNTS = (24, 12, 6, 3, 1, 0)
 """Successive limits on the number of promises and credits."""
 
 
-def fit_message(currency: PowerDomainId, message: Message) -> bytes | None:
+def fit_message(domain_id: PowerDomainId, message: Message) -> bytes | None:
     """Encode a message to fit a datagram, or return None if impossible."""
     for count in _ENTRY_COUNTS:
         if isinstance(message, AccountUpdate | Grant | Receipt):
             message = replace(message, row=cut_row(message.row, count))
-        data = encode_message(currency, message)
+        data = encode_message(domain_id, message)
         if len(data) <= MESSAGE_BYTES_MAX:
             return data
     return None

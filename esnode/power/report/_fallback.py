@@ -11,7 +11,7 @@ from cluster.rack.limit_enforcer import LimitCompliance
 from cluster.rack.limit_schedule import RackLimit
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
-from esnode.power.report.status_limits import judge_limit
+from esnode.power.report.status_limits import check_caps_within_limit
 from esnode.readings.schemas._fallback import FallbackStatus
 from esnode.readings.schemas.power import DomainStatus
 
@@ -67,7 +67,9 @@ def describe_fallback(
         return None
     (watts, feeds), (reason, _) = config.fallback, active.get(config.domain_id, ("", 0))
     is_judged = reason or watts < config.layout.lowest_budget_watts
-    is_met, cause = judge_limit(watts, config, domain, compliance) if is_judged else (None, "")
+    is_met, cause = (
+        check_caps_within_limit(watts, config, domain, compliance) if is_judged else (None, "")
+    )
     return {
         "watts": watts,
         "feeds": list(feeds),

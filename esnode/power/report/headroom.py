@@ -35,7 +35,7 @@ def spare_watts(status: PowerStatus) -> int:
     """Return the power above the lowest limits that a new job on this node can count on."""
     domains = [
         [report for report in live_reports(status, domain) if not report.demand.is_fixed]
-        for domain in status.charters
+        for domain in status.domain_configs
     ]
     traded = min((unclaimed_watts(reports) or 0 for reports in domains), default=0)
     if status.view is not None and status.view.wants.is_fixed:  # a frozen node has only its own cap

@@ -19,7 +19,7 @@ def describe_entry(entry: LedgerEntry) -> tuple[str, dict[str, object]] | None:
     match entry:
         case Debited(to=to, sequence=sequence, shares=shares):
             return "given", {"to": to.hex(), "sequence": sequence, "shares": shares}
-        case Credited(giver=donor, sequence=sequence, shares=shares):
+        case Credited(donor=donor, sequence=sequence, shares=shares):
             return "taken", {"giver": donor.hex(), "sequence": sequence, "shares": shares}
         case BudgetTaken(version=version):
             return "budget", {"version": version.sequence, "shared_watts": version.watts}

@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from math import ceil
 
-from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack._confirmed import Confirmations
@@ -164,13 +163,13 @@ class PowerStatus:
     """Whether a reading confirms that every device respects its current limit."""
     view: PowerView | None = field(repr=False, default=None)
     devices: tuple[DeviceFact, ...] = ()
-    charters: Mapping[PowerDomainId, DomainConfig] = field(repr=False, default_factory=dict)
+    domain_configs: Mapping[PowerDomainId, DomainConfig] = field(repr=False, default_factory=dict)
     rows: Mapping[tuple[PowerDomainId, NodeId], RowFact] = field(repr=False, default_factory=dict)
-    mates: Mapping[NodeId, PeerPowerReport] = field(repr=False, default_factory=dict)
+    peer_reports: Mapping[NodeId, PeerPowerReport] = field(repr=False, default_factory=dict)
     alarms: tuple[str, ...] = ()
     counts: Mapping[str, int] = field(repr=False, default_factory=dict)
     """Counts of ledger entries by kind, messages, cap writes and rejections."""
-    has_disk_trouble: bool = False
+    has_disk_error: bool = False
     meters: tuple[MeterStatus, ...] = ()
     """The meters that this node reads."""
     rack_meter: RackTotal | None = None
@@ -211,12 +210,11 @@ class PowerStatus:
     """The domain that sets this node's cap."""
     is_peak_binding: bool = False
     """That domain's peak holds the node back, rather than its budget."""
-    peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
 
-    def ledger(self, currency: PowerDomainId) -> LedgerView | None:
+    def ledger(self, domain_id: PowerDomainId) -> LedgerView | None:
         """Return this node's ledger for a power domain."""
         views = () if self.view is None else self.view.ledgers
-        return next((view for view in views if view.domain_id == currency), None)
+        return next((view for view in views if view.domain_id == domain_id), None)
 
     def cap_watts(self, dynamic_watts: int | None) -> int | None:
         """Add the floor to a value that is relative to it."""

@@ -67,9 +67,9 @@ def limit_in_force(
     if not by_id:
         return None
     limit_id = min(by_id, key=by_id.__getitem__)
-    is_met, cause = judge_limit(by_id[limit_id], config, domain, compliance)
+    is_met, cause = check_caps_within_limit(by_id[limit_id], config, domain, compliance)
     if not is_met and any(one.limit.id == limit_id and one.limit.terms.is_mean for one in limits):
-        is_met, cause = judge_mean_limit(by_id[limit_id], domain, draw_watts)
+        is_met, cause = check_draw_within_limit(by_id[limit_id], domain, draw_watts)
         strict = [one for one in limits if not one.limit.terms.is_mean]
         on_caps = limit_in_force(strict, config, domain, compliance, now)
         if on_caps and not on_caps["is_met"]:
@@ -77,7 +77,7 @@ def limit_in_force(
     return {"id": limit_id, "watts": by_id[limit_id], "is_met": is_met, "cause": cause}
 
 
-def judge_limit(
+def check_caps_within_limit(
     watts: int, config: DomainConfig, domain: DomainStatus, compliance: LimitCompliance | None
 ) -> tuple[bool | None, str]:
     """Return whether the rack's caps are within `watts` (None if unknown), and why not."""
@@ -102,7 +102,7 @@ def judge_limit(
     return False, f"not confirmed by {', '.join(names[:_NAMES_MAX])}{more}"
 
 
-def judge_mean_limit(
+def check_draw_within_limit(
     watts: int, domain: DomainStatus, draw_watts: int | None
 ) -> tuple[bool | None, str]:
     """Return whether the rack's draw is held within `watts` (None if unknown), and why not."""

@@ -68,7 +68,7 @@ FRESH_SECONDS = 10.0
 
 def describe_power(known: PowerStatus) -> NodePowerStatus:
     """Build the power status document. Phases and banks come after their rack."""
-    domain_ids = sorted(known.charters, key=lambda key: (bool(rack_tag_in(key)), key))
+    domain_ids = sorted(known.domain_configs, key=lambda key: (bool(rack_tag_in(key)), key))
     return {
         "schema": SCHEMA,
         "node": known.node,
@@ -119,7 +119,7 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
     listed = {slot.node_id for slot in config.slots}
     racks = contained_racks(config, status.racks)
     # A reimaged node's former identity has the same name, and its last report lingers.
-    rack_config = status.charters.get(rack_domain_id(status.rack))
+    rack_config = status.domain_configs.get(rack_domain_id(status.rack))
     retired = rack_config.retired_nodes if rack_config else frozenset()
     wired = {
         node_id
@@ -129,7 +129,7 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
     }
     return replace(
         status,
-        mates={
+        peer_reports={
             node_id: report
             for node_id, report in {**status.remote_reports, **status.peer_reports}.items()
             if node_id in listed
@@ -143,12 +143,12 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
     )
 
 
-def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus:
+def describe_domain(known: PowerStatus, domain_id: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
-    config = known.charters[currency]
-    noun = domain_kind(currency)
+    config = known.domain_configs[domain_id]
+    noun = domain_kind(domain_id)
     known = scoped_to(known, config)
-    ledger = known.ledger(currency)
+    ledger = known.ledger(domain_id)
     graded = grade(known, config)
     value = _share_value(known, config)
     claims = dict(graded.states)
@@ -156,7 +156,7 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         _describe_slot(known, config, slot, graded, claims[slot.name], value)
         for slot in config.slots
     ]
-    if currency == rack_domain_id(known.rack) and (shadow := known.shadow_rack()):
+    if domain_id == rack_domain_id(known.rack) and (shadow := known.shadow_rack()):
         predicted = shadow.caps()
         for one in slots:
             one["predicted_cap_watts"] = predicted.get(one["slot"])
@@ -182,14 +182,14 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         *(() if ledger is None else ledger.alarms),
         *(
             f"the ledger of {slot['node']} is quarantined; run `esnode power reset "
-            f"{domain_argument(currency)}`"
+            f"{domain_argument(domain_id)}`"
             for slot in slots
             if slot["state"] == "quarantined" and slot["node"] != known.node
         ),
-        *(_pending_line(currency, change) for change in pending),
+        *(_pending_line(domain_id, change) for change in pending),
     )
     document: DomainStatus = {
-        "currency": currency,
+        "currency": domain_id,
         "grade": graded.grade,
         "grade_reason": shadow_reason(slots)
         if is_shadow(graded, slots)
@@ -220,7 +220,7 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         "alarms": list(dict.fromkeys(alarms)),
         "slots": slots,
         "pending_changes": pending,
-        "reset_token": known.reset_tokens.get(currency),
+        "reset_token": known.reset_tokens.get(domain_id),
         "layout_support": {
             node_id.hex(): report.supports_layout_changes
             for node_id, report in known.peer_reports.items()
@@ -233,10 +233,10 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         if _is_fresh(report)
     }
     document["is_binding"] = _is_binding(known, config)
-    if currency == rack_domain_id(known.rack):
+    if domain_id == rack_domain_id(known.rack):
         unmet = _unmet_conditions(known, config)
         document["unmet_conditions"] = [condition.describe() for condition in unmet]
-    if not is_rack_domain(currency):
+    if not is_rack_domain(domain_id):
         document["racks"] = sorted({*contained_racks(config, known.racks), *fixed_racks(config)})
         document["meter"] = to_builtins(_domain_meter(known, config))
         document["alarms"] += _older_agent_alarms(known, config)
@@ -258,13 +258,15 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         document["alarms"].append(problem)
     if limit is None:
         document["headroom"] = describe_headroom(
-            document, _unclaimed_watts(known, currency), usable_watts=_usable_watts(known, currency)
+            document,
+            _unclaimed_watts(known, domain_id),
+            usable_watts=_usable_watts(known, domain_id),
         )
     else:
         document["headroom"] = None  # its parts add up to the budget, not to the limit
         if limit["is_met"] is False and limit["id"] != FALLBACK_ID:
             document["alarms"].append(f"temporary limit {limit['id']} is not met: {limit['cause']}")
-    if currency == rack_domain_id(known.rack):
+    if domain_id == rack_domain_id(known.rack):
         document["verdict"] = verdict_of_domain(document, _rack_work(known, config))
     return document
 
@@ -280,7 +282,7 @@ def _rack_work(status: PowerStatus, config: DomainConfig) -> VerdictWork:
 
 def _unclaimed_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:
     watts = unclaimed_watts(live_reports(status, domain_id))
-    return watts and max(0, watts - _missed_cut_watts(status, status.charters[domain_id]))
+    return watts and max(0, watts - _missed_cut_watts(status, status.domain_configs[domain_id]))
 
 
 def _usable_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:
@@ -290,7 +292,7 @@ def _usable_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:
         return own
     above = (
         _unclaimed_watts(status, other)
-        for other, config in status.charters.items()
+        for other, config in status.domain_configs.items()
         if status.rack in contained_racks(config, status.racks)
     )
     return min((own, *(watts for watts in above if watts is not None)))
@@ -395,28 +397,28 @@ def _is_outdated(config: DomainConfig, report: PeerPowerReport) -> bool:
     return config.changed_layout is not None and not report.supports_layout_changes
 
 
-def slots_of(charter: DomainConfig) -> BudgetConsumers:
+def slots_of(config: DomainConfig) -> BudgetConsumers:
     """Return the budget's consumers, whether or not they are reporting."""
-    holders = (slot.node_id for slot in charter.slots if not _is_retired(charter, slot))
+    holders = (slot.node_id for slot in config.slots if not _is_retired(config, slot))
     return BudgetConsumers(
         holders=frozenset(node_id for node_id in holders if node_id is not None),
         unmetered_watts=sum(
-            slot.floor_watts for slot in charter.slots if slot.is_static and slot.node_id is None
+            slot.floor_watts for slot in config.slots if slot.is_static and slot.node_id is None
         ),
     )
 
 
-def grade(known: PowerStatus, charter: DomainConfig) -> EnforcementStatus:
+def grade(known: PowerStatus, config: DomainConfig) -> EnforcementStatus:
     """Grade how well a domain's budget is enforced."""
-    known = scoped_to(known, charter)
+    known = scoped_to(known, config)
     return grade_enforcement(
-        [_fact(known, charter, slot) for slot in charter.slots],
-        charter.version,
+        [_fact(known, config, slot) for slot in config.slots],
+        config.version,
         # List a node that rejoined with a new key only once.
-        outside=tuple(dict.fromkeys(report.name for report in _outside(known, charter).values())),
-        is_rack_metered=metered_watts(known, charter) is not None,
-        is_below_floors=charter.layout.spare_watts(charter.budget_watts) < 0,
-        limit_watts=charter.limit_watts,
+        outside=tuple(dict.fromkeys(report.name for report in _outside(known, config).values())),
+        is_rack_metered=metered_watts(known, config) is not None,
+        is_below_floors=config.layout.spare_watts(config.budget_watts) < 0,
+        limit_watts=config.limit_watts,
     )
 
 
@@ -470,40 +472,40 @@ def grade_reason(graded: EnforcementStatus, noun: str = "rack") -> str:
     return "enforced and metered" if graded.grade == "A" else "enforced; some draws are modelled"
 
 
-def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
+def stranded_watts(known: PowerStatus, config: DomainConfig) -> int | None:
     """Return the power reserved for members that are not reporting, or None if unknown.
 
     Rows add up only within one epoch, so a live member in another epoch makes it unknown.
     """
-    live = {row.node_id: row for row in live_reports(known, charter.domain_id)}
+    live = {row.node_id: row for row in live_reports(known, config.domain_id)}
     if not live:
         return None
-    ledger = known.ledger(charter.domain_id)
+    ledger = known.ledger(config.domain_id)
     if ledger is not None and ledger.epoch is not None:
         epoch = ledger.epoch
         members = ledger.members
     else:
         epoch = max(row.epoch for row in live.values())
-        members = charter.members_of(epoch)
+        members = config.members_of(epoch)
     rows = [live[member] for member in members if member in live]
     if any(row.epoch != epoch for row in rows):
         return None
-    if live.keys() >= {*members, *charter.holders}:
+    if live.keys() >= {*members, *config.holders}:
         return 0  # reports of different ages can omit the shares that moved in between
     held = sum(row.shares for row in rows) + sum(
         shares
-        for node_id, shares in charter.genesis.shares
+        for node_id, shares in config.genesis.shares
         if (report := _peer_report(known, node_id)) and report.is_observing and node_id not in live
     )
     under_way = sum(
         promise.shares for row in rows for promise in row.promises if promise.to in live
     )
     shares = max(0, SHARES_TOTAL - held - under_way)
-    watts = watts_of(shares, charter.version.watts) + _missed_cut_watts(known, charter)
-    for node_id in _absent_members(known, charter):
-        if _row(known, charter, node_id) is None and known.view and known.view.cover_watts:
-            highest = watts_of(shares, member_budget_watts(known, charter, node_id))
-            watts = max(watts, min(highest, charter.version.watts))
+    watts = watts_of(shares, config.version.watts) + _missed_cut_watts(known, config)
+    for node_id in _absent_members(known, config):
+        if _row(known, config, node_id) is None and known.view and known.view.cover_watts:
+            highest = watts_of(shares, member_budget_watts(known, config, node_id))
+            watts = max(watts, min(highest, config.version.watts))
     return watts
 
 

@@ -43,7 +43,7 @@ class RemoteNodeReport:
 
 def describe_remote_rack_power(
     rack: RackId,
-    charters: Mapping[PowerDomainId, DomainConfig],
+    configs: Mapping[PowerDomainId, DomainConfig],
     nodes: Mapping[NodeId, RemoteNodeReport],
     limits: Iterable[TemporaryLimit] = (),
     unix_seconds: float = 0.0,
@@ -51,15 +51,15 @@ def describe_remote_rack_power(
 ) -> Document:
     """Describe another rack's power. No domain is listed until one of its nodes reports."""
     domain_id = rack_domain_id(rack)
-    status = replace(_rack_status(rack, charters, nodes, limits, unix_seconds), wiring=wiring)
+    status = replace(_rack_status(rack, configs, nodes, limits, unix_seconds), wiring=wiring)
     return {
         "schema": SCHEMA,
         "rack": rack,
         "is_answered": bool(nodes),
         "rack_meter": to_builtins(status.rack_meter),
-        "is_governed": domain_id in charters,
+        "is_governed": domain_id in configs,
         "currencies": [describe_domain(status, domain_id)]
-        if nodes and domain_id in charters
+        if nodes and domain_id in configs
         else [],
     }
 
@@ -85,10 +85,10 @@ def describe_nested_domains(
         state="",
         detail="",
         unix_seconds=unix_seconds,
-        charters=configs,
+        domain_configs=configs,
         wiring=wiring,
         rows={key: row for part in parts for key, row in part.rows.items()},
-        mates={key: report for part in parts for key, report in part.peer_reports.items()},
+        peer_reports={key: report for part in parts for key, report in part.peer_reports.items()},
         racks={node_id: rack for rack, nodes in racks.items() for node_id in nodes},
         remote_metered_watts={
             part.rack: part.rack_meter.watts for part in parts if part.rack_meter
@@ -97,7 +97,7 @@ def describe_nested_domains(
             key: _fixed_rack(part, config)
             for part in parts
             if part.rack in fixed
-            for key, config in part.charters.items()
+            for key, config in part.domain_configs.items()
         },
         domain_limits={
             key: rack_limits(limits, key) + fallback_limits(configs[key], active) for key in nested
@@ -118,7 +118,7 @@ def _fixed_rack(status: PowerStatus, config: DomainConfig) -> FixedRack:
 
 def _rack_status(
     rack: RackId,
-    charters: Mapping[PowerDomainId, DomainConfig],
+    configs: Mapping[PowerDomainId, DomainConfig],
     nodes: Mapping[NodeId, RemoteNodeReport],
     limits: Iterable[TemporaryLimit],
     unix_seconds: float,
@@ -133,20 +133,20 @@ def _rack_status(
     )
     return PowerStatus(
         fallbacks=active,
-        rack_meter=RackTotalTracker().update(members, charters.get(domain_id), now=0.0),
+        rack_meter=RackTotalTracker().update(members, configs.get(domain_id), now=0.0),
         state="",
         detail="",
         rack=rack,
-        limits=rack_limits(limits, rack) + fallback_limits(charters.get(domain_id), active),
+        limits=rack_limits(limits, rack) + fallback_limits(configs.get(domain_id), active),
         unix_seconds=unix_seconds,
-        charters={domain_id: charters[domain_id]} if domain_id in charters else {},
+        domain_configs={domain_id: configs[domain_id]} if domain_id in configs else {},
         rows={
             (domain_id, row.node_id): RowFact(row=row, age_seconds=node.age_seconds)
             for node_id, node in nodes.items()
             for domain_id, row in node.state.power_rows
             if row.node_id == node_id
         },
-        mates={
+        peer_reports={
             node_id: PeerPowerReport(
                 name=node.name,
                 draw_watts=node.state.power_draw_watts,

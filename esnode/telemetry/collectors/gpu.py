@@ -195,7 +195,7 @@ class GpuCollector:
         owner = read_process_owner(self._procfs, process.pid)
         return replace(
             process,
-            keeper=None if owner == self._own_keeper else owner,
+            owner=None if owner == self._own_keeper else owner,
             user=read_user(self._procfs, process.pid),
         )
 

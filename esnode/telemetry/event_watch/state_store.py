@@ -36,7 +36,7 @@ class StoredEventState:
     position: KernelLogPosition | None = None
     gaps_total: int = 0
     lost_messages_total: int = 0
-    book: EventTrackerState = field(default_factory=EventTrackerState)
+    state: EventTrackerState = field(default_factory=EventTrackerState)
 
 
 def load_event_state(folder: Path) -> StoredEventState:
@@ -56,7 +56,7 @@ def load_event_state(folder: Path) -> StoredEventState:
         raise InvalidEventState(f"missing fields: {', '.join(sorted(missing))}")
     tracker_state = convert(document, EventTrackerState, InvalidEventState)
     tracker_state = replace(tracker_state, next_id=max(1, tracker_state.next_id))
-    return replace(convert(document, StoredEventState, InvalidEventState), book=tracker_state)
+    return replace(convert(document, StoredEventState, InvalidEventState), state=tracker_state)
 
 
 def set_aside(folder: Path) -> None:

@@ -66,7 +66,7 @@ class EventWatchDependencies:
     read_boot_id: Callable[[], str]
     """Boot ID of the GPUs' machine, which differs if it is simulated."""
     clocks: LogClocks
-    tell: Callable[[str], None]
+    notify: Callable[[str], None]
     """Called with a description of each serious event."""
 
 
@@ -126,7 +126,7 @@ class EventWatch:
         """Add unresolved GPU faults and event source statuses to a reading."""
         statuses = tuple(source.progress.status() for source in self._sources)
         return replace(
-            reading, sources=(*reading.sources, *statuses), troubles=self._tracker.troubles()
+            reading, sources=(*reading.sources, *statuses), faults=self._tracker.faults()
         )
 
     def tick(self, snapshot: Snapshot) -> None:
@@ -150,7 +150,7 @@ class EventWatch:
         """Return the event counters for `/metrics`."""
         served, has_log = self._served, bool(self._deps.kernel_log_path)
         return EventStats(
-            counts=served.book.counts,
+            counts=served.state.counts,
             is_listening=any(source.progress.status().state == "ok" for source in self._sources),
             kernel_log_gaps_total=served.gaps_total if has_log else None,
             kernel_log_lost_messages_total=served.lost_messages_total if has_log else None,
@@ -175,7 +175,7 @@ class EventWatch:
         Raises:
             AmbiguousGpu: the UUID prefix `gpu` matches several GPUs.
         """
-        faults = self._tracker.troubles()
+        faults = self._tracker.faults()
         present = () if self._inventory is None else self._inventory.gpus
         known = dict.fromkeys(
             [*(identity.uuid for identity in present), *(fault.gpu for fault in faults)]
@@ -189,7 +189,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         for fault in resolved:
             self._tracker.settle(fault.gpu)
             log.info("gpu_resolved", gpu=fault.gpu, detail=fault.line)
-            self._deps.tell(f"GPU {fault.gpu} fault cleared by an operator: {fault.line}")
+            self._deps.notify(f"GPU {fault.gpu} fault cleared by an operator: {fault.line}")
         if resolved:
             self._urgent.set()
         return [fault.line for fault in resolved]
@@ -223,7 +223,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         if not event.is_serious:
             return
         where = f"GPU {event.device}: " if event.device else ""
-        self._deps.tell(f"{where}{title}: {meaning.advice_for(event.device)}")
+        self._deps.notify(f"{where}{title}: {meaning.advice_for(event.device)}")
         if event.device and now - event.at_unix_seconds <= FRESH_SECONDS:
             flight = self._recorder.begin(event.id, event.device, now)
             if flight is not None:
@@ -249,9 +249,9 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
             self._warn(f"{self._folder}: {error.strerror}")
         if memory == StoredEventState():
             newest = flight_files.newest_id(self._folder) if self._folder.is_dir() else 0
-            memory = StoredEventState(book=EventTrackerState(next_id=newest + 1))
+            memory = StoredEventState(state=EventTrackerState(next_id=newest + 1))
         self._persisted = self._served = memory
-        self._tracker = EventTracker(memory.book)
+        self._tracker = EventTracker(memory.state)
         if memory.boot_id != self._boot_id:
             self._tracker.settle_all()
         self._log.position = memory.position
@@ -274,7 +274,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
             position=self._log.position,
             gaps_total=self._log.gaps_total,
             lost_messages_total=self._log.lost_messages_total,
-            book=self._tracker.keep(),
+            state=self._tracker.keep(),
         )
         if self._folder is not None and (flights or memory != self._persisted):
             await trio.to_thread.run_sync(

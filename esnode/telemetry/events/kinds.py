@@ -67,36 +67,39 @@ class EventSignature:
     text: str = ""
 
 
-def explain(told: EventSignature) -> EventExplanation:
+def explain(signature: EventSignature) -> EventExplanation:
     """Return an event's name, severity and remedy."""
-    code = told.code
-    if told.kind == XID and code is not None:
+    code = signature.code
+    if signature.kind == XID and code is not None:
         if code == RECOVERY_ACTION_CHANGED:
-            action = read_action(told.text)
+            action = read_action(signature.text)
             return explain_xid(code) if action is None else explain_action(action)
-        return explain_link(code, told.text) if code in CODES else explain_xid(code)
-    if told.kind == RECOVERY_ACTION:
+        return explain_link(code, signature.text) if code in CODES else explain_xid(code)
+    if signature.kind == RECOVERY_ACTION:
         return explain_xid(RECOVERY_ACTION_CHANGED) if code is None else explain_action(code)
-    if told.kind == SXID and code is not None:
+    if signature.kind == SXID and code is not None:
         meaning = explain_sxid(code)
-        is_harmless = told.text.lower().startswith(("non-fatal", "nonfatal"))
+        is_harmless = signature.text.lower().startswith(("non-fatal", "nonfatal"))
         if is_harmless and meaning.severity is Severity.APPLICATION:
             return replace(meaning, severity=Severity.INFO, remedy=Remedy.NOTHING)
-        if told.text.lower().startswith("fatal") and meaning.severity in (_INFO, Severity.UNKNOWN):
+        if signature.text.lower().startswith("fatal") and meaning.severity in (
+            _INFO,
+            Severity.UNKNOWN,
+        ):
             return replace(meaning, severity=_DEGRADED, remedy=Remedy.CONTACT_MAKER)
         return meaning
     name, severity, remedy = _PLAIN.get(
-        told.kind, (told.kind.replace("_", " "), Severity.UNKNOWN, Remedy.NOTHING)
+        signature.kind, (signature.kind.replace("_", " "), Severity.UNKNOWN, Remedy.NOTHING)
     )
-    if told.kind in ("machine_check", "hardware_error") and _STOPS_NODE.search(told.text):
+    if signature.kind in ("machine_check", "hardware_error") and _STOPS_NODE.search(signature.text):
         severity = _FATAL
     return EventExplanation(code=code or 0, name=name, severity=severity, remedy=remedy)
 
 
-def recovery_action(told: EventSignature) -> int | None:
+def recovery_action(signature: EventSignature) -> int | None:
     """Return the recovery action code in an event, or ``None``."""
-    if told.kind == RECOVERY_ACTION:
-        return told.code
-    if told.kind == XID and told.code == RECOVERY_ACTION_CHANGED:
-        return read_action(told.text)
+    if signature.kind == RECOVERY_ACTION:
+        return signature.code
+    if signature.kind == XID and signature.code == RECOVERY_ACTION_CHANGED:
+        return read_action(signature.text)
     return None

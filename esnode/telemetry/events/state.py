@@ -86,7 +86,7 @@ class EventTrackerState:
     next_id: int = 1
     events: tuple[HardwareEvent, ...] = ()
     counts: tuple[EventCount, ...] = ()
-    troubles: tuple[GpuFaultRecord, ...] = ()
+    faults: tuple[GpuFaultRecord, ...] = ()
     names: tuple[tuple[str, str], ...] = ()
     """(PCI address, UUID)."""
     occurrences: tuple[Occurrence, ...] = field(default=())
@@ -101,7 +101,7 @@ class EventTracker:
         self._next_id = kept.next_id
         self._events = {event.id: event for event in kept.events}
         self._counters = EventCounters(kept.counts)
-        self._faults = {fault.device: fault for fault in kept.troubles}
+        self._faults = {fault.device: fault for fault in kept.faults}
         self._names = dict(kept.names)
         self._deduplicator = EventDeduplicator()
         self._deduplicator.begin(kept.occurrences)
@@ -171,7 +171,7 @@ class EventTracker:
         """Return the event counters."""
         return self._counters.counts()
 
-    def troubles(self) -> tuple[GpuFault, ...]:
+    def faults(self) -> tuple[GpuFault, ...]:
         """Return the unresolved GPU faults."""
         return tuple(
             GpuFault(gpu=fault.device, line=fault.line, is_lost=fault.remedy in _REBOOT_REMEDIES)
@@ -184,7 +184,7 @@ class EventTracker:
             next_id=self._next_id,
             events=self.events(),
             counts=self.counts(),
-            troubles=tuple(self._faults.values()),
+            faults=tuple(self._faults.values()),
             names=tuple(self._names.items()),
             occurrences=tuple(self._deduplicator.kept()),
         )

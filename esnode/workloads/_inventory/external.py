@@ -6,7 +6,6 @@ A GPU's power and energy are attributed only to a workload that uses it exclusiv
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from esnode.readings.gpu import ProcessOwner
 from esnode.readings.snapshot import Snapshot
@@ -24,7 +23,7 @@ STALE_POLLS = 3
 class ExternalWorkload:
     """The GPU usage of one external workload."""
 
-    keeper: ProcessOwner
+    owner: ProcessOwner
     pids: tuple[int, ...]
     gpus: tuple[str, ...]
     memory_bytes: int | None
@@ -35,7 +34,6 @@ class ExternalWorkload:
     """Energy of exclusively used GPUs since the agent first saw the workload."""
     tokens: float | None
     """From the metrics endpoints configured for the workload."""
-    owner = FieldAlias[ProcessOwner]("keeper")
 
 
 class ExternalWorkloads:
@@ -105,7 +103,7 @@ class ExternalWorkloads:
         usage.take_tokens(reading for reading in snapshot.app.endpoints if reading.of in names)
         draws = [gpu.reading.power_watts for gpu in own if gpu.reading is not None]
         return ExternalWorkload(
-            keeper=owner,
+            owner=owner,
             pids=tuple(sorted({process.pid for process in processes})),
             gpus=workload.gpus,
             memory_bytes=sum_if_complete(process.memory_used_bytes for process in processes),

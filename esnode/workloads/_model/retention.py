@@ -68,9 +68,9 @@ class RetentionClock:
         return self.total_seconds - self.ended_at.get(job.id, self.total_seconds)
 
 
-def expiry_records(book: JobTable, seen: RetentionClock) -> tuple[JobExpired, ...]:
+def expiry_records(job_table: JobTable, seen: RetentionClock) -> tuple[JobExpired, ...]:
     """Return expiry records for jobs past retention, oldest first."""
-    over = sorted((job for job in book if _is_over(job)), key=lambda job: _order(job, seen))
+    over = sorted((job for job in job_table if _is_over(job)), key=lambda job: _order(job, seen))
     excess = len(over) - ENDED_KEPT_MAX
     return tuple(
         JobExpired(job=job.id, epoch=job.epoch, at_unix_seconds=seen.last_unix_seconds)

@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from typing import Any, Protocol
 
-from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._model.ids import JobId
@@ -49,12 +48,11 @@ class PreemptionRequest:
     node: str
     level: str
     """The most disruptive preemption level used."""
-    makings: tuple[PreemptionTarget, ...]
+    victims: tuple[PreemptionTarget, ...]
     victims_shown: str
     """The victims' names, for display."""
     reading_age_seconds: float | None
     """Age of the oldest GPU reading used; None if one is missing."""
-    victims = FieldAlias[tuple[PreemptionTarget, ...]]("makings")
 
     def pending_reason(self, leave: "JobActionPermit") -> str:
         """Return the pending reason shown for the queued job."""
@@ -70,8 +68,7 @@ class JobActionPermit:
 
     ticket: str = ""
     """The authorized action's id; empty if denied."""
-    why_not: str = ""
-    refusal = FieldAlias[str]("why_not")
+    refusal: str = ""
 
 
 class PreemptionGuardrails(Protocol):
@@ -93,11 +90,10 @@ class SchedulingResult:
     """The result of one scheduling pass."""
 
     starts: tuple[ScheduledStart, ...] = ()
-    rooms: tuple[PreemptionRequest, ...] = ()
+    preemptions: tuple[PreemptionRequest, ...] = ()
     """Proposed preemptions, subject to the guardrails."""
     waits: Mapping[JobId, tuple[str, ...]] = field(default_factory=dict)
     """Pending reasons, by job."""
-    preemptions = FieldAlias[tuple[PreemptionRequest, ...]]("rooms")
 
 
 class JobScheduler(Protocol):

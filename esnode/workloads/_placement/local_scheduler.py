@@ -171,7 +171,7 @@ class LocalScheduler:
                 if isinstance(decision, Preempt) and JobId(decision.job) in waits
             ]
         requests = tuple(request for request in preemptions if request is not None)
-        return SchedulingResult(starts=tuple(starts), rooms=requests, waits=waits)
+        return SchedulingResult(starts=tuple(starts), preemptions=requests, waits=waits)
 
     def _queued_request(self, job: Job) -> ResourceRequest:
         """Build a queued job's request, including its reservation and best remote speed."""
@@ -205,9 +205,9 @@ class LocalScheduler:
             machine = _with_own_watts_free(job, machine, snapshot)
         return explain_job(job, self.curves.request_of(job), machine, now)
 
-    def machine(self, book: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
+    def machine(self, job_table: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
         """Build the node's capacity from telemetry and job allocations."""
-        jobs = (*book.held(*LIVE), *self.kept.values())
+        jobs = (*job_table.held(*LIVE), *self.kept.values())
         workloads = self.workloads(snapshot)
         machine = machine_of(snapshot, jobs, self.power(), self.refusals(), self.node(), workloads)
         # Ignore future timestamps, which predate a backward clock step.
@@ -234,13 +234,12 @@ class LocalScheduler:
         )
 
     def keep_place(
-        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job: Job, job_table: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> tuple[str, ...]:
         """Reserve capacity for an inbound job; return the reasons on failure.
 
         The job competes with the local queue as if it were queued here.
         """
-        job_table = book
         if snapshot is None:
             return ("the node has no telemetry yet",)
         machine = self.machine(job_table, snapshot, now_unix_seconds)
@@ -258,9 +257,11 @@ class LocalScheduler:
                     pass
         return ("no capacity is available for the job",)
 
-    def machine_with_yields(self, book: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
+    def machine_with_yields(
+        self, job_table: JobTable, snapshot: Snapshot, now: float
+    ) -> NodeCapacity:
         """Return the node's capacity with preemptible GPUs marked."""
-        machine = self.machine(book, snapshot, now)
+        machine = self.machine(job_table, snapshot, now)
         may_preempt = not self.why_no_preemption()
         return (
             with_preemptible_gpus(machine, self._history(), self.policy, now)
@@ -269,13 +270,12 @@ class LocalScheduler:
         )
 
     def promise_room(
-        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job: Job, job_table: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> tuple[str, ...]:
         """Accept an inbound job that could preempt local jobs; return the reasons on failure.
 
         Nothing is preempted until the job arrives and the guardrails permit it.
         """
-        job_table = book
         reason = self.why_no_preemption()
         if reason or snapshot is None:
             return (reason or "the node has no telemetry yet",)

@@ -266,7 +266,7 @@ def runtime_ids_of(uuids: Sequence[str], snapshot: Snapshot) -> tuple[tuple[str,
     return tuple(runtime_ids)
 
 
-def extra_watts(book: JobTable, snapshot: Snapshot | None) -> int:
+def extra_watts(job_table: JobTable, snapshot: Snapshot | None) -> int:
     """Return the inlet watts that jobs require above the GPUs' minimum limits.
 
     Includes queued jobs, so that the node requests their power from the rack.
@@ -276,7 +276,7 @@ def extra_watts(book: JobTable, snapshot: Snapshot | None) -> int:
     lowest = min((limit for limit in limits if limit is not None), default=None)
     if lowest is None:
         return 0
-    specs = [job.spec for job in book.held(*HELD) if job.spec is not None]
+    specs = [job.spec for job in job_table.held(*HELD) if job.spec is not None]
     gpu_watts = sum(
         max(0.0, spec.minimum_watts - lowest) * spec.gpu_count
         for spec in specs

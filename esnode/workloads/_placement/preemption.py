@@ -20,10 +20,9 @@ STOPPING_LEVELS = ("L4", "L6")
 
 
 def preemption_request_of(
-    preempt: Preempt, book: JobTable, *, age_seconds: float | None
+    preempt: Preempt, job_table: JobTable, *, age_seconds: float | None
 ) -> PreemptionRequest | None:
     """Build the preemption request; None if the plan only throttles."""
-    job_table = book
     if any(victim.level not in STOPPING_LEVELS for victim in preempt.victims):
         return None
     waiting_job = job_table.get(JobId(preempt.job))
@@ -51,7 +50,7 @@ def preemption_request_of(
         for_job=waiting_job.id,
         node=preempt.node,
         level=preempt.level,
-        makings=tuple(targets),
+        victims=tuple(targets),
         victims_shown=", ".join(shown(job_table.get(target.job), target.job) for target in targets),
         reading_age_seconds=age_seconds,
     )
@@ -65,7 +64,7 @@ def shown(job: Job | None, job_id: str = "") -> str:
 def why_not_preempted(
     priority: int,
     machine: NodeCapacity,
-    book: JobTable,
+    job_table: JobTable,
     history: PreemptionHistory,
     policy: PreemptionPolicy,
     now: float,
@@ -87,7 +86,7 @@ def why_not_preempted(
         else:
             continue
         lines.append(
-            f"{shown(book.get(JobId(running.job)), running.job)} is not preempted: {reason}"
+            f"{shown(job_table.get(JobId(running.job)), running.job)} is not preempted: {reason}"
         )
     return tuple(lines[:3])
 

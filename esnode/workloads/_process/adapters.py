@@ -62,7 +62,7 @@ class AttemptStatus:
     memory_bytes: int | None = None
     output_bytes: int | None = None
     output_lost_bytes: int | None = None
-    trouble: str = ""
+    error: str = ""
     checkpoint: CheckpointOutcome | None = None
     """Set once the attempt has ended, if a checkpoint was requested."""
     start_error: str = ""

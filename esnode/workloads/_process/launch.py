@@ -71,7 +71,7 @@ class SupervisorState:
     output_bytes: int | None
     output_lost_bytes: int | None
     is_proved_empty: bool
-    trouble: str = ""
+    error: str = ""
     ended_unix_seconds: float | None = None
     start_error: str = ""
     is_time_up: bool = False
@@ -257,7 +257,7 @@ def _state_of(document: dict[str, Any]) -> SupervisorState:
         output_bytes=document.get("output_bytes_total"),
         output_lost_bytes=document.get("output_lost_bytes_total"),
         is_proved_empty=bool(document["is_proved_empty"]),
-        trouble=str(document.get("trouble", "")),
+        error=str(document.get("trouble", "")),
         ended_unix_seconds=float(document.get("ended_at") or 0) or None,
         started_monotonic_seconds=_seconds(document.get("started_monotonic_seconds")),
         written_monotonic_seconds=_seconds(document.get("written_monotonic_seconds")),

@@ -188,7 +188,7 @@ class LocalProcesses:
         status = self._look_at_processes(job)
         if status.is_ended:
             reason = self._why_container_remains(job.id)
-            return replace(status, is_ended=False, trouble=reason) if reason else status
+            return replace(status, is_ended=False, error=reason) if reason else status
         if status.is_running and (container := self._container(job.id)):
             pids = (*status.pids, *(process.pid for process in flatten(container.tree())))
             return replace(status, pids=tuple(dict.fromkeys(pids)))
@@ -226,7 +226,7 @@ class LocalProcesses:
                 is_supervised=is_supervised,
                 is_running=is_supervised,
                 is_ended=False,
-                trouble=str(unreadable),
+                error=str(unreadable),
             )
         use = cgroups.use_of(paths)
         if state is None or not _is_of_run(state, job):
@@ -264,7 +264,7 @@ class LocalProcesses:
             memory_bytes=use.memory_bytes,
             output_bytes=max(state.output_bytes or 0, output_size(folder)),
             output_lost_bytes=state.output_lost_bytes,
-            trouble=state.trouble or _why_exit_not_persisted(folder, state),
+            error=state.error or _why_exit_not_persisted(folder, state),
             checkpoint=outcome,
             training=None if checkpointer is None else checkpointer.training,
             saves_on_request=checkpointer is not None and checkpointer.saves_on_request,

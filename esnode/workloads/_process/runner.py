@@ -286,7 +286,7 @@ class JobRunner:
             return await self._proved(_end_of(status, job, is_new_boot=is_new_boot))
         if status.is_supervised:
             unsaved = "" if self._has_saved else self.save_failure or _NO_SAVE_IN_TIME
-            self.error = status.trouble or self._why_unkept or unsaved
+            self.error = status.error or self._why_unkept or unsaved
             return None
         if not is_new_boot:
             await self._ask(lambda: self._deps.adapter.kill(job))

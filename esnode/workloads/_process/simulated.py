@@ -29,9 +29,9 @@ class SimulatedLoadTarget(Protocol):
 class OnSimulatedGpus:
     """Wraps an adapter so that its jobs load simulated GPUs."""
 
-    def __init__(self, adapter: Adapter, door: SimulatedLoadTarget) -> None:
+    def __init__(self, adapter: Adapter, target: SimulatedLoadTarget) -> None:
         self._adapter = adapter
-        self._hardware = door
+        self._hardware = target
         self._put: dict[str, int | None] = {}
         """The pid whose load is on each GPU."""
 

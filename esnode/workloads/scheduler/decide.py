@@ -85,7 +85,7 @@ class _Pass:
     """Jobs that reserved capacity in this pass."""
     planned: list[Preemption] = field(default_factory=list)
     """This pass's preemptions, which count toward the hourly limits."""
-    told: dict[int, tuple[str, ...]] = field(default_factory=dict)
+    explanations: dict[int, tuple[str, ...]] = field(default_factory=dict)
     """Cached pending reasons, by shape number."""
 
 
@@ -229,8 +229,8 @@ def _reasons(request: ResourceRequest, state: _Pass) -> tuple[str, ...]:
     if not state.rooms.rooms:
         return ("no machine is known",)
     number = state.rooms.number_of(request.shape)
-    if number not in state.told:
-        state.told[number] = _summarize_refusals(request, state.rooms)
+    if number not in state.explanations:
+        state.explanations[number] = _summarize_refusals(request, state.rooms)
     kept_for = [
         resource_request.shown
         for reservations in state.rooms.rooms
@@ -239,9 +239,9 @@ def _reasons(request: ResourceRequest, state: _Pass) -> tuple[str, ...]:
         <= len(reservations.plain.gpus)  # otherwise the node is too small anyway
     ]
     if not kept_for:
-        return state.told[number]
+        return state.explanations[number]
     reserved_reason = f"capacity is reserved for {', '.join(kept_for)}, ahead in the queue"
-    return (*state.told[number], reserved_reason)
+    return (*state.explanations[number], reserved_reason)
 
 
 def _summarize_refusals(

@@ -171,9 +171,9 @@ class ReservationTable:
             return
         for rack_peer in self._racks[reservations.plain.rack]:
             is_target = rack_peer is reservations
-            rack_peer.plain = _with_less(rack_peer.plain, taken, is_taker=is_target)
-            rack_peer.kept = _with_less(rack_peer.kept, taken, is_taker=is_target)
-            rack_peer.future = _with_less(rack_peer.future, taken, is_taker=is_target)
+            rack_peer.plain = _with_less(rack_peer.plain, taken, is_recipient=is_target)
+            rack_peer.kept = _with_less(rack_peer.kept, taken, is_recipient=is_target)
+            rack_peer.future = _with_less(rack_peer.future, taken, is_recipient=is_target)
             rack_peer.known.clear()
 
 
@@ -195,11 +195,11 @@ def _without_stopping(machine: NodeCapacity) -> NodeCapacity:
     return throttle_jobs(after, pressed) if pressed else after
 
 
-def _with_less(machine: NodeCapacity, taken: float, *, is_taker: bool) -> NodeCapacity:
+def _with_less(machine: NodeCapacity, taken: float, *, is_recipient: bool) -> NodeCapacity:
     power = machine.power
     less = min(taken, power.transferable_watts)
     obtainable = power.obtainable_watts
-    if not is_taker and obtainable is not None:
+    if not is_recipient and obtainable is not None:
         obtainable = max(0.0, obtainable - less)
     spare = power.spare_watts
     left = replace(

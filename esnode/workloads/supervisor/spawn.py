@@ -20,8 +20,8 @@ ERROR_BYTES_MAX = 4000
 """Below PIPE_BUF, so the write is atomic."""
 
 
-def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> NoReturn:
-    """Exec the job, or write the error to `told` and exit. Call with all signals blocked."""
+def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int) -> NoReturn:
+    """Exec the job, or write the error to `error_fd` and exit. Call with all signals blocked."""
     step = ""
     try:
         _reset_signals()
@@ -38,9 +38,9 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> 
     except OSError as error:
         where = step or str(error.filename or "")
         line = f"{where}: {error.strerror}" if where else str(error.strerror)
-        os.write(told, line.encode(errors="replace")[:ERROR_BYTES_MAX])
+        os.write(error_fd, line.encode(errors="replace")[:ERROR_BYTES_MAX])
     except BaseException as error:  # the child must never return to the supervisor's loop
-        os.write(told, f"{step}: {error}".encode(errors="replace")[:ERROR_BYTES_MAX])
+        os.write(error_fd, f"{step}: {error}".encode(errors="replace")[:ERROR_BYTES_MAX])
     finally:
         os._exit(EXIT_NOT_STARTED)
 

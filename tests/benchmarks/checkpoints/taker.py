@@ -20,7 +20,7 @@ from cluster.transport.stream import StreamServer
 from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
 from esnode.migration.checkpoints.staging import StagingArea
-from tests.support.builders.checkpoint_trees import ROOMY, TAKER, Asker, offered
+from tests.support.builders.checkpoint_trees import DESTINATION, ROOMY, Asker, offered
 from tests.support.harness.checkpoint_ends import StreamCarrier
 from tests.support.harness.stream_ends import End
 
@@ -33,7 +33,7 @@ async def give(source: Path, state: Path) -> None:
     listener = open_tcp_socket("127.0.0.1", 0)
 
     async def answer(_peer: PeerHello, _kind: str, body: bytes) -> object:
-        return await bench.serving.answer(Asker(TAKER), body)
+        return await bench.serving.answer(Asker(DESTINATION), body)
 
     server = StreamServer(
         context=end.server_context(),
@@ -51,13 +51,13 @@ async def give(source: Path, state: Path) -> None:
 
 def take(source: Path, target: Path) -> None:
     command = [sys.executable, "-m", __spec__.name, str(source), str(target), "give"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as giver:
-        assert giver.stdout is not None
-        described, address, ticket = pickle.load(giver.stdout)
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as source_node:
+        assert source_node.stdout is not None
+        described, address, ticket = pickle.load(source_node.stdout)
         print("ours", trio.run(pull, target, address, ticket))
         print("describe", described)
-        assert giver.stdin is not None
-        giver.stdin.close()
+        assert source_node.stdin is not None
+        source_node.stdin.close()
 
 
 async def pull(target: Path, address: Address, ticket: DownloadTicket) -> float:

@@ -31,7 +31,7 @@ from cluster.transport.binding import open_both_sockets
 
 PORT = 7947
 AGE_BUCKET_SECONDS = 0.01
-TELL_SECONDS = 0.05
+REPORT_SECONDS = 0.05
 """What is seen is told together: each line wakes the observer, who shares the processors."""
 _STAMP_BYTES = 8
 
@@ -68,10 +68,10 @@ class Agent:
             clock=boottime_seconds,
             unix_clock=unix_seconds,
             rng=self.rng,
-            hear=self.hear,
+            on_effect=self.hear,
         )
 
-    def hear(self, effect: Effect) -> None:
+    def receive(self, effect: Effect) -> None:
         match effect:
             case MemberChanged(node_id=node_id, after=after):
                 self.see(id=node_id.hex(), after=str(after))
@@ -92,7 +92,7 @@ class Agent:
         """Say what was seen, until cancelled."""
         while True:
             await self.has_seen.wait()
-            await trio.sleep(TELL_SECONDS)
+            await trio.sleep(REPORT_SECONDS)
             self.has_seen = trio.Event()
             say(*self.seen)
             self.seen.clear()

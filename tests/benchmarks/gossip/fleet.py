@@ -62,7 +62,7 @@ class Fleet(ABC):
         """How a node is started."""
 
     @abstractmethod
-    def hear(self, number: int, line: bytes, at: float) -> Iterator[Event]:
+    def receive(self, number: int, line: bytes, at: float) -> Iterator[Event]:
         """What a line of a node's output says."""
 
     @abstractmethod
@@ -210,6 +210,6 @@ class Fleet(ABC):
             return
         *lines, held[1] = (held[1] + data).split(b"\n")
         for line in lines:
-            for event in self.hear(held[0], line, at):
+            for event in self.receive(held[0], line, at):
                 with self._lock:
                     self._events.append(event)

@@ -54,7 +54,7 @@ class OurFleet(Fleet):
         )
 
         def invite(rack: str, *, may_found: bool) -> OpenedInvite:
-            wish = InviteOptions(
+            options = InviteOptions(
                 rack=RackId(rack),
                 ttl_seconds=86_400,
                 may_found=may_found,
@@ -62,7 +62,11 @@ class OurFleet(Fleet):
             )
             seeds = () if may_found else (f"{address_of(0)}:{PORT}",)
             token = issue_invite(
-                authority, wish, seeds=seeds, now_unix_seconds=now, random_bytes=secrets.token_bytes
+                authority,
+                options,
+                seeds=seeds,
+                now_unix_seconds=now,
+                random_bytes=secrets.token_bytes,
             )
             return open_invite(token)
 
@@ -94,7 +98,7 @@ class OurFleet(Fleet):
             address_of(number),
         ]
 
-    def hear(self, number: int, line: bytes, at: float) -> Iterator[Event]:
+    def receive(self, number: int, line: bytes, at: float) -> Iterator[Event]:
         said = json.loads(line)
         if "ready" in said:
             self._ready[number].set()

@@ -156,15 +156,15 @@ def _serf_ages(fleet: SerfFleet, seconds: float) -> tuple[list[float], int]:
     began = time.perf_counter()
     time.sleep(seconds)
     ended = time.perf_counter()
-    heard: dict[tuple[int, int], list[Event]] = {}
+    received: dict[tuple[int, int], list[Event]] = {}
     for one in fleet.since(0.0, "user"):
         if one.observer != one.subject:
-            heard.setdefault((one.observer, one.subject), []).append(one)
+            received.setdefault((one.observer, one.subject), []).append(one)
     ages: list[float] = []
     missing_count = 0
     live = fleet.live
     for pair in ((a, b) for a in live for b in live if a != b):
-        ages_of_pair = _sampled(heard.get(pair, []), fleet.published, began, ended)
+        ages_of_pair = _sampled(received.get(pair, []), fleet.published, began, ended)
         missing_count += sum(1 for age in ages_of_pair if age is None)
         ages.extend(age for age in ages_of_pair if age is not None)
     return sorted(ages), missing_count

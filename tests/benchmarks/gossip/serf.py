@@ -83,7 +83,7 @@ class SerfFleet(Fleet):
             "-log-level=info",
         ]
 
-    def hear(self, number: int, line: bytes, at: float) -> Iterator[Event]:
+    def receive(self, number: int, line: bytes, at: float) -> Iterator[Event]:
         match = _SAID.search(line)
         if match is None:
             return

@@ -270,7 +270,7 @@ class Site(contextlib.AbstractContextManager):
             each, rest = divmod(SHARES_TOTAL, len(slots))
             kind, body = commands.encode_power_command(
                 commands.GenesisCommand(
-                    currency=domain,
+                    domain_id=domain,
                     budget_watts=watts * len(slots),
                     margin_ppm=30_000,
                     slots=slots,

@@ -144,7 +144,7 @@ class StandIns:
             stamp=self.stamp,
             epoch=FIRST_EPOCH,
             version=version,
-            wants=self.demand,
+            demand=self.demand,
             shares=shares + sum(one.credits.get(domain, {}).values()),
         )
 
@@ -197,7 +197,7 @@ class StandIns:
             if state.power_lowest_watts and state.power_draw_watts and not self.template:
                 self.template = state
             if state.power_rows:
-                self.demand = state.power_rows[0][1].wants
+                self.demand = state.power_rows[0][1].demand
         elif isinstance(message, messages.Application) and message.channel == 1:
             domain, request = ledger.decode_message(message.payload)
             if domain not in self.domains.get(one.id, {}):
@@ -217,8 +217,8 @@ class StandIns:
                     domain,
                     ledger.RollbackResponse(
                         epoch=FIRST_EPOCH,
-                        life=request.life,
-                        known_life=request.life,
+                        incarnation=request.life,
+                        known_incarnation=request.life,
                         sequence=max(credits, default=0),
                         row=self.row(one, domain),
                     ),

@@ -47,7 +47,7 @@ def test_served_values_match_recorded_nvidia_smi_output(
 
 def compare(agent: AgentProcess, row: dict[str, str]) -> None:
     page = agent.get("/metrics").text
-    told = 0
+    reported = 0
     for family, label, expected in expected_series(row):
         found = [
             float(line.rpartition(" ")[2])
@@ -55,5 +55,5 @@ def compare(agent: AgentProcess, row: dict[str, str]) -> None:
             if line.startswith(f"{family}{{") and row["uuid"] in line and label in line
         ]
         assert found == ([] if expected is None else [pytest.approx(expected)]), (family, label)
-        told += expected is not None
-    assert told > 20
+        reported += expected is not None
+    assert reported > 20

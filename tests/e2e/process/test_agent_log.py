@@ -67,12 +67,12 @@ def test_first_log_line_after_a_loss_reports_the_count(tmp_path: Path) -> None:
         order(agent, "list")  # control requests wait until start-up has been logged
         os.read(reader, 1 << 20)  # all that filled it
         agent.end()
-        told = [json.loads(line) for line in os.read(reader, 1 << 16).splitlines()]
+        reported = [json.loads(line) for line in os.read(reader, 1 << 16).splitlines()]
     os.close(reader)
 
-    assert [line["event"] for line in told] == ["agent_stopping", "agent_stopped"]
-    assert told[0]["lines_lost_before"] >= 1
-    assert "lines_lost_before" not in told[1]
+    assert [line["event"] for line in reported] == ["agent_stopping", "agent_stopped"]
+    assert reported[0]["lines_lost_before"] >= 1
+    assert "lines_lost_before" not in reported[1]
 
 
 def test_a_live_table_that_cannot_be_shown_does_not_end_the_agent(tmp_path: Path) -> None:

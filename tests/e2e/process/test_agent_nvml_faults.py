@@ -22,7 +22,7 @@ def library(tmp_path: Path) -> NvmlLibrary:
     return NvmlLibrary(tmp_path, gpu_count=3)
 
 
-def is_told(agent: AgentProcess, heat: float) -> bool:
+def is_reported(agent: AgentProcess, heat: float) -> bool:
     return heat in agent.samples("esnode_gpu_temperature_celsius").values()
 
 
@@ -72,7 +72,7 @@ def test_a_driver_is_opened_once_and_not_for_each_reading(
 
         for heat in (50, 60, 70):
             library.change({"temperature.0": heat}, gpu=0)
-            wait_until(partial(is_told, agent, heat), seconds=30, why="a fresh reading")
+            wait_until(partial(is_reported, agent, heat), seconds=30, why="a fresh reading")
         wait_for_ups(agent, True, True, True)
 
 
@@ -125,8 +125,8 @@ def test_unresponsive_gpu_is_logged_once(library: NvmlLibrary, tmp_path: Path) -
         wait_for_ups(agent, True, False, True)
         time.sleep(2)
 
-        told = [e for e in agent.events("state_changed") if uuid_of(1) in str(e["subject"])]
-        assert [(e["after"], e["level"]) for e in told] == [("stalled", "warning")]
+        reported = [e for e in agent.events("state_changed") if uuid_of(1) in str(e["subject"])]
+        assert [(e["after"], e["level"]) for e in reported] == [("stalled", "warning")]
 
 
 def test_no_program_is_run_to_read_a_gpu(library: NvmlLibrary, tmp_path: Path) -> None:
@@ -180,7 +180,7 @@ def test_lost_and_hung_gpus_do_not_block_the_others(library: NvmlLibrary, tmp_pa
 
         for heat in (50, 60, 70):
             library.change({"temperature.0": heat}, gpu=2)
-            wait_until(partial(is_told, agent, heat), seconds=30, why="a fresh reading")
+            wait_until(partial(is_reported, agent, heat), seconds=30, why="a fresh reading")
 
         library.resume(0)
         library.find(1)

@@ -29,14 +29,14 @@ def test_repeatedly_killed_download_resumes_to_the_same_tree(tmp_path: Path) -> 
     for _ in range(3):
         with subprocess.Popen(
             command(source, state, rate=30 * MIB), stdout=subprocess.PIPE, text=True
-        ) as taker:
-            assert taker.stdout is not None
-            assert taker.stdout.readline() == "begun\n"
+        ) as destination:
+            assert destination.stdout is not None
+            assert destination.stdout.readline() == "begun\n"
             time.sleep(0.8)
             wait_until(
                 lambda: any(state.glob("checkpoints/*/tree/big")), seconds=30, why="the file"
             )
-            taker.kill()
+            destination.kill()
         (part,) = (state / "checkpoints").iterdir()
         written.append((part / "tree/big").stat().st_size)
     done = subprocess.run(

@@ -46,12 +46,12 @@ def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -
             seconds=30,
             why="the cached listing expires",
         )
-        told = rack.run("cluster", "jobs", with_stderr=True)
+        output = rack.run("cluster", "jobs", with_stderr=True)
 
-        assert moved[-8:] in told
-        rows = {words[0]: words[1:4] for words in map(str.split, told.splitlines())}
+        assert moved[-8:] in output
+        rows = {words[0]: words[1:4] for words in map(str.split, output.splitlines())}
         assert rows[stays[-8:]] == ["counter", THREE, "held"]
-        assert f"jobs of {THREE} are listed from their backups: " in told
+        assert f"jobs of {THREE} are listed from their backups: " in output
 
         rack.agents[THREE].process.send_signal(signal.SIGCONT)
         wait_until(

@@ -287,15 +287,15 @@ def test_node_behind_nat_is_warned_of_its_observed_address(tmp_path: Path) -> No
         behind = fleet.add("n2", place=inner)
         behind.start()
         wait_until(lambda: "address-differs" in behind.warnings(), seconds=30, why="it knows")
-        told, shown = behind.warnings()["address-differs"], behind.run("status")
+        output, shown = behind.warnings()["address-differs"], behind.run("status")
 
         behind.kill()
         behind.flags = ("--cluster-advertise", router.seed)
         behind.start()
 
-        assert f"advertises 192.168.9.2:{PORT}" in told
-        assert f"peers see it at {router.address}" in told
-        assert told in " ".join(shown.split())
+        assert f"advertises 192.168.9.2:{PORT}" in output
+        assert f"peers see it at {router.address}" in output
+        assert output in " ".join(shown.split())
         wait_until(
             lambda: first.node("n2")["address"] == router.seed, seconds=30, why="the new address"
         )

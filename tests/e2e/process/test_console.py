@@ -43,7 +43,7 @@ def confirm(terminal, key, question):
 
 def test_console_operates_a_running_cluster(tmp_path_factory):
     home, folder = tmp_path_factory.mktemp("home"), tmp_path_factory.mktemp("c")
-    with running_demo(folder, nodes=2, racks=1, hardware="h100x2", tell=print) as demo:
+    with running_demo(folder, nodes=2, racks=1, hardware="h100x2", show_progress=print) as demo:
         first, second = demo.machines
         other = next(node["id"] for node in demo.settled()["nodes"] if node["name"] == "n2")
         with pytest.raises(AgentForbids):

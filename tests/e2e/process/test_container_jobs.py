@@ -129,7 +129,7 @@ def test_job_waits_for_a_silent_engine_also_after_an_agent_restart(jobs, engine)
         jobs.adapter = LocalProcesses(jobs.folder, jobs.groups)
         status = jobs.look(job)
         assert not status.is_ended
-        assert "may still run; the engine does not answer" in status.trouble
+        assert "may still run; the engine does not answer" in status.error
         assert jobs.adapter.why_not_dead(job)
     assert engine.running() == [f"esnode-{job.id}"]
 

@@ -95,7 +95,7 @@ def test_budget_for_a_single_agent_gives_one_line_error(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("wish", "code", "words"),
+    ("options", "code", "words"),
     [
         pytest.param(
             ("--budget", "much"), 2, "--budget ", id="a budget that is no number of watts"
@@ -110,9 +110,9 @@ def test_budget_for_a_single_agent_gives_one_line_error(tmp_path: Path) -> None:
     ],
 )
 def test_invalid_budget_gives_one_line_error(
-    tmp_path: Path, wish: tuple[str, ...], code: int, words: str
+    tmp_path: Path, options: tuple[str, ...], code: int, words: str
 ) -> None:
-    demo = started_demo(tmp_path, "--nodes", "2", "--once", *wish)
+    demo = started_demo(tmp_path, "--nodes", "2", "--once", *options)
     output, errors = demo.communicate(timeout=90)
 
     assert demo.returncode == code

@@ -225,6 +225,6 @@ def test_supervisor_waits_on_a_full_disk_until_the_exit_is_persisted(tmp_path):
     )
 
     assert done.returncode == 0, done.stdout + done.stderr
-    told, *others = done.stdout.splitlines()
-    assert told == f"cannot record the job's exit: the disk of {folder}/jobs/{{}} is full"
+    output, *others = done.stdout.splitlines()
+    assert output == f"cannot record the job's exit: the disk of {folder}/jobs/{{}} is full"
     assert others == ["alive", "7 exited"]

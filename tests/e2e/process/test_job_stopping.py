@@ -172,7 +172,7 @@ def test_restartable_job_is_preempted_and_resumes_later(place):
         wait_for(agent, high, "succeeded")
         wait_for(agent, victim, "running")
         assert jobs(agent)[victim]["requeues"] == 1
-        told = run_esnode(place, f"--state-dir={agent.state_dir}", "why", victim).stdout
+        output = run_esnode(place, f"--state-dir={agent.state_dir}", "why", victim).stdout
 
     for part in (
         "before  act-1  preemption: preempt work",
@@ -183,7 +183,7 @@ def test_restartable_job_is_preempted_and_resumes_later(place):
         "requeued, to restart within 2.0 h",
         "by rule make-room",
     ):
-        assert part in told
+        assert part in output
 
 
 def test_observe_mode_does_not_preempt(place):

@@ -192,12 +192,14 @@ def test_invalid_launch_file_starts_nothing(tmp_path, text, words):
     assert done.stderr.count("\n") == 1
 
 
-@pytest.mark.parametrize("is_told", [pytest.param(True, id="told"), pytest.param(False, id="not")])
-def test_a_raised_fence_ends_the_job(place, is_told):
+@pytest.mark.parametrize(
+    "is_reported", [pytest.param(True, id="told"), pytest.param(False, id="not")]
+)
+def test_a_raised_fence_ends_the_job(place, is_reported):
     job = place.bash("trap '' TERM; sleep 600")
     place.path(job, "fence").write_text("2\n")
 
-    if is_told:
+    if is_reported:
         place.signal_supervisor(job, signal.SIGUSR1)
 
     assert place.wait_for_end(job, seconds=30).end == "fenced"

@@ -169,16 +169,16 @@ def test_resubmitting_a_job_id_does_not_run_it_twice(place):
     from esnode.client import request_document as ask
 
     with running_agent(place, HARDWARE) as agent:
-        door = socket_endpoint(agent.state_dir / "agent.sock")
+        endpoint = socket_endpoint(agent.state_dir / "agent.sock")
         job = "01jd0000000000000000000000"
         spec = {"name": "once", "command": ["bash", "-c", f"echo begun >> {place}/begun"]}
         for _ in range(3):
-            ask(door, "/v1/jobs", schema="esnode.job/", order={"job": job, "spec": spec})
+            ask(endpoint, "/v1/jobs", schema="esnode.job/", order={"job": job, "spec": spec})
         wait_for(agent, job, "succeeded")
-        ask(door, "/v1/jobs", schema="esnode.job/", order={"job": job, "spec": spec})
+        ask(endpoint, "/v1/jobs", schema="esnode.job/", order={"job": job, "spec": spec})
         other = {**spec, "name": "other"}
         with pytest.raises(AgentRefused, match="another spec"):
-            ask(door, "/v1/jobs", schema="esnode.job/", order={"job": job, "spec": other})
+            ask(endpoint, "/v1/jobs", schema="esnode.job/", order={"job": job, "spec": other})
 
     assert (place / "begun").read_text() == "begun\n"
 

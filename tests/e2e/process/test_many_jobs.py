@@ -20,7 +20,7 @@ a job is not run again, and says so. That takes a kill within a few milliseconds
 
 
 def submit_all(agent: AgentProcess, place: Path) -> list[str]:
-    door = socket_endpoint(agent.state_dir / "agent.sock")
+    endpoint = socket_endpoint(agent.state_dir / "agent.sock")
     ids = []
     for number in range(COUNT):
         spec = {
@@ -28,7 +28,7 @@ def submit_all(agent: AgentProcess, place: Path) -> list[str]:
             "command": ["sh", "-c", f"echo {number} $CUDA_VISIBLE_DEVICES >> {place}/begun"],
             "devices": {"gpu": number % 3},
         }
-        made = request_document(door, "/v1/jobs", schema="esnode.job/", order={"spec": spec})
+        made = request_document(endpoint, "/v1/jobs", schema="esnode.job/", order={"spec": spec})
         ids.append(made["id"])
     return ids
 

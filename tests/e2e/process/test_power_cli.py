@@ -21,7 +21,7 @@ def rack(tmp_path: Path) -> Iterator[PowerRack]:
         yield PowerRack(tmp_path, stack)
 
 
-def currency(rack: PowerRack) -> dict[str, Any]:
+def domain_id(rack: PowerRack) -> dict[str, Any]:
     found: Any = rack.power(NAMES[0])["currencies"]
     return dict(found[0])
 
@@ -46,8 +46,8 @@ def test_an_operator_runs_a_rack_from_the_command_line(rack: PowerRack) -> None:
     rack.run("power", "budget", "set", "r01", str(cut), "--yes")
     rack.run("power", "budget", "set", "r01", "100", "--yes", code=1)
     rack.run("power", "budget", "set", "r07", str(cut), "--yes", code=2)
-    assert currency(rack)["budget_watts"] == cut
-    assert not any(slot["is_behind"] for slot in currency(rack)["slots"])
+    assert domain_id(rack)["budget_watts"] == cut
+    assert not any(slot["is_behind"] for slot in domain_id(rack)["slots"])
     assert "is allocated" in rack.run("power", "explain", "gpu-02")
 
     off = ("power", "retire", "gpu-03", "--powered-off", "--yes")
@@ -55,8 +55,8 @@ def test_an_operator_runs_a_rack_from_the_command_line(rack: PowerRack) -> None:
     rack.agents.pop("gpu-03").end(signal.SIGKILL)
     wait_until(lambda: is_failed(rack, "gpu-03"), seconds=40, why="gpu-03 is given up")
     rack.run(*off)
-    assert currency(rack)["epoch"] == [2, 0]
-    assert "gpu-03" not in str(currency(rack)["closing"])
+    assert domain_id(rack)["epoch"] == [2, 0]
+    assert "gpu-03" not in str(domain_id(rack)["closing"])
     log = rack.run("cluster", "log")
     assert f"the budget of rack:r01 is {cut:,} W" in log
     assert "decommissioned from rack:r01 as powered off" in log

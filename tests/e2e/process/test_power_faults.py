@@ -164,7 +164,9 @@ def test_agent_survives_a_full_disk_and_catches_up_afterwards(
     rack.load(FIRST, 0.0)
     rack.load(WORKER, 1.0)
     time.sleep(FOLLOWED_SECONDS)
-    told = [line["detail"] for line in agent.events("power_alarm") if FULL in str(line["detail"])]
+    reported = [
+        line["detail"] for line in agent.events("power_alarm") if FULL in str(line["detail"])
+    ]
     full = rack.check_budget()
 
     disks.free(inside)
@@ -175,8 +177,8 @@ def test_agent_survives_a_full_disk_and_catches_up_afterwards(
     )
 
     assert agent.process.poll() is None
-    assert told
-    assert len(told) == len(set(map(str, told)))
+    assert reported
+    assert len(reported) == len(set(map(str, reported)))
     assert full.over == 0
     assert rack.check_budget().over == 0
     assert "Traceback" not in agent.log_path.read_text()
@@ -205,7 +207,7 @@ def test_node_with_a_cloned_disk_makes_the_rack_unprotected(
 
     copy = rack.start("copy")
     wait_until(lambda: rack.grade(FIRST) == "C", seconds=30, why="it is noticed")
-    told = rack.run("power", "status", code=1)
+    output = rack.run("power", "status", code=1)
     copy.end(signal.SIGKILL)
 
-    assert "budget NOT enforced: no confirmed cap for u02" in told
+    assert "budget NOT enforced: no confirmed cap for u02" in output

@@ -16,7 +16,7 @@ def order(rack, line, code=0):
     return rack.run(*line.split(), "--yes", code=code, with_stderr=True)
 
 
-def currency(rack):
+def domain_id(rack):
     return rack.power(NAMES[0])["currencies"][0]
 
 
@@ -56,7 +56,7 @@ def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
         # Until it has a slot, a new node draws outside the budget, and overloads a busy rack.
         for name in NAMES:
             rack.load(name, 0.0)
-        wait_until(lambda: (currency(rack)["draw_watts"] or 1e9) < 2700, seconds=60, why="idle")
+        wait_until(lambda: (domain_id(rack)["draw_watts"] or 1e9) < 2700, seconds=60, why="idle")
         rack.start("gpu-04")
         token = str(tmp_path / "token")
         rack.run("cluster", "join", "--name", "gpu-04", "--token-file", token, on="gpu-04")
@@ -84,5 +84,5 @@ def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
         assert "cluster recover gpu-04 --powered-off" in order(rack, "cluster remove gpu-04")
         order(rack, retire)
         order(rack, "power slot remove r01 u04")
-        wait_until(lambda: len(currency(rack)["slots"]) == 4, seconds=30, why="the slot is gone")
-        assert currency(rack)["floors_watts"] == 1090 + 1100 + 1090 + 400
+        wait_until(lambda: len(domain_id(rack)["slots"]) == 4, seconds=30, why="the slot is gone")
+        assert domain_id(rack)["floors_watts"] == 1090 + 1100 + 1090 + 400

@@ -50,9 +50,9 @@ def test_one_of_two_nodes_takes_the_slot_and_a_cut_is_kept(tmp_path):
 
         rack.run("power", "budget", "set", "r01", "3.5kW", "--yes", "--wait=0s")
         wait_for_line("is not raised automatically")
-        told = rack.run(
+        output = rack.run(
             "power", "budget", "set", "r01", "4kW", "--keep-cut", "--yes", "--wait=0s",
             with_stderr=True,
         )  # fmt: skip
-        assert "is already 3,500 W" in told
+        assert "is already 3,500 W" in output
         assert rack.power(NAMES[0])["currencies"][0]["budget_watts"] == 3500

@@ -12,14 +12,14 @@ from tests.support.harness.agents import REPOSITORY, clean_environment
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
-WISH = ("--seconds", "90", "--nodes", "6", "--seed", "7", "--faults", "kill,stop,full,torn")
+OPTIONS = ("--seconds", "90", "--nodes", "6", "--seed", "7", "--faults", "kill,stop,full,torn")
 """An old copy of a ledger takes its node out for good: it has a test of its own."""
 
 
 def test_rack_stays_within_budget_through_seeded_faults(tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory() as short:  # socket paths under tmp_path would be too long
         done = subprocess.run(
-            [sys.executable, "-m", "tests.soak.power", *WISH],
+            [sys.executable, "-m", "tests.soak.power", *OPTIONS],
             cwd=REPOSITORY,
             env=clean_environment(tmp_path, TMPDIR=short),
             capture_output=True,

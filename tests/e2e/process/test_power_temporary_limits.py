@@ -90,9 +90,9 @@ def test_peers_cover_for_a_node_that_missed_an_announced_limit(rack):
 def test_limit_below_the_floors_applies_and_is_reported_as_unmet(rack):
     limit = ("r01", "--reduce=90%", "--for=1h", "--reason=fire", "--yes")
 
-    told = rack.run("power", "limit", "add", *limit, code=1, with_stderr=True)
+    output = rack.run("power", "limit", "add", *limit, code=1, with_stderr=True)
 
-    assert "r01 cannot go below" in told
+    assert "r01 cannot go below" in output
     floors = len(rack.names) * rack.floor_watts
     wait_until(lambda: is_within(rack, floors / 0.97), seconds=30, why="caps are at the floors")
     (added,) = json.loads(rack.run("power", "limit", "list", "--json"))["limits"]

@@ -13,9 +13,9 @@ from tests.support.harness.slow_cases import slow_cases
 
 pytestmark = [pytest.mark.process, pytest.mark.skipif(bool(missing()), reason=missing() or "-")]
 
-GIVER = [("submitted", "after"), ("handed", "before"), ("handed", "after"), ("released", "after"),
+DONOR = [("submitted", "after"), ("handed", "before"), ("handed", "after"), ("released", "after"),
          ("stop", "before"), ("stop", "after"), ("ended", "before")]  # fmt: skip
-TAKER = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
+RECIPIENT = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
 TELLING = [("handed", "after"), ("starting", "after")]
 """The second copy is on its way, and has begun unseen."""
 
@@ -47,7 +47,7 @@ def test_replicable_server_keeps_serving_until_its_replacement_is_ready(
     assert old["reason"].startswith("replaced by job ")
     assert " on n2" in old["reason"]
     assert any(len(who) == 2 for who in pair.rounds())
-    pair.judge()
+    pair.check()
 
 
 def test_original_server_stays_if_its_replacement_fails(pair: ServingPair) -> None:
@@ -59,21 +59,23 @@ def test_original_server_stays_if_its_replacement_fails(pair: ServingPair) -> No
 
     assert pair.live() == [("n1", first)]
     assert pair.answering() == ["n1"]
-    pair.judge()
+    pair.check()
 
 
-@pytest.mark.parametrize("records", [TELLING, *slow_cases([(*GIVER, *TAKER)])], ids=("some", "all"))
+@pytest.mark.parametrize(
+    "records", [TELLING, *slow_cases([(*DONOR, *RECIPIENT)])], ids=("some", "all")
+)
 def test_killing_either_agent_at_any_record_leaves_a_server_that_answers(
     pair: ServingPair, records: Sequence[tuple[str, str]]
 ) -> None:
     pair.begin()
 
     for kind, when in records:
-        ((giver, job),) = pair.live()
-        taker = "n2" if giver == "n1" else "n1"
-        victim = pair.machines[giver if (kind, when) in GIVER else taker]
+        ((donor, job),) = pair.live()
+        recipient = "n2" if donor == "n1" else "n1"
+        victim = pair.machines[donor if (kind, when) in DONOR else recipient]
         fault = pair.arm(victim.name, kind, when)
-        pair.migrate_until_death(job, giver, taker, victim)
+        pair.migrate_until_death(job, donor, recipient, victim)
         assert not fault.exists()
         victim.kill()
         victim.start()
@@ -82,4 +84,4 @@ def test_killing_either_agent_at_any_record_leaves_a_server_that_answers(
             seconds=60,
             why=f"one copy after {kind} {when}: {pair.live()}",
         )
-        pair.judge()
+        pair.check()

@@ -55,14 +55,14 @@ def test_fan_failure_lowers_power_and_migrates_once_despite_agent_kill(place):
         wait_until(lambda: held_watts(agent).get(hot, 700) < 700, seconds=30, why="still held")
         second = submit(agent, "sleep 600", "devices: {gpu: 7}\n")
         wait_until(lambda: jobs(agent)[second]["waits"], seconds=30, why="no place on the hot one")
-        told = esnode(agent, "why", hot) + esnode(agent, "why", job)
+        output = esnode(agent, "why", hot) + esnode(agent, "why", job)
 
         assert gpu_of(agent, job) == cool
         assert state(agent, second) == "queued"
         assert (place / "begun").read_text() == "begun\nbegun\n"
         assert jobs(agent)[job]["requeues"] == 1
         for rule in ("no-new-work", "less-power", "drain", "stop"):
-            assert f"by rule {rule}" in told
+            assert f"by rule {rule}" in output
         assert "intact" in esnode(agent, "audit", "verify")
 
 

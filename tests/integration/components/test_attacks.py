@@ -54,7 +54,7 @@ class Ring:
         return [
             f"{machine.folder.name}: {effect.node_id.short} {effect.reason}"
             for number, machine in enumerate(self.machines)
-            for effect in machine.heard
+            for effect in machine.received
             if number not in but
             and isinstance(effect, MemberChanged)
             and effect.after in NOBODY_GONE
@@ -159,7 +159,7 @@ async def test_restarted_node_rejects_replayed_datagrams(tmp_path: Path) -> None
                 await until(partial(is_in_life, observer, second, life))
         await trio.sleep(0.6)
 
-    first.heard.clear()
+    first.received.clear()
     async with first.running(gossip=quick) as observer:
         with RogueSender(second.keys) as thief:
             old = thief.member_record(Version(epoch=1, sequence=1))
@@ -305,7 +305,7 @@ async def test_equivocation_is_reported_to_all_nodes(tmp_path: Path) -> None:
 
             await until(
                 lambda: all(
-                    any(isinstance(effect, Equivocated) for effect in machine.heard)
+                    any(isinstance(effect, Equivocated) for effect in machine.received)
                     for machine in nodes.machines[:3]
                 )
             )
@@ -313,7 +313,7 @@ async def test_equivocation_is_reported_to_all_nodes(tmp_path: Path) -> None:
         proofs = [
             effect.proof
             for machine in nodes.machines[:3]
-            for effect in machine.heard
+            for effect in machine.received
             if isinstance(effect, Equivocated)
         ]
         assert {len(proof) for proof in proofs} == {2}

@@ -66,10 +66,10 @@ async def test_batched_nodes_learn_each_other_in_the_first_response(tmp_path: Pa
     signatures: dict[str, set[bytes]] = {}
 
     async def ask(machine: HostState, founder: ClusterHost) -> None:
-        papers = await ask_for_all(machine, founder.address)
+        records = await ask_for_all(machine, founder.address)
         name = machine.keys.identity.name
-        answers[name] = {one for one in papers if isinstance(one, Chain)}
-        signatures[name] = {one.signature for one in papers if isinstance(one, SignedAdmission)}
+        answers[name] = {one for one in records if isinstance(one, Chain)}
+        signatures[name] = {one.signature for one in records if isinstance(one, SignedAdmission)}
 
     async with first.running(clock=slowly) as founder:
         await ask(alone, founder)
@@ -117,12 +117,12 @@ async def test_node_revoked_at_admission_receives_only_the_revocation(tmp_path: 
         """Speaks as soon as the admission is there."""
 
         def append(self, effect: Effect) -> None:
-            papers = effect.papers if isinstance(effect, PersistRecords) else ()
-            admissions = (one.record for one in papers if isinstance(one, SignedAdmission))
+            records = effect.records if isinstance(effect, PersistRecords) else ()
+            admissions = (one.record for one in records if isinstance(one, SignedAdmission))
             if any(one.node_id == victim_id for one in admissions):
                 assert [founder.submit_operator_record(one) for one in said] == [None, None]
 
-    first.heard = Operator()
+    first.received = Operator()
     async with first.running(clock=slowly) as founder:
         answers = await ask_for_all(victim, founder.address)
 

@@ -51,7 +51,7 @@ async def test_transfer_completes_when_one_in_five_connections_drops(tmp_path: P
     source = make_tree(tmp_path / "source", files)
 
     async with both_ends(tmp_path, source) as ends:
-        way = BadWay(ends.giver.address)
+        way = BadWay(ends.source.address)
         async with way.running() as address:
             staged = await ends.bench.pull(ends.carrier(address), PATIENT).run()
 
@@ -107,16 +107,16 @@ async def test_transfer_aborts_on_source_loss_and_resumes_on_retry(
     mock_clock.rate = 1  # the nodes join in real time
     async with both_ends(tmp_path, source) as ends:
         mock_clock.rate = 0
-        monkeypatch.setattr(ends.taker, "ask", instant(ends.taker.ask))
+        monkeypatch.setattr(ends.destination, "ask", instant(ends.destination.ask))
         monkeypatch.setattr(ends.bench.threads, "run", instant(ends.bench.threads.run))
         serving = ends.bench.serving
 
         def address() -> Address:
-            return closed_address if serving.sent_bytes_total > 24 * MIB else ends.giver.address
+            return closed_address if serving.sent_bytes_total > 24 * MIB else ends.source.address
 
         started = trio.current_time()
         with trio.fail_after(2), pytest.raises(DownloadFailed) as caught:
-            await ends.bench.pull(StreamCarrier(ends.taker.ask, address), impatient).run()
+            await ends.bench.pull(StreamCarrier(ends.destination.ask, address), impatient).run()
         assert trio.current_time() - started == pytest.approx(1.0)
         before_bytes = serving.sent_bytes_total
         staged = await ends.bench.pull(ends.carrier(), PATIENT).run()
@@ -129,20 +129,20 @@ async def test_transfer_aborts_on_source_loss_and_resumes_on_retry(
 
 async def silent_reader(ends: Ends, question: bytes) -> None:
     """Asks as the taker, and takes nothing of the answer."""
-    keys = ends.taker_machine.keys
-    stream = await trio.open_tcp_stream(*split_address(ends.giver.address))
+    keys = ends.destination_machine.keys
+    stream = await trio.open_tcp_stream(*split_address(ends.source.address))
     conversation = PeerConnection(
         stream,
-        client_context(node_folder(ends.taker_machine.folder), keys.authority),
-        peer_address=ends.giver.address,
+        client_context(node_folder(ends.destination_machine.folder), keys.authority),
+        peer_address=ends.source.address,
         is_server=False,
         traffic=StreamTraffic(),
     )
     hello = Hello(
         certificate=keys.chain[0].der,
         issuer_certificate=keys.chain[1].der,
-        advertised=ends.taker.address,
-        seen=ends.giver.address,
+        advertised=ends.destination.address,
+        seen=ends.source.address,
     )
     try:
         await conversation.begin(lambda _: hello)

@@ -39,8 +39,8 @@ async def test_running_agent_joins_and_serves_cluster_status(tmp_path: Path) -> 
         await until(lambda: len(first.running().view().gossip.members) == 1)
         await until(lambda: len(second.running().view().gossip.members) == 1)
 
-        for peering in (first, second):
-            view = ClusterView(peering)
+        for cluster_service in (first, second):
+            view = ClusterView(cluster_service)
             with trio.fail_after(10):
                 while True:
                     document = await view.document(is_everybody_asked=True)
@@ -253,49 +253,49 @@ async def test_port_in_use_is_reported_and_bound_once_free(
     cluster = Cluster(tmp_path / "operator")
     taken = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     taken.bind(("127.0.0.1", 0))
-    async with agent(tmp_path / "a", port=taken.getsockname()[1]) as peering:
-        _, is_in = await peering.join(token_of(cluster, may_found=True), "n1")
+    async with agent(tmp_path / "a", port=taken.getsockname()[1]) as cluster_service:
+        _, is_in = await cluster_service.join(token_of(cluster, may_found=True), "n1")
         assert not is_in
-        assert "in use" in peering.error
-        assert peering.trouble_code == "cluster-unavailable"
+        assert "in use" in cluster_service.error
+        assert cluster_service.trouble_code == "cluster-unavailable"
 
         taken.close()
 
-        await until(lambda: peering.host is not None)
+        await until(lambda: cluster_service.host is not None)
 
 
 async def test_invalid_or_foreign_token_changes_nothing(tmp_path: Path) -> None:
     ours, theirs = Cluster(tmp_path / "ours"), Cluster(tmp_path / "theirs")
-    async with agent(tmp_path / "a") as peering:
+    async with agent(tmp_path / "a") as cluster_service:
         with pytest.raises(PeerFault, match="token"):
-            await peering.join("esnode-invite-1.junk", "n1")
+            await cluster_service.join("esnode-invite-1.junk", "n1")
         with pytest.raises(PeerFault, match="name"):
-            await peering.join(token_of(ours, may_found=True), "Not A Name")
+            await cluster_service.join(token_of(ours, may_found=True), "Not A Name")
         assert not (tmp_path / "a" / "identity").exists()
-        await peering.join(token_of(ours, may_found=True), "n1")
+        await cluster_service.join(token_of(ours, may_found=True), "n1")
         with pytest.raises(PeerFault, match="already"):
-            await peering.join(token_of(theirs, may_found=True), "n1")
+            await cluster_service.join(token_of(theirs, may_found=True), "n1")
         with pytest.raises(PeerFault, match="cluster"):
-            await peering.renewer.by_token(token_of(theirs))
+            await cluster_service.renewer.by_token(token_of(theirs))
         with pytest.raises(PeerFault, match="already"):
-            await peering.rejoin()
+            await cluster_service.rejoin()
         forged = theirs.introduce_operator()
         with pytest.raises(PeerFault):
-            await peering.submit_operator_record(forged.payload, forged.signature)
-        assert peering.running().keys.identity.name == "n1"
+            await cluster_service.submit_operator_record(forged.payload, forged.signature)
+        assert cluster_service.running().keys.identity.name == "n1"
 
 
 async def test_broken_identity_is_reported_and_the_agent_continues(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
-    async with agent(tmp_path / "a") as peering:
-        await peering.join(token_of(cluster, may_found=True), "n1")
+    async with agent(tmp_path / "a") as cluster_service:
+        await cluster_service.join(token_of(cluster, may_found=True), "n1")
     (tmp_path / "a" / "identity" / "node.crt").write_bytes(b"torn")
 
-    async with agent(tmp_path / "a") as peering:
-        await until(lambda: peering.trouble_code == "cluster-unavailable")
-        assert "node.crt" in peering.error
+    async with agent(tmp_path / "a") as cluster_service:
+        await until(lambda: cluster_service.trouble_code == "cluster-unavailable")
+        assert "node.crt" in cluster_service.error
         with pytest.raises(NotInCluster):
-            peering.running()
+            cluster_service.running()
 
 
 async def test_pending_node_is_shown_by_the_member_it_contacted(tmp_path: Path) -> None:
@@ -329,9 +329,9 @@ async def test_peer_request_while_not_a_member_gives_one_line_error(
 ) -> None:
     cluster = Cluster(tmp_path / "operator")
     keys = cluster.enrol("n1", may_found=True).keys
-    peering = ClusterService(state_folder=tmp_path, config=Config(), agent_version="0.2.0")
+    cluster_service = ClusterService(state_folder=tmp_path, config=Config(), agent_version="0.2.0")
 
-    for answer in (peering.answer_rack, peering.answer_view):
+    for answer in (cluster_service.answer_rack, cluster_service.answer_view):
         with pytest.raises(PeerFault, match="in no cluster"):
             await answer(keys.identity, b"")
 

@@ -130,7 +130,7 @@ async def test_nonenforcing_mode_changes_nothing(tmp_path, mock_clock, mode, wor
         bench.cool(hot, 0.1)
 
         await bench.run(90)
-        planned = {one.word for one in life.acting.rules.standing(life.acting.now)}
+        planned = {one.word for one in life.executor.rules.standing(life.executor.now)}
 
     assert watts_of(bench, hot) == [700]
     assert len(bench.jobs.starts) == 1
@@ -144,7 +144,7 @@ async def test_pause_freezes_thermal_limits(bench, mock_clock):
         hot = bench.on(job)
         bench.cool(hot, 0.3)
         await bench.run_until(lambda: bench.requested_watts(hot) < 700)
-        await life.acting.pause(EVERYTHING, reason="fans", by="root")
+        await life.executor.pause(EVERYTHING, reason="fans", by="root")
         held = bench.requested_watts(hot)
 
         await bench.run(60)
@@ -152,7 +152,7 @@ async def test_pause_freezes_thermal_limits(bench, mock_clock):
         await bench.run(120)
         assert bench.requested_watts(hot) == held
 
-        await life.acting.resume(EVERYTHING, by="root")
+        await life.executor.resume(EVERYTHING, by="root")
         await bench.run_until(lambda: bench.requested_watts(hot) == 700)
 
 
@@ -165,9 +165,9 @@ async def test_nonpreemptible_job_stays_and_is_reported_once(bench, mock_clock):
 
         assert bench.on(job) == hot
 
-    told = [line for line in bench.told if "is not stopped" in line]
-    assert len(told) == 1
-    assert "not preemptible" in told[0]
+    reported = [line for line in bench.reported if "is not stopped" in line]
+    assert len(reported) == 1
+    assert "not preemptible" in reported[0]
 
 
 @pytest.mark.parametrize(("is_preemptible", "pids"), [(False, ()), (True, (1,))])
@@ -176,7 +176,7 @@ async def test_unstoppable_job_gets_no_checkpoint_signal(bench, mock_clock, is_p
     async with bench.life():
         job = await bench.submit(replace(MOVABLE, is_preemptible=is_preemptible))
         bench.cool(bench.on(job), 0.1)
-        await bench.run_until(lambda: any("is not stopped" in line for line in bench.told), 120)
+        await bench.run_until(lambda: any("is not stopped" in line for line in bench.reported), 120)
         await bench.run(3)
 
         assert len(bench.jobs.starts) == 1
@@ -193,7 +193,7 @@ async def test_job_with_a_protected_process_is_left_alone(bench, mock_clock):
 
         assert "stop" not in bench.rules_done()
 
-    assert any("pid 1 is the init process" in line for line in bench.told)
+    assert any("pid 1 is the init process" in line for line in bench.reported)
 
 
 async def test_job_is_evicted_with_a_reason_when_limits_cannot_be_written(tmp_path, mock_clock):
@@ -206,7 +206,9 @@ async def test_job_is_evicted_with_a_reason_when_limits_cannot_be_written(tmp_pa
         await bench.run_until(lambda: job in bench.jobs.running() and bench.on(job) != hot)
 
     assert watts_of(bench, hot) == [700]
-    assert any("cannot set a power limit: power_control = observe" in line for line in bench.told)
+    assert any(
+        "cannot set a power limit: power_control = observe" in line for line in bench.reported
+    )
 
 
 async def test_exhausted_action_budget_switches_to_observe_with_an_alarm(tmp_path, mock_clock):
@@ -217,11 +219,11 @@ async def test_exhausted_action_budget_switches_to_observe_with_an_alarm(tmp_pat
         bench.cool(hot, 0.1)
         await bench.run(120)
 
-        assert life.acting.rules.mode("thermal") is Mode.OBSERVE
+        assert life.executor.rules.mode("thermal") is Mode.OBSERVE
         assert len(bench.jobs.starts) == 1
 
     assert len(bench.rules_done()) == 2
-    assert any("switched to observe mode" in line for line in bench.told)
+    assert any("switched to observe mode" in line for line in bench.reported)
 
 
 @pytest.mark.parametrize("content", ['{"schema": "esno', '{"schema": "other/1"}', "[]"])
@@ -232,7 +234,8 @@ async def test_torn_thermal_state_is_reported_once_and_set_aside(bench, mock_clo
     async with bench.life() as life:
         await bench.run(5)
         assert (
-            len([line for line in bench.told if "cannot read the saved thermal state" in line]) == 1
+            len([line for line in bench.reported if "cannot read the saved thermal state" in line])
+            == 1
         )
         bench.blind = {1}
         await bench.run(5)
@@ -284,5 +287,5 @@ async def test_lost_gpu_is_excluded_without_a_thermal_action(bench):
         await bench.run(bench.settings.stale_seconds + 3)
 
         assert list(life.heat.refusals()) == [bench.gpus[0]]
-        assert not life.acting.rules.standing(life.acting.now, age_seconds=60)
+        assert not life.executor.rules.standing(life.executor.now, age_seconds=60)
         assert bench.rules_done() == []

@@ -26,7 +26,7 @@ def staying(node: NodeId, answer: Any = None) -> BlockedJobs:
     neighbours: Any = SimpleNamespace(own=lambda: own, ask=ask)
     work: Any = SimpleNamespace(job_table=JobTable([submitted()]))
     held = BlockedMigration(job=JOB, cause=MigrationCause.DRAIN, reason=STAY.reason)
-    return BlockedJobs(work=work, held=lambda: (held,), neighbours=neighbours)
+    return BlockedJobs(work=work, held=lambda: (held,), peers=neighbours)
 
 
 async def test_drain_blockers_are_served_locally_and_fetched_from_peers() -> None:

@@ -44,9 +44,9 @@ async def test_restarted_node_keeps_its_identity_among_peers(tmp_path: Path) -> 
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
     async with first.running() as founder:
         second.seek(founder.address)
-        async with second.running() as mate:
+        async with second.running() as peer:
             await until(lambda: sees(founder) == {"n2": "alive"})
-            epoch = mate.view().gossip.version.epoch
+            epoch = peer.view().gossip.version.epoch
 
         async with second.running() as again:
             await until(lambda: sees(again) == {"n1": "alive"})
@@ -58,7 +58,7 @@ async def test_restarted_node_keeps_its_identity_among_peers(tmp_path: Path) -> 
                 )
             )
             assert again.view().gossip.version.epoch > epoch
-            assert again.address != mate.address
+            assert again.address != peer.address
 
 
 async def test_node_leaves_and_rejoins_with_the_same_identity(tmp_path: Path) -> None:
@@ -66,11 +66,11 @@ async def test_node_leaves_and_rejoins_with_the_same_identity(tmp_path: Path) ->
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
     async with first.running() as founder:
         second.seek(founder.address)
-        async with second.running() as mate:
+        async with second.running() as peer:
             await until(lambda: sees(founder) == {"n2": "alive"})
-            await until(lambda: sees(mate) == {"n1": "alive"})  # else it has nobody to tell
+            await until(lambda: sees(peer) == {"n1": "alive"})  # else it has nobody to tell
 
-            informed = await mate.leave()
+            informed = await peer.leave()
 
             assert informed == 1
             await until(lambda: sees(founder) == {"n2": "left"})
@@ -92,9 +92,9 @@ async def test_seed_aliasing_a_known_node_is_contacted_once(tmp_path: Path, is_o
     async with first.running(host="0.0.0.0", gossip=often) as founder:
         port = founder.address.rpartition(":")[2]
         second.seek(founder.address)
-        async with second.running(host="0.0.0.0", gossip=often) as mate:
-            await until(lambda: sees(founder) == {"n2": "alive"} and sees(mate) == {"n1": "alive"})
-            asking = founder if is_own else mate
+        async with second.running(host="0.0.0.0", gossip=often) as peer:
+            await until(lambda: sees(founder) == {"n2": "alive"} and sees(peer) == {"n1": "alive"})
+            asking = founder if is_own else peer
             asking.submit(asking.peer.set_seeds([Address(f"127.0.0.9:{port}")], asking.now))
             await trio.sleep(1.0)
             asked = asking.stream_client.exchanges_total["answered"]
@@ -269,14 +269,14 @@ async def test_lost_epoch_resumes_above_the_value_peers_remember(
     async with first.running() as founder:
         second.seek(founder.address)
         for _ in range(3):
-            async with second.running() as mate:
-                await until(lambda: epoch_at(founder) == mate.view().gossip.version.epoch)
-                await until(lambda: sees(mate) == {"n1": "alive"})
+            async with second.running() as peer:
+                await until(lambda: epoch_at(founder) == peer.view().gossip.version.epoch)
+                await until(lambda: sees(peer) == {"n1": "alive"})
         for name in ("epoch", "heads"):
             (second.folder / name).unlink(missing_ok=True)
 
-        async with second.running() as mate:
-            await until(lambda: mate.view().gossip.version.epoch > 3)
+        async with second.running() as peer:
+            await until(lambda: peer.view().gossip.version.epoch > 3)
             # So many lives in a row also look like flapping.
             await until(lambda: sees(founder)["n2"] in ("alive", "degraded"))
             # The disk is written beside; until then nothing is sent.
@@ -289,12 +289,12 @@ async def test_revocation_lost_on_disk_is_refetched_from_a_member(tmp_path: Path
     async with first.running() as founder:
         second.seek(founder.address)
         revoked = NodeRevoked(node_id=NodeId(b"thief of 16 byte"), note="stolen")
-        async with second.running() as mate:
+        async with second.running() as peer:
             await until(lambda: sees(founder) == {"n2": "alive"})
             founder.submit_operator_record(cluster.introduce_operator())
             founder.submit_operator_record(cluster.say(revoked))
-            await until(lambda: revoked.node_id in mate.view().withdrawn)
-            assert await mate.kept() is None
+            await until(lambda: revoked.node_id in peer.view().withdrawn)
+            assert await peer.kept() is None
         path = second.folder / "operator.log"
         path.write_bytes(path.read_bytes().replace(b"stolen", b"stoleN"))
 
@@ -303,7 +303,7 @@ async def test_revocation_lost_on_disk_is_refetched_from_a_member(tmp_path: Path
             await until(lambda: not again.peer.sync_timer.has_lost_records, seconds=4)
 
             assert "operator.log" in again.losses[0]
-            assert any(isinstance(one, Alarm) and "damaged" in one.line for one in second.heard)
+            assert any(isinstance(one, Alarm) and "damaged" in one.line for one in second.received)
 
 
 async def test_join_succeeds_when_the_records_exceed_one_response(tmp_path, monkeypatch):

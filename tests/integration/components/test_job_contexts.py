@@ -77,7 +77,7 @@ async def test_job_is_not_ended_until_its_gpu_contexts_close(tmp_path: Path, moc
 
         assert life.work.find(job).phase is Phase.STOPPING
         assert (
-            life.work.view(job).trouble
+            life.work.view(job).error
             == "the job has not released its GPUs: GPU 0 still lists pid 4242"
         )
         assert set(asked) == {(gpus, (PID,))}
@@ -105,7 +105,7 @@ async def test_escaped_work_is_named_and_keeps_the_job_from_running_again(
             await bench.run_until(lambda: life.work.find(job).phase is Phase.ENDED, 30)
             assert named in life.work.find(job).reason
             return
-        await bench.run_until(lambda: named in life.work.view(job).trouble, 30)
+        await bench.run_until(lambda: named in life.work.view(job).error, 30)
         await bench.run(60)
         assert (life.work.find(job).phase, len(bench.jobs.starts)) == (Phase.STOPPING, 1)
         bench.driver.set_load(gpu, 0.0)

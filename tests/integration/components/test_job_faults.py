@@ -30,7 +30,7 @@ OTHER = NodeId(b"o" * 16)
 
 
 @asynccontextmanager
-async def working(folder: Path, placer: Any) -> AsyncIterator[WorkloadManager]:
+async def working(folder: Path, scheduler: Any) -> AsyncIterator[WorkloadManager]:
     """The work of a node with one job, that waits."""
     unused: Any = None
     journal = JobJournal(folder, lambda: NOW)
@@ -39,7 +39,7 @@ async def working(folder: Path, placer: Any) -> AsyncIterator[WorkloadManager]:
     means = WorkloadDependencies(
         journal=journal,
         adapter=MemoryJobs(),
-        placer=placer,
+        scheduler=scheduler,
         gate=PowerGate(reason=""),
         room_rules=unused,
         meter=JobMeter(),
@@ -104,14 +104,14 @@ async def test_failed_migration_task_resumes_from_the_journal(
     work: Any = SimpleNamespace(
         job_table=journal.table, started=trio.Event(), wake=lambda: woken.append(None), error=""
     )
-    neighbours: Any = SimpleNamespace(name_of=lambda node: "n2")
+    peers: Any = SimpleNamespace(name_of=lambda node: "n2")
     mover = OutboundManager(
         work=work,
-        neighbours=neighbours,
+        peers=peers,
         clock=trio.current_time,
         unix_clock=lambda: NOW,
         checkpoint_of=CheckpointProvider(),
-        tell=lambda *_: None,
+        notify=lambda *_: None,
     )
     work.started.set()
     async with trio.open_nursery() as nursery:

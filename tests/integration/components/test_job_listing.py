@@ -49,10 +49,10 @@ class Members:
         return self._there.answer(body)
 
 
-def listing(job: Any, neighbours: Any) -> JobLister:
+def listing(job: Any, peers: Any) -> JobLister:
     views = tuple(JobView(job=one) for one in JobTable([submitted(job)]))
     work: Any = SimpleNamespace(views=lambda: views, snapshot=None)
-    return JobLister(work=work, neighbours=neighbours, clock=trio.current_time)
+    return JobLister(work=work, peers=peers, clock=trio.current_time)
 
 
 async def test_silent_node_times_out_and_is_named(autojump_clock: MockClock) -> None:
@@ -67,7 +67,7 @@ async def test_silent_node_times_out_and_is_named(autojump_clock: MockClock) -> 
         (node(0).node_id, JOB),
         (fine.node_id, OTHER),
     ]
-    assert [(one.node.name, one.trouble) for one in found.nodes] == [
+    assert [(one.node.name, one.error) for one in found.nodes] == [
         ("n000", ""),
         ("n001", ""),
         ("n002", "no answer within 2 s"),
@@ -96,7 +96,7 @@ async def test_many_silent_nodes_cost_one_timeout(autojump_clock: MockClock) -> 
 
     assert trio.current_time() - began == pytest.approx(ALL_SECONDS)
     assert members.asked_at_once == AT_ONCE
-    assert [one.node.name for one in found.nodes if not one.trouble] == ["n000"]
+    assert [one.node.name for one in found.nodes if not one.error] == ["n000"]
 
 
 async def test_repeated_listing_is_served_from_cache(autojump_clock: MockClock) -> None:
@@ -113,7 +113,7 @@ async def test_repeated_listing_is_served_from_cache(autojump_clock: MockClock) 
 
 
 async def test_listing_outside_a_cluster_gives_an_error() -> None:
-    neighbours: Any = SimpleNamespace(own=lambda: None, why_not_now=lambda: "in no cluster")
+    peers: Any = SimpleNamespace(own=lambda: None, why_not_now=lambda: "in no cluster")
 
     with pytest.raises(PeerRequestFailed, match="in no cluster"):
-        await listing(JOB, neighbours).list_jobs(is_all=False)
+        await listing(JOB, peers).list_jobs(is_all=False)

@@ -25,14 +25,14 @@ class Member:
     """The other node, which has the operators' record already; ours has not."""
 
     def __init__(self, reclaimed: Sequence[JobId]) -> None:
-        decrees = {
+        commands = {
             str(job): Reclaim(job=job, epoch=5, from_node=OWN, to_node=OTHER, evidence="")
             for job in reclaimed
         }
-        knows: Any = SimpleNamespace(decrees=lambda: WorkloadCommands(reclaimed=decrees))
+        knows: Any = SimpleNamespace(decrees=lambda: WorkloadCommands(reclaimed=commands))
         work: Any = SimpleNamespace(job_table=JobTable())
         self._standing = OwnershipMonitor(
-            work=work, neighbours=knows, unix_clock=lambda: 0.0, tell=lambda *_: None
+            work=work, peers=knows, unix_clock=lambda: 0.0, notify=lambda *_: None
         )
 
     def own(self) -> PeerNode:
@@ -72,10 +72,8 @@ def begun(folder: Path, jobs: Sequence[JobId], member: Member) -> OwnershipMonit
         read_boot_id=lambda: "this boot",
         journal=SimpleNamespace(folder=folder),
     )
-    neighbours: Any = member
-    return OwnershipMonitor(
-        work=work, neighbours=neighbours, unix_clock=Clock(), tell=lambda *_: None
-    )
+    peers: Any = member
+    return OwnershipMonitor(work=work, peers=peers, unix_clock=Clock(), notify=lambda *_: None)
 
 
 @pytest.fixture(autouse=True)

@@ -151,14 +151,14 @@ async def test_cancel_on_a_full_disk_stops_the_job_and_is_persisted_later(
         with trio.fail_after(10):
             await until(lambda: bool(jobs.running()))
             is_done = run.end_unkept(stop_asked(), "No space left on device")
-            told = run.error
+            reported = run.error
             await until(lambda: not jobs.running() and "exit is not persisted yet" in run.error)
             is_full = False
 
     job = journal.table.get(JOB)
     assert job is not None
     assert is_done
-    assert told == "the stop request is not persisted yet: No space left on device"
+    assert reported == "the stop request is not persisted yet: No space left on device"
     assert (job.result, job.reason) == (Result.STOPPED, "enough (alice)")
 
 

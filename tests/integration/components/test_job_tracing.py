@@ -20,8 +20,8 @@ NAMES = {ONE: "n1", TWO: "n2", THREE: "n3"}
 class Nodes:
     """What one of them sees of the others, which answer from their own books."""
 
-    def __init__(self, own: NodeId, books: Mapping[NodeId, JobTable]) -> None:
-        self._own, self._books = own, books
+    def __init__(self, own: NodeId, job_tables: Mapping[NodeId, JobTable]) -> None:
+        self._own, self._job_tables = own, job_tables
 
     def own(self) -> PeerNode:
         return PeerNode(node_id=self._own, name=NAMES[self._own], rack="r")
@@ -37,17 +37,15 @@ class Nodes:
         return WorkloadCommands()
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
-        if node_id not in self._books:
+        if node_id not in self._job_tables:
             raise PeerRequestFailed("no answer within 5 s")
-        return standing(node_id, self._books).answer(body)
+        return standing(node_id, self._job_tables).answer(body)
 
 
-def standing(own: NodeId, books: Mapping[NodeId, JobTable]) -> OwnershipMonitor:
-    work: Any = SimpleNamespace(job_table=books[own])
-    nodes: Any = Nodes(own, books)
-    return OwnershipMonitor(
-        work=work, neighbours=nodes, unix_clock=lambda: NOW, tell=lambda *_: None
-    )
+def standing(own: NodeId, job_tables: Mapping[NodeId, JobTable]) -> OwnershipMonitor:
+    work: Any = SimpleNamespace(job_table=job_tables[own])
+    nodes: Any = Nodes(own, job_tables)
+    return OwnershipMonitor(work=work, peers=nodes, unix_clock=lambda: NOW, notify=lambda *_: None)
 
 
 def left(to: NodeId, epoch: int) -> JobTable:
@@ -60,35 +58,35 @@ def left(to: NodeId, epoch: int) -> JobTable:
 
 
 async def test_job_is_traced_across_two_migrations() -> None:
-    books = {
+    job_tables = {
         ONE: left(TWO, 1),
         TWO: left(THREE, 2),
         THREE: JobTable([submitted(epoch=3), starting(epoch=3), ended(epoch=3)]),
     }
-    job = books[ONE].get(JOB)
+    job = job_tables[ONE].get(JOB)
     assert job is not None
 
-    found = await trace(job, standing(ONE, books))
+    found = await trace(job, standing(ONE, job_tables))
 
     assert (found.name, found.phase, found.result) == ("n3", "ended", "succeeded")
     assert found.reason == "exit 0"
 
 
 async def test_trace_stops_at_a_silent_node_with_a_reason() -> None:
-    books = {ONE: left(TWO, 1), TWO: left(THREE, 2)}
-    job = books[ONE].get(JOB)
+    job_tables = {ONE: left(TWO, 1), TWO: left(THREE, 2)}
+    job = job_tables[ONE].get(JOB)
     assert job is not None
 
-    found = await trace(job, standing(ONE, books))
+    found = await trace(job, standing(ONE, job_tables))
 
-    assert (found.name, found.phase, found.trouble) == ("n3", "", "no answer within 5 s")
+    assert (found.name, found.phase, found.error) == ("n3", "", "no answer within 5 s")
 
 
 async def test_trace_loop_queries_each_node_once() -> None:
-    books = {ONE: left(TWO, 1), TWO: left(THREE, 2), THREE: left(TWO, 2)}
-    job = books[ONE].get(JOB)
+    job_tables = {ONE: left(TWO, 1), TWO: left(THREE, 2), THREE: left(TWO, 2)}
+    job = job_tables[ONE].get(JOB)
     assert job is not None
 
-    found = await trace(job, standing(ONE, books))
+    found = await trace(job, standing(ONE, job_tables))
 
-    assert found.trouble
+    assert found.error

@@ -28,7 +28,7 @@ class Guardrails:
         self.results = []
 
     async def ask(self, proposal, job, to):
-        return JobActionPermit(why_not=self.refusal)
+        return JobActionPermit(refusal=self.refusal)
 
     async def record(self, permit, outcome, *, has_moved):
         self.results.append(has_moved)
@@ -60,10 +60,10 @@ async def evacuating(bench, hot):
         }
         peers = SimpleNamespace(own=lambda: None, has_others=lambda: False)
         evacuator = Evacuator(
-            mover=OutboundManager(
-                neighbours=peers, checkpoint_of=CheckpointProvider(), tell=None, **common
+            outbound=OutboundManager(
+                peers=peers, checkpoint_of=CheckpointProvider(), notify=None, **common
             ),
-            seeker=None,
+            scheduler=None,
             condition=lambda: NodeConditions(hot=hot),
             rules=rules,
             restarts=LocalRestarts(life.work, scheduler, rules),

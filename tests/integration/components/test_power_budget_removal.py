@@ -12,8 +12,8 @@ from esnode.power.plan.arbiter import ClaimSource
 from tests.support.harness.component_racks import RACK, SETTLE_SECONDS, Rack
 from tests.support.harness.hosts import until
 
-REMOVAL = BudgetSet(currency=RACK, budget_watts=WATTS_MAX)
-RESTORATION = BudgetSet(currency=RACK, budget_watts=500)
+REMOVAL = BudgetSet(domain_id=RACK, budget_watts=WATTS_MAX)
+RESTORATION = BudgetSet(domain_id=RACK, budget_watts=500)
 
 
 @pytest.fixture
@@ -104,7 +104,7 @@ async def test_other_domain_keeps_its_cap(rack):
     async with rack.first.running() as node:
         await cap_at_350_watts(rack, node)
         rack.sign(replace(rack.genesis(300, node), currency=PowerDomainId("feed-a:r01")))
-        await until(lambda: len(node.controller.deps.rack_state.charters) == 2)
+        await until(lambda: len(node.controller.deps.rack_state.domain_configs) == 2)
 
         rack.sign(REMOVAL)
         await until(lambda: node.state == "enforcing" and node.device.enforced_watts == 500)

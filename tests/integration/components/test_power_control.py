@@ -48,7 +48,7 @@ async def test_two_nodes_keep_a_budget_rebalance_and_obey_a_cut(rack: Rack) -> N
         await until(lambda: second.share_watts > 330, seconds=20)
         assert first.device.enforced_watts + second.device.enforced_watts <= 2 * 200 + 400
 
-        rack.sign(BudgetSet(currency=RACK, budget_watts=2 * FLOOR_WATTS + 200))
+        rack.sign(BudgetSet(domain_id=RACK, budget_watts=2 * FLOOR_WATTS + 200))
         await until(
             lambda: first.device.enforced_watts + second.device.enforced_watts <= 2 * 200 + 200
         )
@@ -155,7 +155,7 @@ async def test_a_node_that_may_not_write_opens_no_ledger_and_shows_its_rack(
         controller = node.controller
         await until(lambda: controller.deps.facts.has_capped_slot)
 
-        assert power_status_of(controller).charters
+        assert power_status_of(controller).domain_configs
         assert node.state == state
         assert controller.deps.gate.is_open == terms.is_observing
         assert node.device.requested_watts == 700
@@ -203,6 +203,6 @@ async def test_disk_failure_delays_a_transfer_until_it_is_persisted(
         await until(lambda: second.share_watts > 330, seconds=20)
 
         assert during == (200, 200, 400)
-        assert known.has_disk_trouble
+        assert known.has_disk_error
         assert known.alarms
         assert logs.error is None

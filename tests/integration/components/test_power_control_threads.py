@@ -17,9 +17,9 @@ async def test_caps_and_ledger_are_written_with_the_default_pool_exhausted(tmp_p
         try:
             rack.sign(rack.genesis(400, node))
             await until(lambda: node.state == "enforcing")
-            rack.sign(BudgetSet(currency=RACK, budget_watts=FLOOR_WATTS + 200))
+            rack.sign(BudgetSet(domain_id=RACK, budget_watts=FLOOR_WATTS + 200))
             pump = Slot(name="pump", floor_watts=100, is_static=True)
-            rack.sign(ChangePrepared(currency=RACK, slots=(pump,)))
+            rack.sign(ChangePrepared(domain_id=RACK, slots=(pump,)))
 
             # An acknowledgement needs the cap, the ledger and the operator log to be written.
             await until(lambda: node.controller.governor.power.acknowledged)

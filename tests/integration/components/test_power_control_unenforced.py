@@ -121,7 +121,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
         await until(lambda: controller.governor is None)
         second.controller = again = second.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         second.device.enforced_watts = second.device.requested_watts = 700  # a reboot
-        second.machine.heard.controller = again  # type: ignore[attr-defined]  # the ears of this test
+        second.machine.received.controller = again  # type: ignore[attr-defined]  # the ears of this test
         async with trio.open_nursery() as nursery:
             again.begin(host)
             nursery.start_soon(again.run)
@@ -257,7 +257,7 @@ async def test_device_drawing_above_its_lowered_limit_has_not_complied(rack: Rac
         await until(lambda: node.state == "enforcing")
         node.has_meter = False
         node.drawn_watts = 690.0
-        rack.sign(BudgetSet(currency=RACK, budget_watts=FLOOR_WATTS + 100))
+        rack.sign(BudgetSet(domain_id=RACK, budget_watts=FLOOR_WATTS + 100))
         await until(lambda: node.device.enforced_watts == 300)
         await until(lambda: any("the measured draw is counted" in line for line in node.notices))
         await trio.sleep(1.0)

@@ -28,7 +28,7 @@ async def running_row(folder: Path) -> AsyncIterator[list[Node]]:
             node = Node(name, rack.cluster.enrol(name, rack=place, seeds=(host.address,)))
             nodes.append(await stack.enter_async_context(node.running()))
         await until(lambda: list(sees(host).values()) == ["alive"] * 3, seconds=WAIT_SECONDS)
-        rack.sign(replace(rack.genesis(400, *nodes), currency=ROW))
+        rack.sign(replace(rack.genesis(400, *nodes), domain_id=ROW))
         await until(lambda: all(node.state == "enforcing" for node in nodes), seconds=WAIT_SECONDS)
         yield nodes
 

@@ -122,27 +122,27 @@ def test_xid_event_is_delivered_once(bench: GpuBench) -> None:
     bench.report_xid(second.uuid, 31)
     bench.report_xid(first.uuid, 119)
 
-    heard = [*bench.driver.wait_events(0.2), *bench.driver.wait_events(0.0)]
+    received = [*bench.driver.wait_events(0.2), *bench.driver.wait_events(0.0)]
 
-    assert {(event.gpu, event.kind, event.code) for event in heard} == {
+    assert {(event.gpu, event.kind, event.code) for event in received} == {
         (second.uuid, "xid", 31),
         (first.uuid, "xid", 119),
     }
-    assert len(heard) == 2
+    assert len(received) == 2
     assert bench.driver.wait_events(0.0) == ()
 
 
 def test_event_wait_does_not_block_closing_the_session(bench: GpuBench) -> None:
     bench.driver.discover()
     listen(bench)
-    heard: list[object] = []
-    listener = threading.Thread(target=lambda: heard.append(bench.driver.wait_events(0.2)))
+    received: list[object] = []
+    listener = threading.Thread(target=lambda: received.append(bench.driver.wait_events(0.2)))
     listener.start()
 
     bench.driver.release()
     listener.join(WAIT_SECONDS)
 
-    assert heard in ([()], [])
+    assert received in ([()], [])
     assert bench.driver.discover().gpus
 
 

@@ -158,11 +158,11 @@ async def test_event_loop_lag_is_measured() -> None:
 
 
 async def test_a_flood_starves_neither_timers_nor_other_tasks() -> None:
-    def judge(came: Input) -> list[Send | Noted]:
+    def check(came: Input) -> list[Send | Noted]:
         time.sleep(0.0002)  # as long as a signature takes
         return []
 
-    core = ScriptedCore(judge, due_seconds=trio.current_time(), interval_seconds=0.01)
+    core = ScriptedCore(check, due_seconds=trio.current_time(), interval_seconds=0.01)
     one = Driven(core)
     turns = 0
 
@@ -336,9 +336,9 @@ async def test_queued_datagram_delay_signals_a_receive_backlog() -> None:
         other.send(late.driver.address, b"3")
         await until(lambda: len(late.core.datagrams) == 3, seconds=20)
 
-    told, *rest = late.core.came
-    assert isinstance(told, Backlog)
-    assert told.waited_seconds > FRESH_SECONDS
+    reported, *rest = late.core.came
+    assert isinstance(reported, Backlog)
+    assert reported.waited_seconds > FRESH_SECONDS
     assert all(isinstance(one, Datagram) for one in rest)
 
 

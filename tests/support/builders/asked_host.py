@@ -70,7 +70,7 @@ class AskedHost:
         return answer
 
     @property
-    def peering(self) -> ClusterService:
+    def cluster_service(self) -> ClusterService:
         host = cast("ClusterHost", self)
         return cast(
             "ClusterService",
@@ -85,8 +85,10 @@ class AskedHost:
 
 def report(number: int, watts: float) -> bytes:
     state = encode_node_state(replace(STATE, power_draw_watts=watts))
-    told = NodeReport(node_id=node_id(number), status="alive", state=state, state_age_seconds=0.5)
-    return encode_report(told)
+    reported = NodeReport(
+        node_id=node_id(number), status="alive", state=state, state_age_seconds=0.5
+    )
+    return encode_report(reported)
 
 
 def place(number: int) -> str:

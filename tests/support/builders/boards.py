@@ -47,8 +47,8 @@ def board_with(*numbers: int) -> SnapshotCache:
 
 def lonely(folder: Path) -> tuple[ClusterService, ClusterView]:
     """The cluster part of an agent that is in none."""
-    peering = ClusterService(state_folder=folder, config=Config(), agent_version="0.0.0")
-    return peering, ClusterView(peering)
+    cluster_service = ClusterService(state_folder=folder, config=Config(), agent_version="0.0.0")
+    return cluster_service, ClusterView(cluster_service)
 
 
 def snapshot_of(*sources: SourceStatus, at: float = 100.0) -> Snapshot:

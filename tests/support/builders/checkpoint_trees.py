@@ -26,7 +26,7 @@ from esnode.migration.checkpoints.tree import HashedTree, hash_tree
 MIB = 1024 * 1024
 JOB = "j-0123456789ab"
 SECRET = bytes(range(32))
-TAKER = NodeId(bytes([7]) * 16)
+DESTINATION = NodeId(bytes([7]) * 16)
 STRANGER = NodeId(bytes([8]) * 16)
 ROOMY = StagingLimits(budget_bytes=2**40, free_bytes_min=0)
 QUICK = FetchSettings(retry_seconds_min=0.002, retry_seconds_max=0.02, stall_seconds=5.0)
@@ -91,7 +91,7 @@ class ShortCut:
     """A way between two nodes that is a function call, and that fails when it is told to."""
 
     serving: CheckpointServer
-    asker: Asker = field(default_factory=lambda: Asker(TAKER))
+    asker: Asker = field(default_factory=lambda: Asker(DESTINATION))
     before: Callable[[int], Awaitable[None]] | None = None
     """Called with the number of each question; may raise `TransferFailed`."""
     change: Callable[[int, tuple[bytes, ...]], tuple[bytes, ...]] = lambda _, parts: parts
@@ -178,7 +178,7 @@ async def offered(
     state: Path,
     *,
     limits: StagingLimits = ROOMY,
-    taker_id: NodeId = TAKER,
+    destination_id: NodeId = DESTINATION,
     secret: bytes = SECRET,
 ) -> Bench:
     """Describe a tree and offer it."""
@@ -189,7 +189,7 @@ async def offered(
     passage = TransferId(job=JOB, epoch=2, digest=taken.digest)
     offer = CheckpointOffer(
         passage=passage,
-        taker_id=taker_id,
+        destination_id=destination_id,
         place=place,
         manifest=taken.manifest,
         encoded=taken.encoded,

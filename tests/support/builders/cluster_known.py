@@ -39,7 +39,7 @@ def member(
         version=Version(epoch=2, sequence=1),
         status=status,
         status_age_seconds=4.0,
-        heard_age_seconds=0.25,
+        contact_age_seconds=0.25,
         accusers=(OWN.node_id,) if status is MemberStatus.SUSPECT else (),
         flaps_ratio=0.0,
         is_quarantined=False,
@@ -51,7 +51,7 @@ def member(
 
 
 def known(
-    *members: MemberView, told: dict[int, ReportedNodeState] | None = None, **troubles: object
+    *members: MemberView, reported: dict[int, ReportedNodeState] | None = None, **faults: object
 ) -> ClusterSnapshot:
     gossip = GossipView(
         node_id=OWN.node_id,
@@ -86,9 +86,9 @@ def known(
         address="10.0.0.1:7947",
         observed_address=None,
         own_state=STATE,
-        told={node_id(number): one for number, one in (told or {}).items()},
+        reported={node_id(number): one for number, one in (reported or {}).items()},
         summaries={},
-        troubles=ClusterFaults(shared_names={}, now_unix_seconds=float(NOW)),
+        faults=ClusterFaults(shared_names={}, now_unix_seconds=float(NOW)),
         now_unix_seconds=float(NOW),
     )
 

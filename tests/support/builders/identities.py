@@ -50,8 +50,8 @@ class Lab:
     def new_signer(self) -> Ed25519Signer:
         return Ed25519Signer.generate(self.random_bytes)
 
-    def invite(self, rack: RackId = R01, **wish: Any) -> OpenedInvite:
-        asked = InviteOptions(rack=rack, **{"ttl_seconds": DAY, **wish})
+    def invite(self, rack: RackId = R01, **options: Any) -> OpenedInvite:
+        asked = InviteOptions(rack=rack, **{"ttl_seconds": DAY, **options})
         return open_invite(
             issue_invite(
                 self.keys,

@@ -45,7 +45,7 @@ def founded(count: int = 3, *, budget: int = 20_000, margin_ppm: int = 0) -> Gen
     """Equal shares for so many nodes, and a switch in u40."""
     each, rest = divmod(SHARES_TOTAL, count)
     return GenesisCommand(
-        currency=RACK,
+        domain_id=RACK,
         budget_watts=budget,
         margin_ppm=margin_ppm,
         slots=(
@@ -68,8 +68,8 @@ class Log:
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
 
-    def say(self, decree: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
-        kind, body = encode_power_command(decree)
+    def say(self, command: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
+        kind, body = encode_power_command(command)
         before = after or (self.records[-1] if self.records else None)
         record = OperatorRecord(
             cluster_id=CLUSTER,
@@ -84,15 +84,15 @@ class Log:
         self.records.append(signed)
         return signed
 
-    def charter(self) -> DomainConfig:
+    def domain_config(self) -> DomainConfig:
         return read_domain_configs(self.records)[RACK]
 
 
-def charter_of(*decrees: PowerCommand) -> DomainConfig:
+def domain_config_of(*commands: PowerCommand) -> DomainConfig:
     log = Log()
-    for decree in decrees:
-        log.say(decree)
-    return log.charter()
+    for command in commands:
+        log.say(command)
+    return log.domain_config()
 
 
 def slot_document(slot: str, number: int | None, **more: Any) -> dict[str, Any]:
@@ -159,13 +159,13 @@ def power_document(founding: GenesisCommand | None = None, **more: Any) -> dict[
             }
             for index in range(8)
         ],
-        "currencies": [] if founding is None else [currency_document(founding)],
+        "currencies": [] if founding is None else [domain_document(founding)],
         "alarms": [],
     }  # fmt: skip
     return document | more
 
 
-def currency_document(founding: GenesisCommand, **more: Any) -> dict[str, Any]:
+def domain_document(founding: GenesisCommand, **more: Any) -> dict[str, Any]:
     shares = dict(founding.shares)
     shared = dynamic_watts(founding, founding.budget_watts)
     slots = []
@@ -206,8 +206,8 @@ def cluster_nodes(count: int, **states: str) -> list[dict[str, Any]]:
     for number in range(1, count + 1):
         name = f"gpu-{number:02}"
         state = states.get(name.replace("-", "_"), "alive")
-        heard = 0.5 if state == "alive" else 300.0
-        one = node(name, id=node_id(number).hex(), state=state, last_heard_seconds=heard,
+        received = 0.5 if state == "alive" else 300.0
+        one = node(name, id=node_id(number).hex(), state=state, last_heard_seconds=received,
                    is_asked=number == 1, draw=2000.0)  # fmt: skip
         one["gpus"] = one["gpus"] | {"draw_watts": quantity(1200.0)}
         nodes.append(one)

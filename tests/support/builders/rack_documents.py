@@ -21,7 +21,7 @@ RACK = PowerDomainId("rack:r01")
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
 HALF = SHARES_TOTAL // 2
 FOUNDED = GenesisCommand(
-    currency=RACK,
+    domain_id=RACK,
     budget_watts=10_000,
     margin_ppm=30_000,
     slots=(
@@ -34,7 +34,7 @@ FOUNDED = GenesisCommand(
 )
 SHARED = dynamic_watts(FOUNDED, 10_000)
 VERSION = BudgetVersion(sequence=2, watts=SHARED)
-CHARTER = DomainConfig(founded=FOUNDED, version=VERSION, budget_watts=10_000, budgets=(VERSION,))
+CONFIG = DomainConfig(genesis=FOUNDED, version=VERSION, budget_watts=10_000, budgets=(VERSION,))
 
 
 def row_of(node_id: NodeId, **more: Any) -> AccountReport:
@@ -49,7 +49,7 @@ def row_of(node_id: NodeId, **more: Any) -> AccountReport:
     return AccountReport(**known | more)
 
 
-def mate(name: str, **more: Any) -> PeerPowerReport:
+def peer(name: str, **more: Any) -> PeerPowerReport:
     known: dict[str, Any] = {
         "name": name,
         "draw_watts": 2500.4,
@@ -122,12 +122,12 @@ KNOWN = PowerStatus(
             refusal="",
         ),
     ),
-    charters={RACK: CHARTER},
+    domain_configs={RACK: CONFIG},
     rows={
         (RACK, A): RowFact(row=row_of(A), age_seconds=0.2),
         (RACK, B): RowFact(row=row_of(B), age_seconds=0.9),
     },
-    mates={A: mate("gpu-01"), B: mate("gpu-02")},
+    peer_reports={A: peer("gpu-01"), B: peer("gpu-02")},
 )
 
 
@@ -136,7 +136,7 @@ def document(known: PowerStatus = KNOWN) -> Mapping[str, Any]:
     return described
 
 
-def currency(known: PowerStatus = KNOWN) -> Mapping[str, Any]:
+def domain_id(known: PowerStatus = KNOWN) -> Mapping[str, Any]:
     (described,) = document(known)["currencies"]
     return described  # type: ignore[no-any-return]  # JSON
 

@@ -54,7 +54,7 @@ def row(
         epoch=epoch,
         shares=own_watts * SHARES_PER_WATT,
         version=version,
-        wants=wants(demand_watts, maximum_watts=maximum_watts),
+        demand=wants(demand_watts, maximum_watts=maximum_watts),
         is_refusing=is_refusing,
         is_frozen=is_frozen,
         promises=promises,
@@ -66,5 +66,5 @@ def promise(to: int, watts: int, sequence: int = 1) -> PendingTransfer:
     return PendingTransfer(to=node(to), sequence=sequence, shares=watts * SHARES_PER_WATT)
 
 
-def credit(giver: int, sequence: int = 1) -> Credit:
-    return Credit(giver=node(giver), sequence=sequence)
+def credit(donor: int, sequence: int = 1) -> Credit:
+    return Credit(donor=node(donor), sequence=sequence)

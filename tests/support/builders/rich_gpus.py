@@ -20,7 +20,7 @@ PROCESS = GpuProcess(
     kind="compute",
     name=AWKWARD,
     memory_used_bytes=1 << 30,
-    keeper=ProcessOwner(kind="systemd", name=AWKWARD),
+    owner=ProcessOwner(kind="systemd", name=AWKWARD),
     user="1000",
 )
 

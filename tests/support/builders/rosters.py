@@ -28,7 +28,7 @@ def roster_of(keys: NodeKeys) -> Roster:
         own=keys.identity,
         signer=keys.signer,
         verifier=Ed25519Verifier(),
-        judge_chain=make_chain_validator(keys),
+        validate_chain=make_chain_validator(keys),
         read_certificate=keyring.read_certificate,
     )
     roster.learn([chain_of(keys)])
@@ -65,8 +65,8 @@ class RosterBuilder:
         )
         self.records: list[SignedRecord] = []
 
-    def newcomer(self, name: str, **wish: object) -> NodeKeys:
-        return self.lab.join(self.lab.invite(**wish), name)
+    def newcomer(self, name: str, **options: object) -> NodeKeys:
+        return self.lab.join(self.lab.invite(**options), name)
 
     def admit(self, keys: NodeKeys, now: int = NOW) -> None:
         _, refused = welcome(self.roster, keys, now)
@@ -105,6 +105,6 @@ class RosterBuilder:
         return signed
 
 
-def tell(to: Roster, of: Roster) -> None:
+def send_records(to: Roster, of: Roster) -> None:
     """All that one has, for the other."""
     to.learn(decode_membership_records(of.give((), to.marks())))

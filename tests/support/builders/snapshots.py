@@ -228,7 +228,7 @@ def rich_snapshot() -> Snapshot:
         gpu_inventory=INVENTORY,
         gpus=(*(gpu_state(index) for index in range(7)), LOST_GPU),
         app=APP_STATE,
-        troubles=(GpuFault(gpu=LOST_GPU.uuid, line="Xid 79: reboot the node", is_lost=True),),
+        faults=(GpuFault(gpu=LOST_GPU.uuid, line="Xid 79: reboot the node", is_lost=True),),
         health=HEALTH,
         tags=(("row", "7"), ("remark", AWKWARD)),
     )
@@ -274,7 +274,7 @@ JOB_STATS = JobStats(
     states=((("queued",), 1), (("running",), 2)),
     turns_total=((("started",), 3),),
     energy_joules_total=5.0,
-    has_trouble=False,
+    has_error=False,
 )
 CONTROL_STATS = ControlStats(
     policy=PolicyStats(
@@ -303,7 +303,7 @@ RACK_POWER_STATS = RackPowerStats(
     is_gate_open=True,
     is_refusing=False,
     throttle_watts=0,
-    has_disk_trouble=False,
+    has_disk_error=False,
     counts=(("Credited", 4), ("Debited", 3), ("cap_writes", 9), ("sent", 120)),
     budgets_watts=((("rack:r01",), 52000),),
     limits_watts=((("rack:r01",), 40000),),

@@ -51,7 +51,7 @@ def pod(namespace: str, name: str, *containers: bytes) -> bytes:
     )
 
 
-def answering(message: bytes, *, status: str = "0", told: str = "") -> Behaviour:
+def answering(message: bytes, *, status: str = "0", expected_text: str = "") -> Behaviour:
     """Answers as a gRPC server does, as fast as the other side's window lets it."""
 
     def behave(http: h2.connection.H2Connection, stream: int) -> None:
@@ -59,7 +59,11 @@ def answering(message: bytes, *, status: str = "0", told: str = "") -> Behaviour
             http.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc")])
             http.esnode_body = b"\0" + len(message).to_bytes(4) + message  # type: ignore[attr-defined]
         else:
-            trailers = [(":status", "200"), ("grpc-status", status), ("grpc-message", told)]
+            trailers = [
+                (":status", "200"),
+                ("grpc-status", status),
+                ("grpc-message", expected_text),
+            ]
             http.send_headers(stream, trailers, end_stream=True)
 
     return behave

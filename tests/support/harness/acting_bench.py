@@ -41,17 +41,17 @@ class Bench:
             clocks=Clocks(
                 boottime=lambda: self.now, monotonic=lambda: self.now, unix=lambda: self.unix
             ),
-            tell=self.alarms.append,
+            notify=self.alarms.append,
             restores={LeaseKind.CPU_WEIGHT: restore},
         )
 
     @asynccontextmanager
     async def life(self, mode: Mode = Mode.ENFORCE) -> AsyncIterator[ActionExecutor]:
-        acting = self.make(mode)
+        executor = self.make(mode)
         async with trio.open_nursery() as nursery:
-            await nursery.start(acting.run)
+            await nursery.start(executor.run)
             self.pass_by(100.0)  # the first minute, in which nothing is done
-            yield acting
+            yield executor
             nursery.cancel_scope.cancel()
 
     def pass_by(self, seconds: float) -> None:

@@ -47,15 +47,15 @@ class StreamCarrier:
 
 @dataclass(kw_only=True)
 class Ends:
-    """A giver with an offer, and the node that may take it."""
+    """A source with an offer, and the node that may take it."""
 
     bench: Bench
-    giver: ClusterHost
-    taker: ClusterHost
-    taker_machine: HostState
+    source: ClusterHost
+    destination: ClusterHost
+    destination_machine: HostState
 
     def carrier(self, address: Address | None = None) -> StreamCarrier:
-        return StreamCarrier(self.taker.ask, lambda: address or self.giver.address)
+        return StreamCarrier(self.destination.ask, lambda: address or self.source.address)
 
 
 @asynccontextmanager
@@ -63,18 +63,22 @@ async def both_ends(
     folder: Path, source: Path, *, limits: StagingLimits = ROOMY, state: Path | None = None
 ) -> AsyncIterator[Ends]:
     cluster = Cluster(folder / "cluster")
-    first, second = cluster.enrol("giver", may_found=True), cluster.enrol("taker")
+    first, second = cluster.enrol("source", may_found=True), cluster.enrol("destination")
     bench = await offered(
         source,
         state or folder / "state",
         limits=limits,
-        taker_id=second.keys.identity.node_id,
+        destination_id=second.keys.identity.node_id,
     )
-    async with first.running(answers={CHECKPOINT_RPC: bench.serving.answer}) as giver:
-        second.seek(giver.address)
-        async with second.running() as taker:
-            await until(lambda: sees(giver) == {"taker": "alive"} and bool(sees(taker)))
-            yield Ends(bench=bench, giver=giver, taker=taker, taker_machine=second)
+    async with first.running(answers={CHECKPOINT_RPC: bench.serving.answer}) as source_node:
+        second.seek(source_node.address)
+        async with second.running() as destination:
+            await until(
+                lambda: sees(source_node) == {"destination": "alive"} and bool(sees(destination))
+            )
+            yield Ends(
+                bench=bench, source=source_node, destination=destination, destination_machine=second
+            )
 
 
 @dataclass

@@ -32,10 +32,10 @@ from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._model.spec_parser import spec_of
 from esnode.workloads._model.state import encode_stored_spec
 from esnode.workloads.manager import WorkloadManager
-from tests.support.builders.checkpoint_trees import QUICK, ROOMY, SECRET, TAKER, Asker
+from tests.support.builders.checkpoint_trees import DESTINATION, QUICK, ROOMY, SECRET, Asker
 from tests.support.harness.hosts import until
 
-GIVER = NodeId(bytes([6]) * 16)
+SOURCE = NodeId(bytes([6]) * 16)
 NOBODY = Owner(uid=65534, gid=65534)
 CURRENT_USER = Owner(uid=os.geteuid(), gid=os.getegid())
 
@@ -56,10 +56,10 @@ class Wire:
         if kind == PREFLIGHT_RPC:
             if self.preflight is None:
                 raise PeerRequestFailed("unknown request", is_refused=True)
-            return b"".join(await self.preflight.answer(Asker(GIVER), body))
+            return b"".join(await self.preflight.answer(Asker(SOURCE), body))
         assert self.serving is not None
         try:
-            return b"".join(await self.serving.answer(Asker(TAKER), body))
+            return b"".join(await self.serving.answer(Asker(DESTINATION), body))
         except PeerFault as fault:
             raise PeerRequestFailed(str(fault), is_refused=True) from None
 
@@ -84,7 +84,7 @@ class Node:
         self.work.started.set()
         self.receiver = CheckpointReceiver(
             work=self.work,
-            neighbours=self.wire,
+            peers=self.wire,
             staging=StagingArea(self.state, ROOMY),
             threads=threads,
             clock=lambda: trio.current_time() + self.ahead_seconds,
@@ -116,7 +116,7 @@ class Node:
             spec=encode_stored_spec(read(spec)),
             uid=owner.uid,
             gid=owner.gid,
-            from_node=GIVER.hex() if digest else "",
+            from_node=SOURCE.hex() if digest else "",
             data_digest=digest,
             waits_since_unix_seconds=self.unix(),
         )
@@ -132,7 +132,7 @@ class Node:
         return self.work.folder_of(job.id)
 
     async def offer(self, job: Job) -> Checkpoint | None:
-        plan = SimpleNamespace(job=job.id, epoch=job.epoch, to=TAKER)
+        plan = SimpleNamespace(job=job.id, epoch=job.epoch, to=DESTINATION)
         migration: Any = SimpleNamespace(job=job.id, departure=SimpleNamespace(plan=plan))
         return await self.sender(migration)
 
@@ -141,8 +141,8 @@ class Node:
         self.receiver.fetch(fetch_of(job, checkpoint))
         while True:
             progress = self.receiver.progress_of(checkpoint.digest)
-            if progress.is_whole or progress.trouble:
-                return progress.trouble
+            if progress.is_whole or progress.error:
+                return progress.error
             await trio.sleep(0.002)
 
     @asynccontextmanager
@@ -176,4 +176,4 @@ def fetch_of(job: Job, checkpoint: Checkpoint) -> FetchCheckpoint:
         token=checkpoint.token,
         is_shared=checkpoint.is_shared,
     )
-    return FetchCheckpoint(giver=GIVER, stage=stage)
+    return FetchCheckpoint(source=SOURCE, stage=stage)

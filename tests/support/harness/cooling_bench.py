@@ -67,7 +67,7 @@ async def drained(job: object) -> None:
 class Life:
     """One life of the agent's part in it."""
 
-    acting: ActionExecutor
+    executor: ActionExecutor
     heat: ThermalMonitor
     power: PowerController
     work: WorkloadManager
@@ -89,7 +89,7 @@ class CoolingBench:
     """Why no limit may be written."""
     world: World = field(default_factory=lambda: World(now_seconds=1000.0))
     jobs: MemoryJobs = field(default_factory=MemoryJobs)
-    told: list[str] = field(default_factory=list)
+    reported: list[str] = field(default_factory=list)
     limits: list[tuple[float, int, int]] = field(default_factory=list)
     """(when, which GPU, its requested limit), for each that changed."""
     is_power_known: bool = True
@@ -145,30 +145,30 @@ class CoolingBench:
     def _make(self) -> Life:
         unix = self._unix
         clocks = Clocks(boottime=self._now, monotonic=self._now, unix=unix)
-        acting = ActionExecutor(
+        executor = ActionExecutor(
             (replace(THERMAL, per_hour_count=self.thermal_per_hour), PREEMPTION, SHARING),
             {"thermal": self.mode, "preemption": self.mode, "sharing": self.mode},
             self.folder,
             clocks=clocks,
-            tell=self.told.append,
+            notify=self.reported.append,
             settling_seconds=self.settling_seconds,
         )
-        heat = ThermalMonitor(acting.rules_line, self.told.append, self.settings)
+        heat = ThermalMonitor(executor.rules_line, self.reported.append, self.settings)
         power = self._make_power()
         journal = JobJournal(self.folder, unix)
         work = WorkloadManager(
             WorkloadDependencies(
                 journal=journal,
                 adapter=OnSimulatedGpus(self.jobs, self.driver),
-                placer=LocalScheduler(
+                scheduler=LocalScheduler(
                     node=lambda: NodeName(id="ab", name="n1", rack="r01"),
                     power=PowerHeadroom,
                     boot_id=lambda: "b1",
                     refusals=heat.refusals,
-                    why_no_preemption=lambda: acting.rules_line("preemption"),
+                    why_no_preemption=lambda: executor.rules_line("preemption"),
                 ),
                 gate=power.deps.gate,
-                room_rules=PreemptionAuthorizer(acting, interval_seconds=5.0, unix_clock=unix),
+                room_rules=PreemptionAuthorizer(executor, interval_seconds=5.0, unix_clock=unix),
                 meter=JobMeter(),
                 drain=drained,
                 unix_clock=unix,
@@ -177,27 +177,27 @@ class CoolingBench:
             )
         )
         cooling = CoolingController(
-            acting=acting,
+            executor=executor,
             heat=heat,
             limits=ThermalLimits(power),
             work=work,
             interval_seconds=5.0,
             unix_clock=unix,
-            tell=self.told.append,
+            notify=self.reported.append,
         )
-        return Life(acting, heat, power, work, cooling)
+        return Life(executor, heat, power, work, cooling)
 
     def _make_power(self) -> PowerController:
         devices = PowerDevices(settle_seconds=2.0, rest_watts=100)
         setter = PowerSetter([GpuLimits(self.driver)], Journal(self.folder / "power"))
-        hardware = CapWriter(setter, devices, clock=self._now, tell=lambda told: None)
+        hardware = CapWriter(setter, devices, clock=self._now, notify=lambda notice: None)
         gate = PowerGate()
         if self.is_power_known:
             gate.open()
         means = PowerDependencies(
-            terms=NodePowerSettings(settle_seconds=2.0, static_reason=self.power_reason),
+            settings=NodePowerSettings(settle_seconds=2.0, static_reason=self.power_reason),
             gate=gate,
-            logs=LedgerStore(self.folder, self.told.append),
+            ledger_store=LedgerStore(self.folder, self.reported.append),
             audit=PowerAudit(self.folder, self._unix),
             clock=self._now,
             rng=random.Random(7),
@@ -217,7 +217,7 @@ class CoolingBench:
         life = self._make()
         self.life_now = life
         async with trio.open_nursery() as nursery:
-            await nursery.start(life.acting.run)
+            await nursery.start(life.executor.run)
             await nursery.start(life.cooling.run)
             assert isinstance(life.power.hardware, CapWriter)
             await life.power.hardware.discover()

@@ -74,7 +74,7 @@ class Cluster:
         may_found: bool = False,
         needs_approval: bool = False,
     ) -> "HostState":
-        wish = InviteOptions(
+        options = InviteOptions(
             rack=RackId(rack),
             ttl_seconds=3600,
             may_found=may_found,
@@ -83,7 +83,7 @@ class Cluster:
         )
         token = issue_invite(
             self.authority,
-            wish,
+            options,
             seeds=seeds,
             now_unix_seconds=unix_seconds(),
             random_bytes=secrets.token_bytes,
@@ -129,7 +129,7 @@ class HostState:
 
     keys: NodeKeys
     folder: Path
-    heard: list[Effect] = field(default_factory=list)
+    received: list[Effect] = field(default_factory=list)
 
     def seek(self, *seeds: Address) -> None:
         self.keys = replace(self.keys, seeds=seeds)
@@ -153,7 +153,7 @@ class HostState:
             clock=clock,
             unix_clock=unix_seconds,
             rng=random.Random(secrets.token_bytes(8)),
-            hear=self.heard.append,
+            on_effect=self.received.append,
             answers=answers,
         )
         try:

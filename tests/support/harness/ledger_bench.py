@@ -23,7 +23,7 @@ from cluster.rack.ledger.messages import Message
 from cluster.rack.ledger.state import LedgerEntry, LedgerState, apply_entry
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId
 
-CURRENCY = PowerDomainId("rack:r01")
+DOMAIN_ID = PowerDomainId("rack:r01")
 CLUSTER = ClusterId(bytes(16))
 FLOOR_WATTS = 100
 BUDGET_WATTS = 1300
@@ -43,9 +43,9 @@ class OperatorsLog:
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
 
-    def sign(self, decree: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
+    def sign(self, command: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
         """One more record, after the last one or after another."""
-        kind, body = encode_power_command(decree)
+        kind, body = encode_power_command(command)
         before = after or (self.records[-1] if self.records else None)
         record = OperatorRecord(
             cluster_id=CLUSTER,
@@ -61,20 +61,20 @@ class OperatorsLog:
         return signed
 
     @property
-    def charter(self) -> DomainConfig:
+    def domain_config(self) -> DomainConfig:
         """By all records."""
         return self.first(len(self.records))
 
     def first(self, count: int) -> DomainConfig:
         """By the first so many."""
-        return read_domain_configs(self.records[:count])[CURRENCY]
+        return read_domain_configs(self.records[:count])[DOMAIN_ID]
 
 
 def genesis(shares: dict[NodeId, int] | None = None) -> GenesisCommand:
     """Three nodes, 500, 300 and 200 W."""
     held = shares or {A: SHARES_TOTAL // 2, B: SHARES_TOTAL * 3 // 10, C: SHARES_TOTAL // 5}
     return GenesisCommand(
-        currency=CURRENCY,
+        domain_id=DOMAIN_ID,
         budget_watts=BUDGET_WATTS,
         margin_ppm=0,
         slots=tuple(
@@ -95,7 +95,7 @@ def founded_log() -> OperatorsLog:
 def budget(watts: int, settles: Iterable[SignedRecord] = ()) -> BudgetSet:
     """So many watts to be shared, beside the floors."""
     return BudgetSet(
-        currency=CURRENCY,
+        domain_id=DOMAIN_ID,
         budget_watts=watts + 3 * FLOOR_WATTS,
         settles=tuple(one.hash for one in settles),
     )
@@ -107,16 +107,16 @@ class BenchNode:
     def __init__(
         self, node_id: NodeId, *, entries: Iterable[LedgerEntry] = (), may_found: bool = True
     ) -> None:
-        book = LedgerState(node_id=node_id, currency=CURRENCY)
+        state = LedgerState(node_id=node_id, domain_id=DOMAIN_ID)
         for entry in entries:
-            book = apply_entry(book, entry)
+            state = apply_entry(state, entry)
         self.node_id = node_id
         self.disk: list[LedgerEntry] = list(entries)
         self.waiting: list[AppendEntry] = []
         self.said: list[tuple[NodeId, Message]] = []
         self.alarms: list[str] = []
         self.ledger = Ledger(
-            book=book,
+            state=state,
             signer=SIGNERS[IDS.index(node_id)],
             verifier=_KEYS,
             public_key_of=PUBLIC_KEYS.get,
@@ -150,14 +150,14 @@ class BenchNode:
 
     def obey(self, log: OperatorsLog, *, count: int | None = None, is_kept: bool = True) -> None:
         """Hear all operators' records, or the first so many; on this node's disk or not."""
-        charter = log.charter if count is None else log.first(count)
-        self.take(self.ledger.apply_config(charter, NOW, is_kept=is_kept))
+        config = log.domain_config if count is None else log.first(count)
+        self.take(self.ledger.apply_config(config, NOW, is_kept=is_kept))
 
     def bound(self, watts: int | None) -> None:
         """The hardware says what may show in the draw."""
         self.take(self.ledger.bounded(watts, NOW))
 
-    def hear(self, sender: NodeId, message: Message) -> None:
+    def receive(self, sender: NodeId, message: Message) -> None:
         """A message has come."""
         self.take(self.ledger.receive(sender, message, NOW))
 
@@ -204,5 +204,5 @@ def deliver(nodes: Iterable[BenchNode]) -> None:
             return
         for sender, to, message in said:
             if to in by_id:
-                by_id[to].hear(sender, message)
+                by_id[to].receive(sender, message)
                 by_id[to].keep_all()

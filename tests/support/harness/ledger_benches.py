@@ -11,7 +11,7 @@ from cluster.rack.ledger.ledger import Ledger, LedgerView
 from cluster.rack.ledger.messages import Message
 from cluster.rack.ledger.state import LedgerEntry, LedgerState, replay
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator
+from simulations.power.operator import DOMAIN_ID, FLOOR_WATTS, SimulatedOperator
 
 THIRD = SHARES_TOTAL // 3
 _Message = TypeVar("_Message")
@@ -28,15 +28,15 @@ class BenchNode:
         self.said: list[tuple[NodeId, Message]] = []
         self.alarms: list[str] = []
         self.now = 0.0
-        self.heard = bench.desk.count if hasattr(bench, "desk") else 1
+        self.received = bench.desk.count if hasattr(bench, "desk") else 1
         self.ledger: Ledger
 
-    def start(self, *, book: LedgerState | None = None, may_found: bool = True) -> None:
+    def start(self, *, state: LedgerState | None = None, may_found: bool = True) -> None:
         """A life begins with what the log says, or with this book."""
-        empty = LedgerState(node_id=self.id, currency=CURRENCY)
+        empty = LedgerState(node_id=self.id, domain_id=DOMAIN_ID)
         self.waiting, self.said = [], []
         self.ledger = Ledger(
-            book=replay(empty, self.log) if book is None else book,
+            state=replay(empty, self.log) if state is None else state,
             signer=self.signer,
             verifier=self.bench.keys,
             public_key_of=self.bench.public_keys.get,
@@ -80,11 +80,11 @@ class BenchNode:
 
     # -- inputs -----------------------------------------------------------------------------------
 
-    def hear_decrees(self, count: int | None = None) -> None:
+    def apply_commands(self, count: int | None = None) -> None:
         """So many of the operators' records; all of them."""
-        self.heard = self.bench.desk.count if count is None else count
-        charter = self.bench.desk.charters(self.heard)[CURRENCY]
-        self.take(self.ledger.apply_config(charter, self.now))
+        self.received = self.bench.desk.count if count is None else count
+        config = self.bench.desk.domain_configs(self.received)[DOMAIN_ID]
+        self.take(self.ledger.apply_config(config, self.now))
 
     def bounded(self, watts: int | None) -> None:
         """The hardware may draw so much."""
@@ -121,7 +121,7 @@ class BenchNode:
         return self.ledger.view()
 
     @property
-    def book(self) -> LedgerState:
+    def ledger_state(self) -> LedgerState:
         """What is on disk."""
         return self.ledger.state
 
@@ -144,7 +144,7 @@ class Bench:
         """All have started, are members, and their hardware is known to obey."""
         for node in self.nodes:
             node.start()
-            node.hear_decrees()
+            node.apply_commands()
             node.keep_all()
             node.is_low()
             node.keep_all()

@@ -83,7 +83,7 @@ class Place:
         rules = "\n".join(f"ip saddr {one} {chance}drop" for one in addresses)
         self._rules(f"chain input {{ type filter hook input priority 0;\n{rules}\n}}")
 
-    def hears_all(self) -> None:
+    def receives_all(self) -> None:
         self._rules("")
 
     def move(self, address: str) -> None:
@@ -185,7 +185,7 @@ class Network:
 
     def heal(self) -> None:
         for place in self.places:
-            place.hears_all()
+            place.receives_all()
 
     def _namespace(self, name: str) -> str:
         full = f"{self._prefix}-{name}"

@@ -101,7 +101,7 @@ class PacedNode:
         """The job's row in `esnode jobs` on another node."""
         lister = JobLister(
             work=self,
-            neighbours=None,
+            peers=None,
             clock=None,
             curves=self.curves,
             uncapped_ratio=self.draws.ratio,

@@ -28,14 +28,14 @@ def token_of(
     rack: str = "r01",
     may_found: bool = False,
     uses: int | None = None,
-    **wish: bool,
+    **options: bool,
 ) -> str:
     asked = InviteOptions(
         rack=RackId(rack),
         ttl_seconds=3600,
         may_found=may_found,
         uses=1 if may_found else uses,
-        **wish,  # type: ignore[arg-type]  # truths
+        **options,  # type: ignore[arg-type]  # truths
     )
     token = issue_invite(
         cluster.authority,
@@ -51,16 +51,16 @@ def token_of(
 async def agent(folder: Path, *, port: int = 0) -> AsyncIterator[ClusterService]:
     os.makedirs(folder, exist_ok=True)
     config = replace(Config(), cluster_bind=Address("127.0.0.1", port))
-    peering = ClusterService(state_folder=folder, config=config, agent_version="0.2.0")
+    cluster_service = ClusterService(state_folder=folder, config=config, agent_version="0.2.0")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(peering.run)
-        nursery.start_soon(tell_for_ever, peering)
+        nursery.start_soon(cluster_service.run)
+        nursery.start_soon(send_forever, cluster_service)
         await trio.lowlevel.checkpoint()
-        yield peering
+        yield cluster_service
         nursery.cancel_scope.cancel()
 
 
-async def tell_for_ever(peering: ClusterService) -> None:
+async def send_forever(cluster_service: ClusterService) -> None:
     while True:
-        peering.publish(lambda: STATE)
+        cluster_service.publish(lambda: STATE)
         await trio.sleep(0.2)

@@ -79,11 +79,11 @@ def change_nodes(agent: PretendedAgent, **states: str) -> None:
     agent.answers["/v1/cluster"] = (200, answer[1] | {"nodes": cluster_nodes(4, **states)})
 
 
-def last_decree(agent: PretendedAgent) -> object:
+def last_command(agent: PretendedAgent) -> object:
     statement = agent.log().records[-1].record.statement
     assert isinstance(statement, OpaqueCommand)
     return decode_power_command(statement.kind, statement.body)
 
 
-def charter(agent: PretendedAgent) -> DomainConfig:
+def config(agent: PretendedAgent) -> DomainConfig:
     return read_domain_configs(agent.log().records)[RACK]

@@ -168,8 +168,8 @@ class PowerRack:
         return self.agents[name].get("/v1/power").json()
 
     def grade(self, name: str) -> str:
-        currencies: Any = self.power(name)["currencies"]
-        return str(currencies[0]["grade"]) if currencies else ""
+        domains: Any = self.power(name)["currencies"]
+        return str(domains[0]["grade"]) if domains else ""
 
     def cap(self, name: str) -> int:
         cap: Any = self.power(name)["cap"]

@@ -117,7 +117,7 @@ def in_the_name_of(real: Statement, node_id: NodeId) -> Statement:
 
 def rejected(machine: HostState, reason: DropReason) -> int:
     """How often a node has dropped something for this reason."""
-    return sum(isinstance(one, Rejected) and one.reason is reason for one in machine.heard)
+    return sum(isinstance(one, Rejected) and one.reason is reason for one in machine.received)
 
 
 async def until_rejected(machine: HostState, reason: DropReason, count: int = 1) -> None:

@@ -93,7 +93,7 @@ class ServingPair:
             "devices": {"gpu": 1},
             "stop": {"grace": "2s"},
         }
-        told: Any = self.machines["n1"].post("/v1/jobs", {"spec": spec}).json()
+        reported: Any = self.machines["n1"].post("/v1/jobs", {"spec": spec}).json()
         wait_until(lambda: self.answering() == ["n1"], seconds=30, why="n1 answers")
         asker = self.folder / "asker.py"
         asker.write_text(ASKER)
@@ -106,7 +106,7 @@ class ServingPair:
         self._stack.callback(asking.wait)
         self._stack.callback(asking.kill)
         wait_until(lambda: self.rounds(), seconds=60, why="it is asked")
-        return str(told["id"])
+        return str(reported["id"])
 
     def rounds(self) -> list[list[str]]:
         """Who answered, each time that both were asked."""
@@ -130,30 +130,32 @@ class ServingPair:
             if one["phase"] in ("queued", "running", "stopping", "handed")
         ]
 
-    def migrate(self, job: str, giver: str, taker: str) -> None:
+    def migrate(self, job: str, donor: str, recipient: str) -> None:
         """Start a migration, which the agent must accept."""
-        answer = self._request_migration(job, giver, taker)
+        answer = self._request_migration(job, donor, recipient)
         assert "migrations" in answer, answer
 
-    def _request_migration(self, job: str, giver: str, taker: str) -> dict[str, Any]:
-        return self.machines[giver].post(f"/v1/jobs/{job}/move", {"to": taker}).json()
+    def _request_migration(self, job: str, donor: str, recipient: str) -> dict[str, Any]:
+        return self.machines[donor].post(f"/v1/jobs/{job}/move", {"to": recipient}).json()
 
-    def migrate_until_death(self, job: str, giver: str, taker: str, victim: NamespaceHost) -> None:
+    def migrate_until_death(
+        self, job: str, donor: str, recipient: str, victim: NamespaceHost
+    ) -> None:
         """Order it until an agent dies of it: one that is just back is refused first."""
         dead = victim.process.process
-        told: object = ""
+        reported: object = ""
 
         def is_dead() -> bool:
-            nonlocal told
+            nonlocal reported
             if dead.poll() is None:
-                told = self._request_migration(job, giver, taker)
+                reported = self._request_migration(job, donor, recipient)
                 time.sleep(0.5)
             return dead.poll() is not None
 
         try:
             wait_until(is_dead, seconds=40, why=f"death of {victim.name}")
         except NotInTime as late:
-            raise NotInTime(f"{late}; it says {told}") from None
+            raise NotInTime(f"{late}; it says {reported}") from None
 
     def is_settled(self) -> bool:
         """Whether one copy is there and answers, and no node is still looking after a second."""
@@ -182,7 +184,7 @@ class ServingPair:
     def arm(self, name: str, kind: str, when: str) -> Path:
         return arm(self.machines[name].state / "jobs", kind, when)
 
-    def judge(self) -> None:
+    def check(self) -> None:
         """Somebody has answered each time."""
         rounds = self.rounds()
         assert all(rounds), f"nobody answered in {rounds.count([])} of {len(rounds)} rounds"

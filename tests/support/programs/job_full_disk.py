@@ -22,7 +22,7 @@ def main(folder: Path) -> None:
         pause(2.5)
         seen = place.look(job)
         assert not seen.is_ended, "its end cannot be on disk"
-        print(seen.trouble.replace(job.id, "{}"))
+        print(seen.error.replace(job.id, "{}"))
         print("alive" if is_alive(supervisor) else "gone")
         place.adapter.kill(job)  # leaves it, as it only waits for the disk
         filler.unlink()

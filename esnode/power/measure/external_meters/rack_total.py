@@ -197,12 +197,12 @@ class RackTotalTracker:
     def update(
         self,
         nodes: Mapping[NodeId, RackNode],
-        charter: DomainConfig | None,
+        config: DomainConfig | None,
         now: float,
         own_name: str = "",
     ) -> RackTotal | None:
         """Return the total, or None if no member has a meter and the domain names none."""
-        retired = charter.retired_nodes if charter else frozenset()
+        retired = config.retired_nodes if config else frozenset()
         nodes = {
             node_id: node
             for node_id, node in nodes.items()
@@ -212,7 +212,7 @@ class RackTotalTracker:
         reported_ids = {report.id for node in nodes.values() for report in node.state.meters}
         meters += tuple(
             RackMeter(id=name, state=MeterState.NO_READER, watts=None, age_seconds=None, readers=())
-            for name in (charter.meters if charter else ())
+            for name in (config.meters if config else ())
             if name not in reported_ids
         )
         if not meters:
@@ -229,7 +229,7 @@ class RackTotalTracker:
             self._baseline = _Baseline(self._baseline.total_watts, nodes_sum)
         self._reporters = reporters
 
-        slots = charter.slots if charter else ()
+        slots = config.slots if config else ()
         absent = [
             slot for slot in slots if slot.node_id not in nodes and slot.node_id not in retired
         ]
@@ -242,7 +242,7 @@ class RackTotalTracker:
             static_watts=sum(slot.floor_watts for slot in absent if slot.is_static),
         )
         maximum = sum(node.state.power_highest_watts or 0.0 for node in nodes.values())
-        highest_watts = max(maximum + total.static_watts, charter.budget_watts) if charter else None
+        highest_watts = max(maximum + total.static_watts, config.budget_watts) if config else None
         total = self._validate(total, nodes_sum, highest_watts, now)
         # Nodes that derive their draw from this meter absorb a small extra load, so a small
         # remainder proves nothing.

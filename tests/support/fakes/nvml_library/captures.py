@@ -161,8 +161,8 @@ def install_capture(library: NvmlLibrary, capture: str, moment: str) -> list[dic
         values: dict[str, Value] = {value: row[name] for name, value in _TEXTS.items()}
         for column in COLUMNS:
             number = number_in(row[column.name])
-            told = UNSUPPORTED if number is None else round(number * column.units)
-            values |= dict.fromkeys(column.values, told)
+            reported = UNSUPPORTED if number is None else round(number * column.units)
+            values |= dict.fromkeys(column.values, reported)
         ours = [one for one in processes if one["gpu_uuid"] == row["uuid"]]
         for place, one in enumerate(ours):
             used = round((number_in(one["used_gpu_memory"]) or 0) * MIB)

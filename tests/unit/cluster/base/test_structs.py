@@ -54,13 +54,13 @@ def test_struct_equality_repr_and_replace_match_dataclass(kind: Any) -> None:
 def test_struct_field_metadata_matches_dataclass(kind: Any) -> None:
     _, spare = declare(kind)
 
-    told = [
+    reported = [
         (one.name, one.type, one.default, one.default_factory, one.repr)
         for one in dataclasses.fields(spare)
     ]
 
     missing = dataclasses.MISSING
-    assert told == [
+    assert reported == [
         ("name", str, missing, missing, True),
         ("words", tuple[str, ...], (), missing, True),
         ("secret", bytes, b"", missing, False),

@@ -231,12 +231,12 @@ def test_removal_reaches_all_nodes_within_a_second() -> None:
 
     fleet.obey(fleet.nodes[0], record)
     fleet.run_for(1.0)
-    told = [status_of(fleet, node, bad) for node in others]
-    heard = Counter(node.effect_log.rejected[DropReason.EXCLUDED] > 0 for node in others)
+    reported = [status_of(fleet, node, bad) for node in others]
+    received = Counter(node.effect_log.rejected[DropReason.EXCLUDED] > 0 for node in others)
     fleet.run_for(3.0)
 
-    assert told == [MemberStatus.REMOVED] * 49
-    assert heard[True] > 0
+    assert reported == [MemberStatus.REMOVED] * 49
+    assert received[True] > 0
     assert {status_of(fleet, node, bad) for node in others} == {MemberStatus.REMOVED}
     assert len({view_of(fleet, node).digest for node in others}) == 1
 

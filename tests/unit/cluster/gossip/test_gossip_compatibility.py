@@ -209,10 +209,10 @@ def test_unknown_message_kinds_are_skipped() -> None:
             encode_message(cases.ACK),
         ]
     )
-    papers = [encode_document((1, "deed", b"x")), encode_membership_record(stream_cases.CHAIN)]
+    records = [encode_document((1, "deed", b"x")), encode_membership_record(stream_cases.CHAIN)]
 
     assert decode_payload(payload) == (cases.PING, cases.ACK)
-    assert decode_membership_records(papers) == (stream_cases.CHAIN,)
+    assert decode_membership_records(records) == (stream_cases.CHAIN,)
     assert decode_frame(encode_document((1, "gossip-about", b"x"))) is None
 
 

@@ -131,13 +131,13 @@ def test_late_joiner_does_not_report_departed_nodes_as_missing() -> None:
 
     fleet.start(late, [others[0]])
     fleet.run_for(20.0)
-    heard = status_of(fleet, late, gone)
+    received = status_of(fleet, late, gone)
     for node in others:
         faults.restart(fleet, node)
     faults.restart(fleet, late)
     fleet.run_for(20.0)
 
-    assert heard is None
+    assert received is None
     assert {status_of(fleet, node, gone) for node in (late, *others)} == {None}
 
 
@@ -206,7 +206,7 @@ def test_removed_member_is_listed_temporarily_then_dropped(is_old: bool) -> None
 
 
 def test_no_retries_or_indirect_probes_without_packet_loss() -> None:
-    fleet = Fleet(10, has_papers=True)
+    fleet = Fleet(10, has_records=True)
     asked: list[float] = []
 
     def note(node: Node, to: Address, datagram: bytes) -> None:
@@ -232,7 +232,7 @@ def test_no_retries_or_indirect_probes_without_packet_loss() -> None:
 
 @pytest.mark.costly
 def test_fifty_cpu_starved_nodes_converge_without_suspicion() -> None:
-    fleet = Fleet(50, has_papers=True, has_states=False)
+    fleet = Fleet(50, has_records=True, has_states=False)
     faults.share_cpu(fleet, fleet.nodes, cores_count=2, datagram_seconds=0.0025)
 
     fleet.start_all()

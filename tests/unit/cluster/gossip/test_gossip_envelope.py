@@ -28,8 +28,8 @@ class Street:
             for number, one in enumerate(self.members)
         }
         self.sent: Counter[NodeId] = Counter()
-        self.heard: Counter[NodeId] = Counter()
-        self.door = DatagramAuthenticator(
+        self.received: Counter[NodeId] = Counter()
+        self.authenticator = DatagramAuthenticator(
             cluster_id=CLUSTER,
             own_id=NodeId(bytes(16)),
             verifier=keyring,
@@ -48,8 +48,8 @@ class Street:
             version=Version(epoch=1, sequence=self.sent[member]),
             signer=signer,
         )
-        opened = self.door.open(datagram, source or self.homes[member], now)
-        self.heard[member] += isinstance(opened, Envelope)
+        opened = self.authenticator.open(datagram, source or self.homes[member], now)
+        self.received[member] += isinstance(opened, Envelope)
 
     def flood(self, sources: list[Address], honest: tuple[NodeId, ...]) -> int:
         """How many false signatures were looked at.
@@ -61,14 +61,16 @@ class Street:
         good: list[Address | NodeId] = [*honest] * (5 * SECONDS)
         coming = false + good
         self.chance.shuffle(coming)
-        self.heard.clear()
+        self.received.clear()
         looked_at = 0
         for number, one in enumerate(coming):
             now = 100.0 + SECONDS * number / len(coming)
             if isinstance(one, bytes):
                 self.knock(one, now)
             else:
-                looked_at += self.door.verify(lambda: False, one, now) is DropReason.SIGNATURE
+                looked_at += (
+                    self.authenticator.verify(lambda: False, one, now) is DropReason.SIGNATURE
+                )
         return looked_at
 
 
@@ -83,7 +85,7 @@ def test_flood_from_many_ports_does_not_block_other_members() -> None:
 
     street.flood(ports, tuple(honest))
 
-    assert [street.heard[one] for one in honest] == [5 * SECONDS] * 9
+    assert [street.received[one] for one in honest] == [5 * SECONDS] * 9
 
 
 def test_members_are_still_received_when_all_addresses_are_spoofed() -> None:
@@ -95,8 +97,8 @@ def test_members_are_still_received_when_all_addresses_are_spoofed() -> None:
 
     most = SETTINGS.failed_checks_all_per_second + SETTINGS.failed_checks_shares_per_second
     assert looked_at <= most * (SECONDS + 1)
-    assert min(street.heard[one] for one in street.members) >= SECONDS / 2
-    assert street.heard.total() >= 5 * SECONDS * 100 / 3
+    assert min(street.received[one] for one in street.members) >= SECONDS / 2
+    assert street.received.total() >= 5 * SECONDS * 100 / 3
 
 
 def test_relayed_datagram_does_not_untrust_its_signers_address() -> None:
@@ -108,7 +110,7 @@ def test_relayed_datagram_does_not_untrust_its_signers_address() -> None:
 
     street.flood([Address(f"10.8.8.8:{port}") for port in range(1000, 1100)], (victim,))
 
-    assert street.heard[victim] == 5 * SECONDS
+    assert street.received[victim] == 5 * SECONDS
 
 
 def test_member_spoofing_its_address_does_not_block_others() -> None:
@@ -121,4 +123,4 @@ def test_member_spoofing_its_address_does_not_block_others() -> None:
 
     street.flood([Address(f"10.8.8.8:{port}") for port in range(1000, 1100)], (victim,))
 
-    assert street.heard[victim] == 5 * SECONDS
+    assert street.received[victim] == 5 * SECONDS

@@ -48,7 +48,7 @@ def node(number: int) -> NodeId:
 OWN, A, B, C = (node(number) for number in range(4))
 
 
-def doubt(**accusers: Evidence) -> Suspicion:
+def make_suspicion(**accusers: Evidence) -> Suspicion:
     suspicion = Suspicion(version=FIRST, began_seconds=100.0)
     names = {"own": OWN, "a": A, "b": B, "c": C}
     for index, (name, evidence) in enumerate(accusers.items()):
@@ -60,30 +60,42 @@ SILENT, REFUSED = Evidence.SILENCE, Evidence.REFUSED
 
 
 @pytest.mark.parametrize(
-    ("suspicion", "others_count", "heard_seconds", "expected"),
+    ("suspicion", "others_count", "received_seconds", "expected"),
     [
-        pytest.param(doubt(own=SILENT), 9, None, 112.0, id="own-evidence-alone-takes-long"),
         pytest.param(
-            doubt(own=SILENT, a=SILENT, b=SILENT), 9, None, 105.6, id="confirmed-it-is-short"
+            make_suspicion(own=SILENT), 9, None, 112.0, id="own-evidence-alone-takes-long"
         ),
-        pytest.param(doubt(a=SILENT, b=SILENT), 9, None, None, id="two-others-are-no-quorum"),
-        pytest.param(doubt(a=SILENT, b=SILENT, c=SILENT), 9, None, 105.6, id="three-others-are"),
-        pytest.param(doubt(own=SILENT), 1, None, 105.6, id="nobody-could-confirm"),
-        pytest.param(doubt(own=SILENT, a=SILENT, b=SILENT), 9, 103.0, 108.6, id="heard-after-all"),
-        pytest.param(doubt(a=REFUSED), 9, None, None, id="one-refusal-proves-nothing"),
-        pytest.param(doubt(a=REFUSED, b=REFUSED), 9, 99.9, 101.0, id="two-refusals-do"),
-        pytest.param(doubt(own=REFUSED), 1, None, 101.0, id="one-of-one-observer-does"),
+        pytest.param(
+            make_suspicion(own=SILENT, a=SILENT, b=SILENT),
+            9,
+            None,
+            105.6,
+            id="confirmed-it-is-short",
+        ),
+        pytest.param(
+            make_suspicion(a=SILENT, b=SILENT), 9, None, None, id="two-others-are-no-quorum"
+        ),
+        pytest.param(
+            make_suspicion(a=SILENT, b=SILENT, c=SILENT), 9, None, 105.6, id="three-others-are"
+        ),
+        pytest.param(make_suspicion(own=SILENT), 1, None, 105.6, id="nobody-could-confirm"),
+        pytest.param(
+            make_suspicion(own=SILENT, a=SILENT, b=SILENT), 9, 103.0, 108.6, id="heard-after-all"
+        ),
+        pytest.param(make_suspicion(a=REFUSED), 9, None, None, id="one-refusal-proves-nothing"),
+        pytest.param(make_suspicion(a=REFUSED, b=REFUSED), 9, 99.9, 101.0, id="two-refusals-do"),
+        pytest.param(make_suspicion(own=REFUSED), 1, None, 101.0, id="one-of-one-observer-does"),
     ],
 )
 def test_suspicion_deadline_matches_expected_values(
-    suspicion: Suspicion, others_count: int, heard_seconds: float | None, expected: float | None
+    suspicion: Suspicion, others_count: int, received_seconds: float | None, expected: float | None
 ) -> None:
     ends = ends_seconds(
         suspicion,
         SETTINGS,
         own_id=OWN,
         others_count=others_count,
-        heard_seconds=heard_seconds,
+        last_contact_seconds=received_seconds,
     )
 
     assert ends == (None if expected is None else pytest.approx(expected))
@@ -96,7 +108,7 @@ def test_confirmations_shorten_suspicion_timeout_with_diminishing_effect() -> No
 
 
 def test_accuser_counts_once_with_its_strongest_evidence() -> None:
-    suspicion = doubt(a=SILENT)
+    suspicion = make_suspicion(a=SILENT)
 
     again = suspicion.accuse(A, SILENT, 101.0)
     better = suspicion.accuse(A, REFUSED, 102.0)
@@ -190,9 +202,7 @@ def test_newer_broadcast_replaces_older() -> None:
 def member(status: MemberStatus = MemberStatus.ALIVE, number: int = 1, rack: str = "r01") -> Member:
     name, where = NodeName(f"n{number}"), RackId(rack)
     return Member(
-        introduction=MemberIdentity(
-            node_id=node(number), public_key=bytes(32), name=name, rack=where
-        ),
+        identity=MemberIdentity(node_id=node(number), public_key=bytes(32), name=name, rack=where),
         record=MemberRecord(name=name, rack=where, addresses=(Address(f"10.0.0.{number}:1"),)),
         version=FIRST,
         status=status,
@@ -263,7 +273,7 @@ class Gate:
         keyring = KeyedHashKeyring()
         self.signer = keyring.new_signer(random.Random(1).randbytes)
         self.sender = NodeId.of_public_key(self.signer.public_key)
-        self.door = DatagramAuthenticator(
+        self.authenticator = DatagramAuthenticator(
             cluster_id=CLUSTER,
             own_id=OWN,
             verifier=keyring,
@@ -279,7 +289,7 @@ class Gate:
             version=Version(epoch=epoch, sequence=sequence),
             signer=self.signer,
         )
-        opened = self.door.open(datagram, SOURCE, 0.0)
+        opened = self.authenticator.open(datagram, SOURCE, 0.0)
         return None if isinstance(opened, Envelope) else opened
 
 
@@ -304,9 +314,9 @@ def test_datagram_older_than_senders_first_reply_is_rejected() -> None:
     gate = Gate()
     gate.knock(10)
 
-    gate.door.anchor(gate.sender)
+    gate.authenticator.anchor(gate.sender)
 
-    assert gate.door.is_anchored(gate.sender)
+    assert gate.authenticator.is_anchored(gate.sender)
     assert [gate.knock(9), gate.knock(11)] == [DropReason.REPLAYED, None]
 
 
@@ -315,7 +325,7 @@ def test_flood_does_not_block_previously_verified_senders() -> None:
     stranger = [Address(f"10.{number // 250}.{number % 250}.9:7") for number in range(300)]
     assert gate.knock(1) is None
 
-    refusals = [gate.door.verify(lambda: False, one, 0.0) for one in stranger]
+    refusals = [gate.authenticator.verify(lambda: False, one, 0.0) for one in stranger]
 
     assert refusals == [DropReason.SIGNATURE] * 200 + [DropReason.BUDGET] * 100
     assert gate.knock(2) is None

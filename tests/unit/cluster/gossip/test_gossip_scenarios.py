@@ -285,8 +285,8 @@ def test_member_address_change_is_detected_immediately() -> None:
         ),
     } == {"10.9.9.9:7947"}
     assert changes_to(fleet, MemberStatus.FAILED) == []
-    told = [change.reason for _, change in fleet.nodes[0].effect_log.changes]
-    assert told[-1] == "moved"
+    reported = [change.reason for _, change in fleet.nodes[0].effect_log.changes]
+    assert reported[-1] == "moved"
 
 
 @pytest.mark.costly
@@ -351,9 +351,9 @@ def test_node_state_spreads_only_within_its_rack_despite_packet_loss() -> None:
     observer = fleet.nodes[0]
     view = view_of(fleet, observer)
     ages = {member.name: member.state_age_seconds for member in view.members}
-    mates = [ages[node.introduction.name] for node in fleet.nodes[1:10]]
-    assert max(age for age in mates if age is not None) <= 2.0
-    assert None not in mates
+    peers = [ages[node.introduction.name] for node in fleet.nodes[1:10]]
+    assert max(age for age in peers if age is not None) <= 2.0
+    assert None not in peers
     assert {ages[node.introduction.name] for node in fleet.nodes[10:]} == {None}
 
 

@@ -44,7 +44,7 @@ from tests.support.builders.identity_chains import planned
 VERIFIER = Ed25519Verifier()
 
 
-def judge(case: ChainCase) -> NodeIdentity | ValidationFailure:
+def validate(case: ChainCase) -> NodeIdentity | ValidationFailure:
     chain, root = case.build()
     authority = validate_authority(root, VERIFIER)
     if isinstance(authority, ValidationFailure):
@@ -55,14 +55,14 @@ def judge(case: ChainCase) -> NodeIdentity | ValidationFailure:
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case.id) for case in GOOD])
 def test_valid_chain_yields_node_identity(case: ChainCase) -> None:
-    assert isinstance(judge(case), NodeIdentity)
+    assert isinstance(validate(case), NodeIdentity)
 
 
 @pytest.mark.parametrize(
     "case", [pytest.param(case, id=case.id) for case in (*BAD_PATHS, *BAD_CHAINS)]
 )
 def test_invalid_chain_is_rejected_with_the_violated_rule(case: ChainCase) -> None:
-    judged = judge(case)
+    judged = validate(case)
 
     assert isinstance(judged, ValidationFailure)
     assert judged.rule is case.rule

@@ -141,7 +141,7 @@ def test_delegated_issuer_cannot_create_invites() -> None:
 
 
 @pytest.mark.parametrize(
-    "wish",
+    "options",
     [
         pytest.param({"may_found": True}, id="many-founders"),
         pytest.param({"ttl_seconds": 0}, id="no-time"),
@@ -149,13 +149,13 @@ def test_delegated_issuer_cannot_create_invites() -> None:
         pytest.param({"name_prefix": "NOT A PREFIX"}, id="a-prefix-that-was-not-parsed"),
     ],
 )
-def test_invalid_invite_parameters_raise_misuse(wish: dict[str, object]) -> None:
+def test_invalid_invite_parameters_raise_misuse(options: dict[str, object]) -> None:
     lab = Lab()
 
     with pytest.raises(Misuse):
         issue_invite(
             lab.keys,
-            InviteOptions(**{"rack": R01, "ttl_seconds": DAY, **wish}),
+            InviteOptions(**{"rack": R01, "ttl_seconds": DAY, **options}),
             now_unix_seconds=NOW,
             random_bytes=lab.random_bytes,
         )

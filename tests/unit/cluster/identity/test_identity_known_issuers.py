@@ -179,10 +179,10 @@ def test_expired_invite_is_rejected_despite_cache() -> None:
 def test_repeated_chain_validation_gives_the_same_result() -> None:
     lab = Lab()
     keys = lab.join(lab.invite(), "gpu-01")
-    judge = make_chain_validator(lab.join(lab.invite(), "gpu-02"))
+    validate = make_chain_validator(lab.join(lab.invite(), "gpu-02"))
     broken = Chain(node_der=with_altered_signature(keys.chain[0]).der, issuer_der=keys.chain[1].der)
 
-    judged = [judge(chain) for chain in (chain_of(keys), broken, chain_of(keys), broken)]
+    judged = [validate(chain) for chain in (chain_of(keys), broken, chain_of(keys), broken)]
 
     assert isinstance(judged[0], NodeIdentity)
     assert isinstance(judged[1], ValidationFailure)

@@ -15,11 +15,11 @@ from cluster.identity.tokens import InviteToken, format_token, parse_seed, parse
 from tests.support.builders.identities import DAY, NOW, R01, Lab
 
 
-def new_token(lab: Lab | None = None, **wish: object) -> InviteToken:
+def new_token(lab: Lab | None = None, **options: object) -> InviteToken:
     lab = lab or Lab()
     return issue_invite(
         lab.keys,
-        InviteOptions(rack=R01, ttl_seconds=DAY, **wish),
+        InviteOptions(rack=R01, ttl_seconds=DAY, **options),
         seeds=("gpu-01:7947", "[fe80::1]:7947"),
         now_unix_seconds=NOW,
         random_bytes=lab.random_bytes,

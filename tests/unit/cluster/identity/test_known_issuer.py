@@ -37,11 +37,11 @@ def nodes_of_one_invite(*names: str, seed: int = 1, prefix: str = "") -> list[No
 
 def test_lookalike_certificate_with_bad_issuer_signature_is_rejected() -> None:
     first, second = nodes_of_one_invite("gpu-1", "gpu-2")
-    judge = make_chain_validator(first)
-    judge(chain_of(first))
+    validate = make_chain_validator(first)
+    validate(chain_of(first))
     data = second.chain[0].der
 
-    judged = judge(Chain(node_der=data[:-1] + b"\x00", issuer_der=second.chain[1].der))
+    judged = validate(Chain(node_der=data[:-1] + b"\x00", issuer_der=second.chain[1].der))
 
     assert isinstance(judged, ValidationFailure)
     assert judged.rule is ValidationRule.SIGNATURE

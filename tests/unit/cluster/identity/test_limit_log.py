@@ -179,7 +179,7 @@ def test_later_cancellation_is_stored_beside_one_by_another_key(tmp_path):
     limit = cluster.limit(cluster.lab.keys)
     later = cluster.cancel(cluster.lab.keys, limit, at=NOW + 5)
     store.persist_records([limit, cluster.cancel(cluster.key("operator"), limit), later])
-    assert later in ClusterStateStore(tmp_path).begin(NODE).papers
+    assert later in ClusterStateStore(tmp_path).begin(NODE).records
 
 
 def test_cancelled_limits_neither_block_a_new_limit_nor_return():
@@ -208,7 +208,7 @@ def test_expired_limits_do_not_accumulate_in_memory_on_disk_or_in_a_join(tmp_pat
 
     newest = set(limits[-LIMITS_PER_KEY_MAX:])
     assert set(cluster.roster.limit_log.records) == newest
-    assert set(ClusterStateStore(tmp_path).begin(NODE).papers) == newest
+    assert set(ClusterStateStore(tmp_path).begin(NODE).records) == newest
     assert len(cluster.roster.give_records()) == 1 + LIMITS_PER_KEY_MAX
     assert cluster.roster.learn(limits[:20]).records == ()
 

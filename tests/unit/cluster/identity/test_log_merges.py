@@ -43,7 +43,7 @@ def power(command):
 
 def budget(rack, watts, *settles):
     hashes = tuple(one.hash for one in settles)
-    return power(BudgetSet(currency=rack, budget_watts=watts, settles=hashes))
+    return power(BudgetSet(domain_id=rack, budget_watts=watts, settles=hashes))
 
 
 def merge(*heads):
@@ -57,7 +57,7 @@ class TwoRackLog(RosterBuilder):
         node_id = self.founder.identity.node_id
         for rack in (R01, R02):
             genesis = GenesisCommand(
-                currency=rack, budget_watts=2000, margin_ppm=0, shares=((node_id, SHARES_TOTAL),),
+                domain_id=rack, budget_watts=2000, margin_ppm=0, shares=((node_id, SHARES_TOTAL),),
                 slots=(Slot(name="u1", floor_watts=100, node_id=node_id),),
             )  # fmt: skip
             self.base = self.sign(power(genesis))
@@ -117,9 +117,9 @@ def test_raise_yields_to_a_concurrent_layout_change_but_not_to_a_later_one():
     log = TwoRackLog()
     log.sign(budget(R01, 2200), log.base)
     raised = log.sign(budget(R02, 2200))
-    log.sign(power(ChangePrepared(currency=R01, margin_ppm=1)), log.base)
+    log.sign(power(ChangePrepared(domain_id=R01, margin_ppm=1)), log.base)
     log.sign(merge(raised))
-    log.sign(power(ChangePrepared(currency=R02, margin_ppm=1)))
+    log.sign(power(ChangePrepared(domain_id=R02, margin_ppm=1)))
 
     assert log.budgets() == [(2000, False), (2200, True)]
 
@@ -184,11 +184,11 @@ def test_configs_updated_by_each_record_equal_those_of_the_whole_log(steps):
         others, slots = log.roster.log.heads[:-1], first.slots + (fixed,) * (key == "row:a")
         statements = {
             "budget": budget(key, watts),
-            "peak": power(BudgetSet(currency=key, budget_watts=watts, peak_watts=watts + 9)),
+            "peak": power(BudgetSet(domain_id=key, budget_watts=watts, peak_watts=watts + 9)),
             "settle": budget(key, watts, *others),
             "merge": merge(*others, log.base),
-            "create": power(replace(first, currency=key, slots=slots)),
-            "margin": power(ChangePrepared(currency=key, margin_ppm=10 * watts)),
+            "create": power(replace(first, domain_id=key, slots=slots)),
+            "margin": power(ChangePrepared(domain_id=key, margin_ppm=10 * watts)),
             "meters": encode_declaration(
                 Declaration(domain_id=key, budget_watts=watts, meters=("m",))
             ),

@@ -11,7 +11,7 @@ from cluster.identity.operator_records import NodeRevoked
 from cluster.membership import admission_store
 from cluster.node.factory import chain_of
 from tests.support.builders.identities import NOW, R01, R02
-from tests.support.builders.rosters import RosterBuilder, roster_of, tell
+from tests.support.builders.rosters import RosterBuilder, roster_of, send_records
 
 
 def word(liar: NodeKeys, about: NodeKeys, **changes: object) -> SignedAdmission:
@@ -83,7 +83,7 @@ def test_pending_admission_flood_does_not_block_a_valid_node(
     other = roster_of(liar)
     other.learn([word(liar, liar, **invented(number)) for number in range(3000)])
 
-    tell(other, club.roster)
+    send_records(other, club.roster)
 
     assert other.is_own_in
 

@@ -18,7 +18,7 @@ from cluster.identity.operator_records import (
 from cluster.identity.refusals import ValidationRule
 from cluster.membership.records import Chain, decode_membership_records, encode_wanted, read_wanted
 from tests.support.builders.identities import DAY, HOUR, NOW
-from tests.support.builders.rosters import RosterBuilder, names, roster_of, tell, welcome
+from tests.support.builders.rosters import RosterBuilder, names, roster_of, send_records, welcome
 
 
 def test_only_the_founder_can_admit_itself() -> None:
@@ -37,7 +37,7 @@ def test_joining_node_is_countersigned_and_learns_of_its_admission() -> None:
     mine = roster_of(keys)
 
     learned, refused = welcome(club.roster, keys)
-    tell(mine, club.roster)
+    send_records(mine, club.roster)
 
     assert refused is None
     assert [one.name for one in learned.introduced] == ["n2"]
@@ -61,7 +61,7 @@ def test_third_member_learns_a_new_node_with_its_admission_chain() -> None:
     second, third = club.newcomer("n2"), club.newcomer("n3")
     club.admit(second)
     admitting = roster_of(second)
-    tell(admitting, club.roster)
+    send_records(admitting, club.roster)
     _, refused = welcome(admitting, third)
     assert refused is None
     fresh = roster_of(club.newcomer("n4"))
@@ -76,11 +76,11 @@ def test_roster_is_independent_of_record_order() -> None:
     club = RosterBuilder()
     for name in ("n2", "n3"):
         club.admit(club.newcomer(name))
-    papers = decode_membership_records(club.roster.give(()))
+    records = decode_membership_records(club.roster.give(()))
     outcomes = set()
-    for order in itertools.permutations(papers[:5]):
+    for order in itertools.permutations(records[:5]):
         roster = roster_of(club.newcomer("n9"))
-        for paper in (*order, *papers[5:]):
+        for paper in (*order, *records[5:]):
             roster.learn([paper])
         outcomes.add(tuple(names(roster)))
 
@@ -88,17 +88,17 @@ def test_roster_is_independent_of_record_order() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wish", "later_seconds", "rule"),
+    ("options", "later_seconds", "rule"),
     [
         pytest.param({"ttl_seconds": HOUR}, 2 * HOUR, ValidationRule.ADMISSION_ENDED, id="ended"),
         pytest.param({"needs_approval": True}, 0, ValidationRule.AWAITS_APPROVAL, id="waits"),
     ],
 )
 def test_node_not_allowed_by_its_invite_is_not_admitted(
-    wish: dict[str, object], later_seconds: int, rule: ValidationRule
+    options: dict[str, object], later_seconds: int, rule: ValidationRule
 ) -> None:
     club = RosterBuilder()
-    keys = club.newcomer("n2", **wish)
+    keys = club.newcomer("n2", **options)
 
     _, refused = welcome(club.roster, keys, NOW + later_seconds)
 
@@ -140,7 +140,7 @@ def test_removed_node_is_excluded_with_a_reason(kind: str) -> None:
     keys = club.newcomer("n2")
     club.admit(keys)
     mine = roster_of(keys)
-    tell(mine, club.roster)
+    send_records(mine, club.roster)
     identity = keys.identity
     statement = {
         "revoked": NodeRevoked(node_id=identity.node_id, note="lost"),
@@ -156,8 +156,8 @@ def test_removed_node_is_excluded_with_a_reason(kind: str) -> None:
     _, refused = welcome(club.roster, keys)
     assert refused is not None
     assert refused.rule in (ValidationRule.REVOKED, ValidationRule.REMOVED)
-    told = mine.learn(decode_membership_records(club.roster.give_records()))
-    assert identity.node_id in dict(told.excluded)
+    reported = mine.learn(decode_membership_records(club.roster.give_records()))
+    assert identity.node_id in dict(reported.excluded)
 
 
 def test_a_removed_node_returns_with_a_new_certificate_and_a_revoked_one_does_not() -> None:
@@ -238,7 +238,7 @@ def test_new_node_reads_the_log_past_a_void_revocation() -> None:
     club.admit(keys)
     late = roster_of(club.newcomer("n3"))
 
-    tell(late, club.roster)
+    send_records(late, club.roster)
 
     assert names(late) == names(club.roster) == ["n1", "n2"]
     assert late.log == club.roster.log
@@ -322,7 +322,7 @@ def test_invite_overuse_during_partition_is_revoked_after_merge() -> None:
     second = club.newcomer("n2")
     club.admit(second)
     other_side = roster_of(second)
-    tell(other_side, club.roster)
+    send_records(other_side, club.roster)
     invite = club.lab.invite(uses=1)
     early, late = club.lab.join(invite, "n3"), club.lab.join(invite, "n4")
     club.admit(early, NOW)
@@ -331,7 +331,7 @@ def test_invite_overuse_during_partition_is_revoked_after_merge() -> None:
     assert "n4" in names(other_side)
 
     learned = other_side.learn(decode_membership_records(club.roster.give(())))
-    tell(club.roster, other_side)
+    send_records(club.roster, other_side)
 
     assert [node_id for node_id, _ in learned.excluded] == [late.identity.node_id]
     assert names(other_side) == names(club.roster) == ["n1", "n2", "n3"]

@@ -41,24 +41,24 @@ def test_key_with_two_names_in_one_batch_keeps_the_first() -> None:
         for name in ("aa", "bb")
     ]
     club.roster.welcome(map(chain_of, both), now_unix_seconds=NOW)
-    told = roster_of(club.newcomer("n9"))
-    told.learn(decode_membership_records(club.roster.give(())))
+    reported = roster_of(club.newcomer("n9"))
+    reported.learn(decode_membership_records(club.roster.give(())))
 
     assert both[0].identity.node_id == both[1].identity.node_id
-    assert names(club.roster) == names(told) == ["aa", "n1"]
+    assert names(club.roster) == names(reported) == ["aa", "n1"]
 
 
 def test_batch_signature_is_invalid_for_other_admissions() -> None:
     club = RosterBuilder()
     newcomers = [club.newcomer(f"n{number}") for number in range(2, 6)]
     club.roster.welcome(map(chain_of, newcomers), now_unix_seconds=NOW)
-    papers = decode_membership_records(club.roster.give(()))
-    first, *others = [one for one in papers if isinstance(one, SignedAdmission) and one.beside]
+    records = decode_membership_records(club.roster.give(()))
+    first, *others = [one for one in records if isinstance(one, SignedAdmission) and one.beside]
     fresh = roster_of(newcomers[0])
 
     forged = [replace(first, beside=one.beside) for one in others if one.beside != first.beside]
-    chains = [one for one in papers if isinstance(one, Chain)]
-    founding = [one for one in papers if isinstance(one, SignedAdmission) and not one.beside]
+    chains = [one for one in records if isinstance(one, Chain)]
+    founding = [one for one in records if isinstance(one, SignedAdmission) and not one.beside]
     fresh.learn([*chains, *founding, *forged])
 
     assert forged

@@ -41,10 +41,10 @@ class Lab:
         self.victim = self.join(self.used, "gpu-02")
 
     def _invite(self, *, may_found: bool = False, uses: int | None = None) -> OpenedInvite:
-        wish = InviteOptions(rack=RackId("r01"), ttl_seconds=60, may_found=may_found, uses=uses)
+        options = InviteOptions(rack=RackId("r01"), ttl_seconds=60, may_found=may_found, uses=uses)
         token = issue_invite(
             self._authority,
-            wish,
+            options,
             seeds=(),
             now_unix_seconds=NOW,
             random_bytes=self._random_bytes,
@@ -80,10 +80,10 @@ def roster(lab: Lab) -> Roster:
     roster.found(now_unix_seconds=NOW)
     roster.welcome([chain_of(lab.victim)], now_unix_seconds=NOW + 1)
 
-    def hear_victim(node_id: NodeId) -> bytes:
+    def watch_victim(node_id: NodeId) -> bytes:
         return chain_of(lab.victim).hash if node_id == lab.victim.identity.node_id else b""
 
-    roster.chain_named_by = hear_victim
+    roster.chain_named_by = watch_victim
     return roster
 
 
@@ -117,7 +117,7 @@ def test_misused_invite_does_not_block_valid_nodes(lab: Lab, roster: Roster) -> 
     elsewhere = make_roster(lab.founder, ())
     elsewhere.found(now_unix_seconds=NOW)
     late = lab.join(lab.used, "gpu-04")
-    told = elsewhere.welcome([chain_of(late)], now_unix_seconds=NOW + 1)[0].membership_records
+    reported = elsewhere.welcome([chain_of(late)], now_unix_seconds=NOW + 1)[0].membership_records
 
     by_the_same = lab.join(lab.used, "gpu-05")
     roster.welcome([chain_of(by_the_same)], now_unix_seconds=NOW + 1)
@@ -128,7 +128,7 @@ def test_misused_invite_does_not_block_valid_nodes(lab: Lab, roster: Roster) -> 
     assert len(roster.marks()) < UNADMITTED_MAX + 10
     roster.learn([chain_of(late)])
     assert roster.identity_of(late.identity.node_id) is None
-    roster.learn(told)  # also by the same invite, where a member has let it in
+    roster.learn(reported)  # also by the same invite, where a member has let it in
     assert roster.identity_of(late.identity.node_id) == late.identity
 
 
@@ -136,7 +136,7 @@ def test_conflicting_certificates_are_resolved_by_asking_the_member(lab: Lab) ->
     def peer_of(keys: NodeKeys, address: str) -> Peer:
         peer = make_peer(
             keys,
-            PersistedClusterState(epoch=1, papers=(), heads={}, addresses=()),
+            PersistedClusterState(epoch=1, records=(), heads={}, addresses=()),
             address=Address(address),
             seeds=(),
             settings=GossipSettings(),

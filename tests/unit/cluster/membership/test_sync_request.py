@@ -20,18 +20,18 @@ BIG = bytes(5000)
 
 
 def test_sync_request_offers_records_in_order_up_to_size_limit() -> None:
-    asked = build_sync_request((), marks=(), papers=(b"own", BIG, BIG + b"2", BIG + b"3", b"last"))
+    asked = build_sync_request((), marks=(), records=(b"own", BIG, BIG + b"2", BIG + b"3", b"last"))
 
     assert asked.offered == (b"own", BIG, BIG + b"2")
 
 
 def test_pushed_records_are_split_across_requests() -> None:
     node_id = next(iter(Peers(1, seed=1).nodes.values())).keys.identity.node_id
-    papers = [bytes([number]) * 10_000 for number in range(9)] + [b"x"] * (OFFER_MAX + 1)
+    records = [bytes([number]) * 10_000 for number in range(9)] + [b"x"] * (OFFER_MAX + 1)
 
-    requests = build_push_requests(papers, node_id)
+    requests = build_push_requests(records, node_id)
 
-    assert [paper for one in requests for paper in one.offered] == papers
+    assert [paper for one in requests for paper in one.offered] == records
     assert all(sum(map(len, one.offered)) <= OFFERS_BYTES_MAX for one in requests)
     assert all(len(one.offered) <= OFFER_MAX for one in requests)
     assert build_push_requests([], node_id) == []
@@ -42,7 +42,7 @@ def test_sync_response_carries_statements_and_membership_records() -> None:
     peers.run_for(3.0)
     founder, *others = peers.nodes.values()
 
-    parts = founder.peer.sync_response(build_sync_request((), marks=(), papers=()))
+    parts = founder.peer.sync_response(build_sync_request((), marks=(), records=()))
 
     said = parse_statements(parts)
     assert {one.signer for one in said} == {one.keys.identity.node_id for one in (founder, *others)}

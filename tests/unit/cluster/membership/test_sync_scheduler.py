@@ -15,7 +15,7 @@ TELLING = StartSync(ask=ASK, offered=(b"a paper",))
 
 
 @pytest.mark.parametrize(
-    ("running", "wish", "is_granted"),
+    ("running", "wanted", "is_granted"),
     [
         pytest.param(EVERYTHING, EVERYTHING, True, id="all-that-is-lacking-twice"),
         pytest.param(EVERYTHING, OF_ONE, False, id="somebody-met-since-then"),
@@ -24,9 +24,9 @@ TELLING = StartSync(ask=ASK, offered=(b"a paper",))
     ],
 )
 def test_sync_request_is_skipped_if_a_running_sync_covers_it(
-    running: StartSync, wish: StartSync, is_granted: bool
+    running: StartSync, wanted: StartSync, is_granted: bool
 ) -> None:
-    assert is_covered_by(running, wish) is is_granted
+    assert is_covered_by(running, wanted) is is_granted
 
 
 def test_unknown_peer_sync_waits_for_a_running_sync_with_timeout() -> None:

@@ -42,15 +42,15 @@ def test_persisted_state_is_restored(tmp_path: Path) -> None:
     club.admit(club.newcomer("n2"))
     club.roster.learn([club.introduce_operator()])
     club.roster.learn([club.say(NodeRevoked(node_id=OTHER))])
-    papers = decode_membership_records(club.roster.give(()))
+    records = decode_membership_records(club.roster.give(()))
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
 
-    keeping.persist_records(papers)
+    keeping.persist_records(records)
     keeping.keep_heads([head(OTHER, 4), head(OWN, 1)], {OTHER: Address("10.0.0.2:7947")})
     remembered = ClusterStateStore(tmp_path).begin(OWN)
 
-    assert sorted(map(repr, remembered.papers)) == sorted(map(repr, papers))
+    assert sorted(map(repr, remembered.records)) == sorted(map(repr, records))
     assert remembered.heads == {OTHER: head(OTHER, 4)}
     assert remembered.addresses == {OTHER: "10.0.0.2:7947"}
     assert remembered.notes == ()
@@ -89,7 +89,7 @@ def test_damaged_roster_tail_is_reported_and_the_rest_loaded(tmp_path: Path) -> 
 
     remembered = ClusterStateStore(tmp_path).begin(OWN)
 
-    assert len(remembered.papers) == 3
+    assert len(remembered.records) == 3
     assert any("truncated a damaged tail" in note for note in remembered.notes)
 
 
@@ -112,7 +112,7 @@ def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> N
     ).read_records()  # as an agent does whose port is in use: the next one tells
     remembered = ClusterStateStore(tmp_path).begin(OWN)
     roster = roster_of(club.founder)
-    roster.learn(remembered.papers)
+    roster.learn(remembered.records)
     again = ClusterStateStore(tmp_path).begin(OWN)
 
     assert "revoked" in roster.withdrawals()[thief.identity.node_id]
@@ -121,8 +121,8 @@ def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> N
     assert "recovered automatically" in remembered.losses[0]
     assert "esnode cluster log" in remembered.losses[0]
     assert again.losses == ()
-    assert set(map(encode_membership_record, again.papers)) == set(
-        map(encode_membership_record, remembered.papers)
+    assert set(map(encode_membership_record, again.records)) == set(
+        map(encode_membership_record, remembered.records)
     )
 
 

@@ -12,7 +12,7 @@ from cluster.node.state_writer import GATHER_SECONDS, MASS_JOIN_COUNT, ClusterSt
 from tests.support.builders.rosters import RosterBuilder
 
 
-def papers() -> tuple[MembershipRecord, ...]:
+def records() -> tuple[MembershipRecord, ...]:
     club = RosterBuilder()
     club.roster.learn([club.introduce_operator()])
     return decode_membership_records(club.roster.give(()))
@@ -27,7 +27,7 @@ async def test_failure_of_one_file_does_not_rewrite_the_other(
     writing = ClusterStateWriter(keeping, lines.append)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
-        writing.persist_records(papers())
+        writing.persist_records(records())
         assert ROSTER_LOG in str(await writing.kept())
         size = (tmp_path / OPERATOR_LOG).stat().st_size
 
@@ -42,13 +42,13 @@ async def test_flush_returns_only_after_records_are_on_disk(tmp_path: Path) -> N
     writing = ClusterStateWriter(ClusterStateStore(tmp_path), lambda _: None)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
-        writing.persist_records(papers())
+        writing.persist_records(records())
 
-        trouble = await writing.kept()
+        error = await writing.kept()
 
-        assert trouble is None
+        assert error is None
         remembered = ClusterStateStore(tmp_path).begin(NodeId(bytes(16)))
-        assert len(remembered.papers) == len(papers())
+        assert len(remembered.records) == len(records())
         nursery.cancel_scope.cancel()
 
 

@@ -195,10 +195,10 @@ def test_hardware_is_marked_refusing_after_four_failed_writes() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
 
-    told = [actuator.written(900, 10.0 + 0.1 * number) for number in range(1, TRIES_MAX + 1)]
+    reported = [actuator.written(900, 10.0 + 0.1 * number) for number in range(1, TRIES_MAX + 1)]
 
-    assert [writes(one) for one in told] == [[500], [500], [500], []]
-    assert HardwareRefused(wanted_watts=500, in_force_watts=900) in told[-1]
+    assert [writes(one) for one in reported] == [[500], [500], [500], []]
+    assert HardwareRefused(wanted_watts=500, in_force_watts=900) in reported[-1]
     assert actuator.is_refusing
     assert actuator.bound_watts(10.5) == 900
 

@@ -37,10 +37,12 @@ def test_the_gate_closes_when_the_cap_cannot_be_brought_down(read: int | None, w
     actuator = settled(900)
     actuator.want(500, 10.0)
 
-    told = [actuator.written(read, 10.0) for _ in range(TRIES_MAX)]
+    reported = [actuator.written(read, 10.0) for _ in range(TRIES_MAX)]
 
-    closed = [one for one in told[-1] if isinstance(one, GateClosed)]
-    assert [one for effects in told[:-1] for one in effects if isinstance(one, GateClosed)] == []
+    closed = [one for one in reported[-1] if isinstance(one, GateClosed)]
+    assert [
+        one for effects in reported[:-1] for one in effects if isinstance(one, GateClosed)
+    ] == []
     assert len(closed) == 1
     assert words in closed[0].reason
 

@@ -12,7 +12,7 @@ from cluster.rack.units import SHARES_TOTAL
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.peaks import check_peak
-from simulations.power.operator import CURRENCY, SimulatedOperator
+from simulations.power.operator import DOMAIN_ID, SimulatedOperator
 
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
 
@@ -25,29 +25,29 @@ def operator(peak_watts=15_000):
 
 
 def test_peak_has_its_own_record_kind_so_that_older_agents_skip_it():
-    command = BudgetSet(currency=CURRENCY, budget_watts=8, peak_watts=10)
+    command = BudgetSet(domain_id=DOMAIN_ID, budget_watts=8, peak_watts=10)
 
     kind, body = encode_power_command(command)
 
     assert (kind, decode_power_command(kind, body)) == ("power-peak", command)
     with pytest.raises(Malformed, match="above the budget"):
-        encode_power_command(BudgetSet(currency=CURRENCY, budget_watts=8, peak_watts=8))
+        encode_power_command(BudgetSet(domain_id=DOMAIN_ID, budget_watts=8, peak_watts=8))
 
 
 def test_ledger_runs_at_the_peak_until_a_plain_budget_follows():
     desk = operator()
-    assert (desk.charter.budget_watts, desk.charter.version.watts) == (12_000, 10_000)
+    assert (desk.rack_config.budget_watts, desk.rack_config.version.watts) == (12_000, 10_000)
 
     desk.set_budget(12_000)
 
-    assert (desk.charter.peak_watts, desk.charter.version.watts) == (None, 7000)
+    assert (desk.rack_config.peak_watts, desk.rack_config.version.watts) == (None, 7000)
 
 
 def test_fork_takes_the_lowest_budget_and_the_lowest_bound():
     desk = operator()
-    desk._sign(BudgetSet(currency=CURRENCY, budget_watts=13_000), behind=-2)
+    desk._sign(BudgetSet(domain_id=DOMAIN_ID, budget_watts=13_000), behind=-2)
 
-    assert (desk.charter.budget_watts, desk.charter.peak_watts) == (12_000, 13_000)
+    assert (desk.rack_config.budget_watts, desk.rack_config.peak_watts) == (12_000, 13_000)
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_fork_takes_the_lowest_budget_and_the_lowest_bound():
     ],
 )
 def test_allowances_and_other_caps_total_the_budget(regulating, regulated_caps, fixed_watts):
-    ratio = allowance_ratio(operator().charter, regulating)
+    ratio = allowance_ratio(operator().rack_config, regulating)
 
     assert ratio * regulated_caps + fixed_watts == pytest.approx(12_000)
 
@@ -74,7 +74,7 @@ def test_repaying_debt_does_not_raise_the_minimum_that_parks_other_nodes():
 
 
 def test_backstop_tolerates_bursts_but_not_a_lasting_overdraw():
-    config, window = operator().charter, OverloadWindow()
+    config, window = operator().rack_config, OverloadWindow()
 
     bursts = [window.compare(config, 14_000 if at % 4 == 0 else 10_000, at) for at in range(60)]
     lasting = [window.compare(config, 13_000, at) for at in range(60, 100)]
@@ -117,5 +117,5 @@ def test_peak_is_refused_unless_every_agent_supports_it(rack, support, message):
 
     with pytest.raises(PowerCommandError, match=message):
         check_peak(
-            rack, 8000, 10_000, config=operator(None).charter, machines=nodes, support=support
+            rack, 8000, 10_000, config=operator(None).rack_config, machines=nodes, support=support
         )

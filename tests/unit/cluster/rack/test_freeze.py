@@ -30,7 +30,7 @@ from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.row_wire import decode_row, encode_row
 from cluster.rack.rebalancing import Rebalancer
 from cluster.rack.units import SHARES_TOTAL
-from tests.support.builders.rack_documents import CHARTER, FOUNDED, SHARED
+from tests.support.builders.rack_documents import CONFIG, FOUNDED, SHARED
 from tests.support.builders.rack_rows import BUDGET, SHARES_PER_WATT, node, nodes, row
 
 
@@ -107,7 +107,7 @@ def fixed(report):
 def settle(reports, count, passive=()):
     """Apply every node's transfers until none is left; return the watts of each."""
     slots = tuple(Slot(name=f"u{n.hex()}", floor_watts=0, node_id=n) for n in nodes(count))
-    config = replace(CHARTER, founded=replace(FOUNDED, slots=slots), version=BUDGET)
+    config = replace(CONFIG, genesis=replace(FOUNDED, slots=slots), version=BUDGET)
     rows = {one.node_id: one for one in reports}
     for _ in range(10):
         before = dict(rows)
@@ -157,5 +157,5 @@ def test_report_carries_the_freeze_in_the_released_format():
 
 
 def test_static_cap_ignores_the_peak_and_slots_without_a_node():
-    assert equal_shares(CHARTER) == SHARES_TOTAL // 2
-    assert static_watts(replace(CHARTER, peak_watts=20_000)) == SHARED // 2
+    assert equal_shares(CONFIG) == SHARES_TOTAL // 2
+    assert static_watts(replace(CONFIG, peak_watts=20_000)) == SHARED // 2

@@ -8,7 +8,7 @@ from tests.support.builders.rack_rows import SHARES_PER_WATT, nodes, promise, ro
 MEMBERS = nodes(3)
 
 
-def told(*rounds: tuple[float, list[AccountReport]]) -> list[int]:
+def report(*rounds: tuple[float, list[AccountReport]]) -> list[int]:
     """What is too much after each of these, in watts."""
     added = ConservationMonitor()
     found: list[int] = []
@@ -24,11 +24,11 @@ def each_second(seconds: int, *rows: AccountReport) -> list[tuple[float, list[Ac
 
 
 def test_exact_share_total_reports_no_excess() -> None:
-    assert set(told(*each_second(40, row(1, 5000), row(2, 3000), row(3, 2000)))) == {0}
+    assert set(report(*each_second(40, row(1, 5000), row(2, 3000), row(3, 2000)))) == {0}
 
 
 def test_share_excess_is_reported_once_confirmed() -> None:
-    found = told(*each_second(40, row(1, 5000), row(2, 3000), row(3, 2500)))
+    found = report(*each_second(40, row(1, 5000), row(2, 3000), row(3, 2500)))
 
     assert set(found[: int(SURE_SECONDS)]) == {0}
     assert found[-1] == 500
@@ -40,7 +40,7 @@ def test_transfer_reported_by_one_side_is_not_excess() -> None:
     rounds += [(20.0 + second, [row(2, 4000), row(3, 2000)]) for second in range(6)]
     rounds += [(26.0 + second, [after, row(2, 4000), row(3, 2000)]) for second in range(30)]
 
-    assert set(told(*rounds)) == {0}
+    assert set(report(*rounds)) == {0}
 
 
 def test_continuous_transfers_are_not_excess() -> None:
@@ -51,20 +51,20 @@ def test_continuous_transfers_are_not_excess() -> None:
         late = 0 if second % 2 else 1000
         rounds.append((float(second), [row(1, 5000 - shift), row(2, 3000 + late), row(3, 2000)]))
 
-    assert set(told(*rounds)) == {0}
+    assert set(report(*rounds)) == {0}
 
 
 def test_transfer_to_a_silent_node_counts_toward_the_total() -> None:
     giving = row(1, 6000, promises=(promise(3, 2000),))
 
-    assert told(*each_second(40, giving, row(2, 2500)))[-1] == 500
+    assert report(*each_second(40, giving, row(2, 2500)))[-1] == 500
 
 
 def test_an_account_of_another_epoch_does_not_count() -> None:
     other = row(3, 9000, epoch=Epoch(2, 0))
 
-    assert set(told(*each_second(40, row(1, 5000), row(2, 3000), other))) == {0}
+    assert set(report(*each_second(40, row(1, 5000), row(2, 3000), other))) == {0}
 
 
 def test_nonmember_shares_are_not_counted() -> None:
-    assert set(told(*each_second(40, row(1, 5000), row(2, 5000), row(4, 5000)))) == {0}
+    assert set(report(*each_second(40, row(1, 5000), row(2, 5000), row(4, 5000)))) == {0}

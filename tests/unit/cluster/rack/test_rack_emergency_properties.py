@@ -52,13 +52,13 @@ def test_emergency_never_raises_a_cap(
 
 
 @given(some.lists(messages, max_size=12))
-def test_duplicate_emergency_messages_are_idempotent(heard: list[EmergencyMessage]) -> None:
+def test_duplicate_emergency_messages_are_idempotent(received: list[EmergencyMessage]) -> None:
     emergency = EmergencyThrottle(node(1), first_stamp=0, rng=Random(1))
-    for message in heard:
+    for message in received:
         emergency.receive(message, 0.0)
     due = emergency.deadline()
 
-    for message in heard:
+    for message in received:
         assert emergency.receive(message, 1.0) == []
 
     assert emergency.deadline() == due

@@ -39,7 +39,7 @@ def row_of(node_id: NodeId, stamp: int = 1, transfers: int = 0) -> AccountReport
         promises=tuple(
             PendingTransfer(to=to, sequence=2**20, shares=10**6) for to in NODES[:transfers]
         ),
-        credits=tuple(Credit(giver=giver, sequence=2**20) for giver in NODES[:transfers]),
+        credits=tuple(Credit(donor=donor, sequence=2**20) for donor in NODES[:transfers]),
     )
 
 
@@ -51,10 +51,10 @@ def exchange_of(own: NodeId) -> tuple[RackExchange, Rebalancer]:
 
 
 def reports_of(
-    own: NodeId, heard: list[NodeId], transfers: int = 0
+    own: NodeId, received: list[NodeId], transfers: int = 0
 ) -> list[tuple[tuple[NodeId, ...], RackReport]]:
     exchange, rebalancer = exchange_of(own)
-    for node_id in heard:
+    for node_id in received:
         rebalancer.record_report(row_of(node_id, transfers=transfers), 0.0)
     return list(exchange.reports(row_of(own), NODES, dict.fromkeys(HERE, LOAD), None, 0.0))
 

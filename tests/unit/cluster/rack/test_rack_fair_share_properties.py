@@ -194,20 +194,20 @@ def test_throughput_target_keeps_the_same_bounds(
     some.dictionaries(some.integers(21, 40), amounts, max_size=10),
 )
 def test_matching_moves_the_surplus_in_few_transfers(
-    donors: dict[int, int], takers: dict[int, int]
+    donors: dict[int, int], recipients: dict[int, int]
 ) -> None:
     spare = {node(n): amount for n, amount in donors.items()}
-    missing = {node(n): amount for n, amount in takers.items()}
+    missing = {node(n): amount for n, amount in recipients.items()}
 
     transfers = pair(spare, missing)
 
     assert sum(one.shares for one in transfers) == min(sum(spare.values()), sum(missing.values()))
     assert len(transfers) <= max(0, len(spare) + len(missing) - 1)
     assert all(one.shares > 0 for one in transfers)
-    for giver, amount in spare.items():
-        assert sum(one.shares for one in transfers if one.giver == giver) <= amount
-    for taker, amount in missing.items():
-        assert sum(one.shares for one in transfers if one.to == taker) <= amount
+    for donor, amount in spare.items():
+        assert sum(one.shares for one in transfers if one.giver == donor) <= amount
+    for recipient, amount in missing.items():
+        assert sum(one.shares for one in transfers if one.to == recipient) <= amount
 
 
 def filled_by_floats(total: float, claimed: list[ShareClaim]) -> list[float]:

@@ -68,11 +68,11 @@ def test_peer_demand_and_minimum_are_clamped(
 
 def test_one_false_row_cannot_park_other_nodes() -> None:
     greedy = replace(
-        row(2, 0), wants=wants(2**62, minimum_watts=2**62, maximum_watts=2**62, priority=0)
+        row(2, 0), demand=wants(2**62, minimum_watts=2**62, maximum_watts=2**62, priority=0)
     )
     count = 10
     others = [row(number, 1000, 1000, maximum_watts=1000) for number in range(3, count + 1)]
-    own = replace(row(1, 2000), wants=wants(1500, minimum_watts=800))
+    own = replace(row(1, 2000), demand=wants(1500, minimum_watts=800))
     market = market_of(greedy, *others)
 
     gifts = market.gives(own, nodes(count), BUDGET.watts, NOW, last_in={})

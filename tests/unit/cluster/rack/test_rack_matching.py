@@ -7,7 +7,7 @@ from tests.support.builders.rack_rows import node
 
 
 @pytest.mark.parametrize(
-    ("donors", "takers", "expected"),
+    ("donors", "recipients", "expected"),
     [
         pytest.param({}, {1: 5}, [], id="nobody gives"),
         pytest.param({1: 5}, {}, [], id="nobody takes"),
@@ -24,11 +24,11 @@ from tests.support.builders.rack_rows import node
     ],
 )
 def test_donors_and_receivers_are_paired_in_order(
-    donors: dict[int, int], takers: dict[int, int], expected: list[tuple[int, int, int]]
+    donors: dict[int, int], recipients: dict[int, int], expected: list[tuple[int, int, int]]
 ) -> None:
     transfers = pair(
         {node(n): spare for n, spare in donors.items()},
-        {node(n): missing for n, missing in takers.items()},
+        {node(n): missing for n, missing in recipients.items()},
     )
 
     assert list(transfers) == [Transfer(node(g), node(t), shares) for g, t, shares in expected]

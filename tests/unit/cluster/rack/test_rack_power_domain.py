@@ -11,7 +11,7 @@ from cluster.rack.power_domain import PowerDomain
 from cluster.rack.power_effects import Effect, EmergencyChanged, PowerAlarm
 from cluster.rack.units import SHARES_TOTAL
 from tests.support.harness.ledger_bench import (
-    CURRENCY,
+    DOMAIN_ID,
     NOW,
     A,
     B,
@@ -33,11 +33,11 @@ class Bench:
         self.node = opened(own, self.log)
         self.effects: list[Effect] = []
         self.part = PowerDomain(
-            CURRENCY, self.node.ledger, effects=self.effects, rng=random.Random(1), now=NOW
+            DOMAIN_ID, self.node.ledger, effects=self.effects, rng=random.Random(1), now=NOW
         )
-        self.part.apply_config(self.log.charter, NOW)
+        self.part.apply_config(self.log.domain_config, NOW)
 
-    def hear_row(self, member: BenchNode, now: float) -> None:
+    def receive_report(self, member: BenchNode, now: float) -> None:
         row = member.ledger.row(now)
         assert row is not None
         self.part.rebalancer.record_report(row, now)
@@ -45,7 +45,7 @@ class Bench:
     def cut_to(self, watts: int, now: float) -> int:
         """The cover, long after a budget was heard that no other has confirmed."""
         self.log.sign(budget(watts))
-        self.part.apply_config(self.log.charter, now)
+        self.part.apply_config(self.log.domain_config, now)
         self.part.cover(now + 60.0)
         return self.part.cover_watts
 
@@ -67,7 +67,7 @@ def test_only_designated_meter_readers_can_trigger_a_throttle(
     bench = Bench(own)
     for member in (FIRST, SECOND, THIRD):
         if member != own and member not in silent:
-            bench.hear_row(opened(member, bench.log), NOW)
+            bench.receive_report(opened(member, bench.log), NOW)
 
     bench.part.handle_overload(witness, OverloadReport(stamp=1 << 40, cut_ppm=100_000), NOW + 1)
 
@@ -92,7 +92,7 @@ def test_sole_live_member_trusts_its_meter_while_overdraw_lasts(
     for second in range(1500):
         now = NOW + second
         if is_another_alive:
-            bench.hear_row(other, now)
+            bench.receive_report(other, now)
         bench.part.measured(1.05 * bench.part.config.budget_watts, 0.0, now)
         bench.part.advance(now)
         cuts.append(bench.part.emergency.view(now).cut_parts_per_million)
@@ -105,7 +105,7 @@ def test_share_excess_alarm_lasts_as_long_as_the_excess() -> None:
     bench = Bench(A)
     honest = opened(B, bench.log).ledger.row(NOW)
     assert honest is not None
-    told = []
+    reported = []
     for second in range(60):
         is_false = second < 40
         row = replace(
@@ -116,10 +116,10 @@ def test_share_excess_alarm_lasts_as_long_as_the_excess() -> None:
         bench.part.handle_report(row, NOW + second)
         before = len(bench.effects)
         bench.part.trade(NOW + second, settle_seconds=1.0)
-        told.append(any(isinstance(one, PowerAlarm) for one in bench.effects[before:]))
+        reported.append(any(isinstance(one, PowerAlarm) for one in bench.effects[before:]))
 
-    assert told[30:40] == [True] * 10
-    assert not any(told[50:])
+    assert reported[30:40] == [True] * 10
+    assert not any(reported[50:])
 
 
 def test_cover_for_silent_nodes_rises_at_once_and_falls_gradually() -> None:

@@ -34,10 +34,10 @@ SMALLER = BudgetVersion(sequence=2, watts=7_000)
 
 
 def market(*rows: AccountReport) -> Rebalancer:
-    heard = Rebalancer()
+    received = Rebalancer()
     for one in rows:
-        heard.record_report(one, NOW)
-    return heard
+        received.record_report(one, NOW)
+    return received
 
 
 def gifts(
@@ -77,7 +77,7 @@ def test_newly_busy_node_gets_its_part_although_each_surplus_is_within_the_deadb
 
 def test_small_surpluses_never_take_a_donor_below_its_minimum() -> None:
     at_minimum = wants(3000, minimum_watts=195)
-    rows = [replace(row(n, 200, 3000), wants=at_minimum) for n in range(1, 41)]
+    rows = [replace(row(n, 200, 3000), demand=at_minimum) for n in range(1, 41)]
 
     given = gifts(rows[0], *rows[1:], row(41, 0, 3000))
 
@@ -110,42 +110,44 @@ def test_no_transfer_is_planned_with_an_ineligible_node(other: AccountReport) ->
 
 def test_no_transfer_is_planned_with_a_silent_node() -> None:
     own, other = row(1, 3000, 1000), row(2, 1000, 3000)
-    heard = market(other)
+    received = market(other)
 
-    in_time = heard.gives(own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS, last_in={})
-    too_late = heard.gives(own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS + 0.1, last_in={})
+    in_time = received.gives(own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS, last_in={})
+    too_late = received.gives(
+        own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS + 0.1, last_in={}
+    )
 
     assert in_time == (ProposedTransfer(to=node(2), shares=2000 * SHARES_PER_WATT),)
     assert too_late == ()
 
 
 def test_duplicate_row_does_not_refresh_its_age() -> None:
-    heard = market(row(2, 1000, 3000, stamp=7))
+    received = market(row(2, 1000, 3000, stamp=7))
 
-    assert not heard.record_report(row(2, 1000, 3000, stamp=7), NOW + 5)
-    assert not heard.record_report(row(2, 9000, 0, stamp=6), NOW + 5)
+    assert not received.record_report(row(2, 1000, 3000, stamp=7), NOW + 5)
+    assert not received.record_report(row(2, 9000, 0, stamp=6), NOW + 5)
 
-    assert heard.age_seconds(node(2), NOW + 9) == 9.0
-    assert heard.silent(nodes(2), NOW + 9) == nodes(2)
-    assert heard.row(node(2)) == row(2, 1000, 3000, stamp=7)
+    assert received.age_seconds(node(2), NOW + 9) == 9.0
+    assert received.silent(nodes(2), NOW + 9) == nodes(2)
+    assert received.row(node(2)) == row(2, 1000, 3000, stamp=7)
 
 
 def test_newer_row_replaces_the_older() -> None:
-    heard = market(row(2, 1000, 3000, stamp=7))
+    received = market(row(2, 1000, 3000, stamp=7))
 
-    assert heard.record_report(row(2, 2000, 3000, stamp=8), NOW + 5)
+    assert received.record_report(row(2, 2000, 3000, stamp=8), NOW + 5)
 
-    assert heard.is_alive(node(2), NOW + 9)
-    assert heard.silent(nodes(2), NOW + 9) == (node(1),)
+    assert received.is_alive(node(2), NOW + 9)
+    assert received.silent(nodes(2), NOW + 9) == (node(1),)
 
 
 def test_a_forgotten_node_is_unknown() -> None:
-    heard = market(row(2, 1000, 3000))
+    received = market(row(2, 1000, 3000))
 
-    heard.forget(node(2))
+    received.forget(node(2))
 
-    assert heard.row(node(2)) is None
-    assert heard.age_seconds(node(2), NOW) is None
+    assert received.row(node(2)) is None
+    assert received.age_seconds(node(2), NOW) is None
 
 
 def test_nonmember_receives_no_transfer() -> None:
@@ -171,26 +173,26 @@ def test_without_a_budget_nothing_moves() -> None:
 
 def test_deficit_covered_by_a_promise_is_not_filled_twice() -> None:
     own = row(1, 1100, 1000)
-    giver = row(2, 1000, 1000, promises=(promise(3, 1000),))
+    donor = row(2, 1000, 1000, promises=(promise(3, 1000),))
 
-    assert gifts(own, giver, row(3, 1000, 2000)) == {}
-    assert gifts(own, replace(giver, promises=()), row(3, 1000, 2000)) == {3: 100.0}
+    assert gifts(own, donor, row(3, 1000, 2000)) == {}
+    assert gifts(own, replace(donor, promises=()), row(3, 1000, 2000)) == {3: 100.0}
 
 
 def test_a_promise_that_arrived_is_counted_once() -> None:
     own = row(1, 2000, 1000)
-    giver = row(2, 1000, 1000, promises=(promise(3, 1000, sequence=4),))
-    taker = row(3, 2000, 3000, credits=(credit(2, sequence=4),))
+    donor = row(2, 1000, 1000, promises=(promise(3, 1000, sequence=4),))
+    recipient = row(3, 2000, 3000, credits=(credit(2, sequence=4),))
 
-    assert gifts(own, giver, taker) == {3: 1000.0}
+    assert gifts(own, donor, recipient) == {3: 1000.0}
 
 
 def test_an_older_credit_does_not_hide_a_promise() -> None:
     own = row(1, 1100, 1000)
-    giver = row(2, 1000, 1000, promises=(promise(3, 1000, sequence=4),))
-    taker = row(3, 2000, 3000, credits=(credit(2, sequence=3), credit(1, sequence=9)))
+    donor = row(2, 1000, 1000, promises=(promise(3, 1000, sequence=4),))
+    recipient = row(3, 2000, 3000, credits=(credit(2, sequence=3), credit(1, sequence=9)))
 
-    assert gifts(own, giver, taker) == {}
+    assert gifts(own, donor, recipient) == {}
 
 
 @pytest.mark.parametrize(
@@ -204,16 +206,16 @@ def test_node_gives_only_after_incoming_transfers_are_credited(
     last_in: dict[int, int], expected: dict[int, float]
 ) -> None:
     own = row(1, 2000, 1000)
-    giver = row(2, 1000, 1000, promises=(promise(1, 1000),))
+    donor = row(2, 1000, 1000, promises=(promise(1, 1000),))
 
-    assert gifts(own, giver, row(3, 1000, 2000), last_in=last_in) == expected
+    assert gifts(own, donor, row(3, 1000, 2000), last_in=last_in) == expected
 
 
 def test_transfers_do_not_cross() -> None:
     own = row(1, 300, 0)
-    giver = row(2, 1000, 1000, promises=(promise(1, 1000),))
+    donor = row(2, 1000, 1000, promises=(promise(1, 1000),))
 
-    assert gifts(own, giver, row(3, 1000, 2000)) == {}
+    assert gifts(own, donor, row(3, 1000, 2000)) == {}
 
 
 def test_pending_transfer_blocks_a_second_to_the_same_peer() -> None:
@@ -234,9 +236,9 @@ def test_pending_transfer_blocks_a_second_to_the_same_peer() -> None:
 def test_differences_within_the_deadband_cause_no_transfer(
     spare: int, lacking: list[int], expected: dict[int, float]
 ) -> None:
-    takers = [row(n, 1000, 1000 + lacks) for n, lacks in enumerate(lacking, 2)]
+    recipients = [row(n, 1000, 1000 + lacks) for n, lacks in enumerate(lacking, 2)]
 
-    assert gifts(row(1, 1000 + spare, 1000), *takers) == expected
+    assert gifts(row(1, 1000 + spare, 1000), *recipients) == expected
 
 
 @pytest.mark.parametrize(
@@ -290,10 +292,10 @@ def test_shortage_lists_every_node_below_its_demand() -> None:
 
 def test_custom_target_function_changes_the_transfers() -> None:
     curves = {node(1): Curve(knee_ratio=0.25)}
-    heard = Rebalancer(partial(throughput_target, curves=curves))
-    heard.record_report(row(2, 1500, 4000), NOW)
+    received = Rebalancer(partial(throughput_target, curves=curves))
+    received.record_report(row(2, 1500, 4000), NOW)
 
-    given = heard.gives(row(1, 1500, 4000), nodes(2), BUDGET.watts, NOW, last_in={})
+    given = received.gives(row(1, 1500, 4000), nodes(2), BUDGET.watts, NOW, last_in={})
 
     assert given == (ProposedTransfer(to=node(2), shares=500 * SHARES_PER_WATT),)
 
@@ -363,9 +365,9 @@ def test_a_live_node_has_a_moment_to_confirm(
 
 
 def test_shares_in_transit_between_confirmed_nodes_need_no_cover() -> None:
-    giver = row(2, 1500, version=SMALLER, promises=(promise(3, 1000),))
+    donor = row(2, 1500, version=SMALLER, promises=(promise(3, 1000),))
 
-    assert covered(current(1, 2500), giver, current(3, 2500), current(4, 2500)) == 0
+    assert covered(current(1, 2500), donor, current(3, 2500), current(4, 2500)) == 0
 
 
 def test_budget_increase_needs_no_cover() -> None:

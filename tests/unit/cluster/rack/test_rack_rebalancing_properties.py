@@ -46,7 +46,7 @@ def racks(draw: some.DrawFn) -> list[AccountReport]:
                 epoch=FIRST_EPOCH,
                 shares=shares,
                 version=VERSION,
-                wants=wants,
+                demand=wants,
                 promises=promises,
             )
         )
@@ -73,15 +73,15 @@ def settled(
     shares = row.shares
     for other in rows:
         shares += sum(one.shares for one in other.promises if one.to == row.node_id)
-    for (giver, to), amount in given.items():
-        shares += amount * ((to == row.node_id) - (giver == row.node_id))
+    for (donor, to), amount in given.items():
+        shares += amount * ((to == row.node_id) - (donor == row.node_id))
     return AccountReport(
         node_id=row.node_id,
         stamp=row.stamp + 1,
         epoch=row.epoch,
         shares=shares,
         version=row.version,
-        wants=row.demand,
+        demand=row.demand,
     )
 
 
@@ -90,10 +90,10 @@ def test_node_never_transfers_to_itself_or_more_than_it_holds(rows: list[Account
     given = all_gifts(rows, [row.node_id for row in rows])
 
     for row in rows:
-        own = [amount for (giver, _), amount in given.items() if giver == row.node_id]
+        own = [amount for (donor, _), amount in given.items() if donor == row.node_id]
         assert sum(own) <= row.shares
         assert all(amount > 0 for amount in own)
-    assert all(giver != to for giver, to in given)
+    assert all(donor != to for donor, to in given)
 
 
 @given(racks())
@@ -102,9 +102,9 @@ def test_consistent_rows_give_few_transfers_and_no_node_does_both_sides(
 ) -> None:
     given = all_gifts(rows, [row.node_id for row in rows])
 
-    givers = {giver for giver, _ in given}
-    takers = {to for _, to in given}
-    assert not givers & takers
+    donors = {donor for donor, _ in given}
+    recipients = {to for _, to in given}
+    assert not donors & recipients
     assert len(given) <= len(rows) - 1
 
 

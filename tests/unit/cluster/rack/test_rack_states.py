@@ -124,7 +124,7 @@ def test_nan_decodes_as_unknown() -> None:
     assert decode_node_state(encode_node_state(state)).power_draw_watts is None
 
 
-def heard(
+def received(
     draw: float | None, *, status: str = "alive", age: float = 0.5, estimated: bool = False
 ) -> ObservedNode:
     state = NodeState(
@@ -141,7 +141,9 @@ def heard(
 def test_rack_aggregate_includes_reporting_node_count() -> None:
     silent = ObservedNode(status="suspect", state=None, age_seconds=None)
 
-    rack = summarise(RackId("r01"), [heard(500.0), heard(None), heard(700.0, age=3.0), silent])
+    rack = summarise(
+        RackId("r01"), [received(500.0), received(None), received(700.0, age=3.0), silent]
+    )
 
     assert rack.power_draw_watts == Total(value=1200.0, known_count=2, age_seconds=4.0)
     assert rack.counts == (("alive", 3), ("suspect", 1))
@@ -157,7 +159,7 @@ def test_aggregate_without_reports_is_unknown_not_zero() -> None:
 
 
 def test_failed_node_contributes_only_to_status_counts() -> None:
-    rack = summarise(RackId("r01"), [heard(500.0), heard(700.0, status="failed")])
+    rack = summarise(RackId("r01"), [received(500.0), received(700.0, status="failed")])
 
     assert rack.power_draw_watts.value == 500.0
     assert rack.counts == (("alive", 1), ("failed", 1))
@@ -166,19 +168,21 @@ def test_failed_node_contributes_only_to_status_counts() -> None:
 def test_only_jobs_of_failed_nodes_count_as_held() -> None:
     jobs = JobCounts(running=3, migrating=1, held=0, queued=2)
     states = ("alive", "degraded", "failed", "left")
-    told = NodeState(agent_version="0.2.0", jobs=jobs)
+    reported = NodeState(agent_version="0.2.0", jobs=jobs)
 
     rack = summarise(
-        RackId("r01"), [ObservedNode(status=one, state=told, age_seconds=1.0) for one in states]
+        RackId("r01"), [ObservedNode(status=one, state=reported, age_seconds=1.0) for one in states]
     )
 
     assert rack.jobs == JobCounts(running=6, migrating=2, held=6, queued=4)
 
 
 def test_unreported_job_counts_are_unknown_not_zero() -> None:
-    told = NodeState(agent_version="0.2.0")
+    reported = NodeState(agent_version="0.2.0")
 
-    rack = summarise(RackId("r01"), [ObservedNode(status="failed", state=told, age_seconds=1.0)])
+    rack = summarise(
+        RackId("r01"), [ObservedNode(status="failed", state=reported, age_seconds=1.0)]
+    )
 
     assert rack.jobs == JobCounts()
 
@@ -191,7 +195,7 @@ def test_older_state_reports_only_running_jobs() -> None:
 
 
 def test_one_estimate_makes_the_sum_an_estimate() -> None:
-    rack = summarise(RackId("r01"), [heard(500.0), heard(700.0, estimated=True)])
+    rack = summarise(RackId("r01"), [received(500.0), received(700.0, estimated=True)])
 
     assert rack.power_draw_watts.is_estimated
 
@@ -220,7 +224,7 @@ def test_rack_state_round_trips(state: NodeState, age: int) -> None:
                 node_id=NodeId(b"n" * 16),
                 status="suspect",
                 status_age_seconds=1.5,
-                heard_age_seconds=0.0,
+                contact_age_seconds=0.0,
                 state=b"state",
                 state_age_seconds=2.5,
                 view_digest=2**64 - 1,

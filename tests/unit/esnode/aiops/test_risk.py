@@ -31,7 +31,7 @@ def gpu(errors=0, *, sram=None, throttled=0.0, **fields):
 
 
 def assess(tracker, state, day=0, events=(), faults=()):
-    snapshot = Snapshot(taken_at_seconds=0, sequence=0, gpus=(state,), troubles=faults)
+    snapshot = Snapshot(taken_at_seconds=0, sequence=0, gpus=(state,), faults=faults)
     return tracker.update(snapshot, events, NOW + day * DAY_SECONDS)[0]
 
 

@@ -147,7 +147,7 @@ async def test_a_post_completes_after_its_client_disconnects():
 )
 async def test_no_spelling_of_a_path_bypasses_the_token(path):
     app = App()
-    app.add_middleware(AuthMiddleware, door=AuthPolicy(token="secret"))
+    app.add_middleware(AuthMiddleware, policy=AuthPolicy(token="secret"))
 
     @app.get("/v1/jobs/{job}")
     async def job(request):

@@ -33,7 +33,7 @@ def run(*words: str, **environment: str) -> Result:
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [
         pytest.param("scrape_intervall = '5s'", "unknown key 'scrape_intervall'", id="unknown-key"),
         pytest.param("scrape_interval: 5s", "is not valid TOML", id="not-toml"),
@@ -41,7 +41,7 @@ def run(*words: str, **environment: str) -> Result:
     ],
 )
 def test_config_error_does_not_block_commands_to_a_running_agent(
-    tmp_path: Path, text: str, told: str
+    tmp_path: Path, text: str, message: str
 ) -> None:
     file = tmp_path / "wrong.toml"
     file.write_text(f"{text}\n")
@@ -54,7 +54,7 @@ def test_config_error_does_not_block_commands_to_a_running_agent(
     assert asked.exit_code == 0, asked.output
     assert asked.stderr.startswith("esnode: ignored: ")
     assert asked.stderr.count("\n") == 1
-    assert told in asked.stderr
+    assert message in asked.stderr
     assert begun.exit_code == 2
 
 

@@ -37,10 +37,10 @@ def run(folder: Path, *words: str) -> Result:
     return CliRunner().invoke(cli, ["--state-dir", str(folder), *words])
 
 
-def client_of(acting: ActionExecutor) -> httpx.AsyncClient:
+def client_of(executor: ActionExecutor) -> httpx.AsyncClient:
     app = App()
-    add_guardrail_views(app, acting)
-    add_guardrail_controls(app, acting)
+    add_guardrail_views(app, executor)
+    add_guardrail_controls(app, executor)
 
     app.explain(BadRequest, lambda error: Response(str(error), 400))
     transport = httpx.ASGITransport(app=app)
@@ -52,14 +52,14 @@ async def living(
     folder: Path, mode: Mode = Mode.ENFORCE
 ) -> AsyncIterator[tuple[Bench, ActionExecutor]]:
     bench = Bench(folder)
-    async with bench.life(mode) as acting:
-        yield bench, acting
+    async with bench.life(mode) as executor:
+        yield bench, executor
 
 
 async def test_control_document_has_modes_budgets_and_decisions(tmp_path: Path) -> None:
-    async with living(tmp_path) as (_, acting):
-        await acting.authorize(proposal())
-        document = (await client_of(acting).get(PATH)).json()
+    async with living(tmp_path) as (_, executor):
+        await executor.authorize(proposal())
+        document = (await client_of(executor).get(PATH)).json()
 
     cooling = next(one for one in document["features"] if one["name"] == "cooling")
     (decision,) = document["decisions"]
@@ -70,15 +70,15 @@ async def test_control_document_has_modes_budgets_and_decisions(tmp_path: Path) 
 
 
 async def test_pause_and_resume_requests_take_effect(tmp_path: Path) -> None:
-    async with living(tmp_path) as (_, acting):
-        client = client_of(acting)
+    async with living(tmp_path) as (_, executor):
+        client = client_of(executor)
         paused = await client.post(
             f"{PATH}/pause", content=json.dumps({"feature": "cooling", "reason": "fans"})
         )
         document = paused.json()
-        pause = acting.rules.pause_of("cooling")
+        pause = executor.rules.pause_of("cooling")
         await client.post(f"{PATH}/resume", content="{}")
-        after = acting.rules.pause_of("cooling")
+        after = executor.rules.pause_of("cooling")
 
     assert pause is not None
     assert pause.reason == "fans"
@@ -96,18 +96,18 @@ async def test_pause_and_resume_requests_take_effect(tmp_path: Path) -> None:
 async def test_request_for_unknown_controller_or_lease_is_refused(
     tmp_path: Path, verb: str, order: dict[str, str]
 ) -> None:
-    async with living(tmp_path) as (_, acting):
-        answer = await client_of(acting).post(f"{PATH}/{verb}", content=json.dumps(order))
+    async with living(tmp_path) as (_, executor):
+        answer = await client_of(executor).post(f"{PATH}/{verb}", content=json.dumps(order))
 
     assert answer.status_code == 400
     assert ("unknown controller" if verb == "pause" else "not an active lease") in answer.text
 
 
 async def test_control_stats_count_modes_actions_and_skips(tmp_path: Path) -> None:
-    async with living(tmp_path, Mode.OBSERVE) as (bench, acting):
-        await acting.authorize(proposal())
-        await acting.authorize(proposal("reaping"))
-        stats = count_control(acting.rules, bench.now)
+    async with living(tmp_path, Mode.OBSERVE) as (bench, executor):
+        await executor.authorize(proposal())
+        await executor.authorize(proposal("reaping"))
+        stats = count_control(executor.rules, bench.now)
 
     assert (("cooling", "observe"), True) in stats.modes
     assert stats.actions_total == ((("cooling", "observe", "would"), 1),)
@@ -156,9 +156,9 @@ def test_undo_needs_one_lease_or_all(tmp_path: Path) -> None:
 
 def test_why_reads_audit_files_when_the_agent_is_down(tmp_path: Path) -> None:
     async def act() -> None:
-        async with living(tmp_path) as (_, acting):
-            await acting.authorize(proposal())
-            await acting.pause(EVERYTHING, reason="r", by="alice")
+        async with living(tmp_path) as (_, executor):
+            await executor.authorize(proposal())
+            await executor.pause(EVERYTHING, reason="r", by="alice")
 
     trio.run(act)
 

@@ -15,7 +15,9 @@ from esnode.client import AgentEndpoint, AgentRefused
 def test_stop_continues_past_an_already_ended_job(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def ask(door: AgentEndpoint, path: str, *, schema: str, order: object = None) -> dict[str, Any]:
+    def ask(
+        endpoint: AgentEndpoint, path: str, *, schema: str, order: object = None
+    ) -> dict[str, Any]:
         if path == "/v1/jobs":
             return {"jobs": [{"id": job, "phase": "running"} for job in ("a", "over", "b")]}
         if order is None:

@@ -19,7 +19,7 @@ from esnode.workloads._inventory.pace import Training
 from tests.support.builders.acting_cases import rules
 from tests.support.builders.cluster_known import known, member
 from tests.support.builders.power_documents import (
-    currency_document,
+    domain_document,
     founded,
     power_document,
     slot_document,
@@ -60,7 +60,7 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pretended
     judged = rules(Mode.OBSERVE)
     judged.evaluate(less_power(493), 100.0)
     judged.evaluate(less_power(205), 101.0)
-    document = describe_control(judged, (), trouble="", now=102.0) | {"gpu_indices": {HOT: 0}}
+    document = describe_control(judged, (), error="", now=102.0) | {"gpu_indices": {HOT: 0}}
     jobs = {"schema": "esnode.jobs/1", "jobs": [{"id": JOB, "name": "counter", "phase": "ended"}]}
     answers = {"/v1/control/rules": (200, document), "/v1/jobs": (200, jobs)}
     with pretended_agent(tmp_path / "state", answers=answers) as agent:
@@ -133,10 +133,10 @@ def test_why_without_decisions_points_to_job_explain(
     quiet = {"id": JOB[:-1] + "9", "name": "quiet", "phase": "ended"}
     agent.answers["/v1/jobs"] = (200, {"schema": "esnode.jobs/1", "jobs": [quiet]})
 
-    told = run("why", "quiet")
+    output = run("why", "quiet")
 
-    assert told.exit_code == 1
-    assert told.stderr.endswith("; `esnode job explain quiet` explains its placement\n")
+    assert output.exit_code == 1
+    assert output.stderr.endswith("; `esnode job explain quiet` explains its placement\n")
 
 
 def test_plan_shows_only_the_latest_value(agent: PretendedAgent) -> None:
@@ -246,7 +246,7 @@ def serve_rack(agent: PretendedAgent) -> None:
     empty = slot_document("u04", None, state="empty", floor_watts=1310, draw_watts=None)
     headroom = dict.fromkeys(("usable_watts", "stranded_watts", "unreported_watts"), 0)
     slots = [slot_document("u01", 1, node="n1"), empty]
-    domain = currency_document(founded(), slots=slots, headroom=headroom)
+    domain = domain_document(founded(), slots=slots, headroom=headroom)
     agent.answers["/v1/power"] = 200, power_document(founded(), node="n1", currencies=[domain])
     agent.answers["/v1/cluster"] = 200, describe_cluster(known(member(2)))
 

@@ -89,9 +89,9 @@ def test_stale_socket_raises_agent_stopped(tmp_path: Path) -> None:
         left_behind.bind(str(path))
         left_behind.close()
 
-        for door in (socket_endpoint(path), socket_endpoint(tmp_path / "agent.sock")):
+        for endpoint in (socket_endpoint(path), socket_endpoint(tmp_path / "agent.sock")):
             with pytest.raises(AgentStopped, match="start one with `esnode agent`"):
-                request_document(door, "/order", schema=SCHEMA, order={})
+                request_document(endpoint, "/order", schema=SCHEMA, order={})
 
 
 def test_too_long_socket_path_gives_a_clear_error() -> None:

@@ -45,7 +45,10 @@ def gpu():
 async def limits(gpu, tmp_path):
     devices = PowerDevices(settle_seconds=2, rest_watts=None)
     writer = CapWriter(
-        PowerSetter([gpu], Journal(tmp_path)), devices, clock=lambda: 0.0, tell=lambda notice: None
+        PowerSetter([gpu], Journal(tmp_path)),
+        devices,
+        clock=lambda: 0.0,
+        notify=lambda notice: None,
     )
     await writer.discover()
     means = SimpleNamespace(gate=SimpleNamespace(is_open=True))

@@ -33,7 +33,7 @@ def clock(monkeypatch):
 def monitor(clock):
     peers = SimpleNamespace(own=lambda: None, others=list, steady_seconds=float, why_not_now=str)
     return ConditionMonitor(
-        neighbours=peers,
+        peers=peers,
         heat=SimpleNamespace(decisions=()),
         power=SimpleNamespace(governor=None, deps=SimpleNamespace(gate=PowerGate())),
         work=SimpleNamespace(snapshot=None),
@@ -108,7 +108,7 @@ def test_flags_keep_their_released_form_with_drains_first():
 def cluster_with(*found, status=MemberStatus.ALIVE, is_older=False):
     state = replace(STATE, flags=flags_of(found), conditions=() if is_older else found)
     report = ReportedNodeState(state=decode_node_state(encode_node_state(state)), age_seconds=1.0)
-    return describe_cluster(known(member(2, status), told={2: report}))
+    return describe_cluster(known(member(2, status), reported={2: report}))
 
 
 def test_cluster_warning_has_the_message_and_age_of_a_peers_condition():
@@ -153,7 +153,7 @@ def test_flag_stands_in_for_an_omitted_condition_without_a_start_time():
 def test_warning_of_a_newer_agent_is_shown():
     newer = Condition(kind="fan_failed", severity=Severity.WARNING, message="Fan 2 has stopped")
     report = ReportedNodeState(state=replace(STATE, conditions=(newer,)), age_seconds=1.0)
-    assert codes(describe_cluster(known(member(2), told={2: report}))) == ["fan-failed"]
+    assert codes(describe_cluster(known(member(2), reported={2: report}))) == ["fan-failed"]
 
 
 def test_power_conditions_emit_their_start_and_end_once(monitor, clock):

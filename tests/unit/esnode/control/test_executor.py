@@ -45,9 +45,9 @@ LEASE = Lease(
 )
 
 
-async def until_paused(acting: ActionExecutor, feature: str) -> None:
+async def until_paused(executor: ActionExecutor, feature: str) -> None:
     with trio.fail_after(WITHIN_SECONDS):
-        while acting.rules.pause_of(feature) is None:  # noqa: ASYNC110  # nobody is told of it
+        while executor.rules.pause_of(feature) is None:  # noqa: ASYNC110  # nobody is told of it
             await trio.sleep(0.02)
 
 
@@ -56,11 +56,11 @@ async def test_no_action_runs_during_startup_settling(bench: Bench) -> None:
 
 
 async def test_action_is_audited_before_and_after(bench: Bench) -> None:
-    async with bench.life() as acting:
-        ticket = ticket_of(await acting.authorize(proposal()))
+    async with bench.life() as executor:
+        ticket = ticket_of(await executor.authorize(proposal()))
         before = bench.entries("before")
         bench.pass_by(2.5)
-        await acting.done(
+        await executor.done(
             ticket, ActionResult.DONE, read_back="500 W", effect="4 C", has_effect=True
         )
 
@@ -72,8 +72,8 @@ async def test_action_is_audited_before_and_after(bench: Bench) -> None:
 
 
 async def test_dry_run_action_is_audited(bench: Bench) -> None:
-    async with bench.life(Mode.OBSERVE) as acting:
-        verdict = await acting.authorize(proposal())
+    async with bench.life(Mode.OBSERVE) as executor:
+        verdict = await executor.authorize(proposal())
 
     assert isinstance(verdict, DryRun)
     assert [one.text("line") for one in bench.entries("would")] == ["would drain: gpu GPU-a"]
@@ -90,10 +90,10 @@ async def test_hung_disk_pauses_actions_without_blocking_shutdown(
         return {}
 
     with trio.fail_after(5.0):
-        async with bench.life() as acting:
+        async with bench.life() as action_executor:
             monkeypatch.setattr(executor, "read_pauses", hang)
-            await until_paused(acting, "cooling")
-            verdict = await acting.authorize(proposal())
+            await until_paused(action_executor, "cooling")
+            verdict = await action_executor.authorize(proposal())
 
     answers.set()
     assert why(verdict) == "paused"
@@ -103,50 +103,50 @@ async def test_hung_disk_pauses_actions_without_blocking_shutdown(
 async def test_hung_disk_at_startup_is_awaited_and_leases_are_kept(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with bench.life() as acting:
-        await acting.lend(LEASE)
+    async with bench.life() as action_executor:
+        await action_executor.lend(LEASE)
     monkeypatch.setattr(executor, "DISK_SECONDS", 0.05)
     read, times = ActionExecutor._read_memory, iter((0.2,))
 
-    def read_slowly(acting: ActionExecutor) -> object:
+    def read_slowly(action_executor: ActionExecutor) -> object:
         time.sleep(next(times, 0.0))
-        return read(acting)
+        return read(action_executor)
 
     monkeypatch.setattr(ActionExecutor, "_read_memory", read_slowly)
-    async with bench.life() as acting:
-        assert [one.id for one in acting.leases.all] == [LEASE.id]
+    async with bench.life() as action_executor:
+        assert [one.id for one in action_executor.leases.all] == [LEASE.id]
 
 
 async def test_action_is_not_run_if_its_audit_line_cannot_be_written(bench: Bench) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
-    async with bench.life() as acting:
-        await acting.authorize(proposal(target="gpu GPU-b"))
+    async with bench.life() as executor:
+        await executor.authorize(proposal(target="gpu GPU-b"))
         size = next(bench.control.glob("audit-*")).stat().st_size
         resource.setrlimit(resource.RLIMIT_FSIZE, (size + 10, hard))
         try:
-            refused = await acting.authorize(proposal())
+            refused = await executor.authorize(proposal())
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-        again = await acting.authorize(proposal())
+        again = await executor.authorize(proposal())
 
     assert why(refused) == "no-audit"
     assert isinstance(again, Execute)
 
 
 async def test_pause_file_stops_all_actions_immediately(bench: Bench) -> None:
-    async with bench.life() as acting:
+    async with bench.life() as executor:
         (bench.control / "PAUSED").touch()
-        verdict = await acting.authorize(proposal())
+        verdict = await executor.authorize(proposal())
 
     assert why(verdict) == "paused"
 
 
 async def test_pause_file_is_noticed_within_a_second(bench: Bench) -> None:
-    async with bench.life() as acting:
+    async with bench.life() as executor:
         (bench.control / "PAUSED.cooling").write_text("fans are being changed\n")
-        await until_paused(acting, "cooling")
-        pause = acting.rules.pause_of("cooling")
-        other = acting.rules.pause_of("reaping")
+        await until_paused(executor, "cooling")
+        pause = executor.rules.pause_of("cooling")
+        other = executor.rules.pause_of("reaping")
 
     assert pause is not None
     assert pause.reason == "fans are being changed"
@@ -154,24 +154,24 @@ async def test_pause_file_is_noticed_within_a_second(bench: Bench) -> None:
 
 
 async def test_pause_signal_acts_within_a_second_and_survives_restart(bench: Bench) -> None:
-    async with bench.life() as acting:
+    async with bench.life() as executor:
         os.kill(os.getpid(), signal.SIGUSR2)
-        await until_paused(acting, "reaping")
-    async with bench.life() as acting:
-        after = await acting.authorize(proposal())
-        await acting.resume(EVERYTHING, by="alice")
-        resumed = await acting.authorize(proposal())
+        await until_paused(executor, "reaping")
+    async with bench.life() as executor:
+        after = await executor.authorize(proposal())
+        await executor.resume(EVERYTHING, by="alice")
+        resumed = await executor.authorize(proposal())
 
     assert why(after) == "paused"
     assert isinstance(resumed, Execute)
 
 
 async def test_pause_command_records_user_and_reason_in_the_audit(bench: Bench) -> None:
-    async with bench.life() as acting:
-        trouble = await acting.pause("cooling", reason="maintenance", by="alice")
-        verdict = await acting.authorize(proposal())
+    async with bench.life() as executor:
+        error = await executor.pause("cooling", reason="maintenance", by="alice")
+        verdict = await executor.authorize(proposal())
 
-    assert trouble == ""
+    assert error == ""
     assert isinstance(verdict, Skip)
     assert verdict.line == "paused by alice: maintenance"
     assert "paused: cooling" in [one.text("line") for one in bench.entries("note")]
@@ -179,25 +179,25 @@ async def test_pause_command_records_user_and_reason_in_the_audit(bench: Bench) 
 
 async def test_pause_applies_even_if_its_file_cannot_be_written(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
-    async with bench.life() as acting:
+    async with bench.life() as executor:
         (bench.control / "PAUSED").mkdir()  # no file can be opened there
-        await acting.reload_pauses()
-        paused = acting.rules.pause_of("cooling")
+        await executor.reload_pauses()
+        paused = executor.rules.pause_of("cooling")
 
     assert paused is not None
 
 
 async def test_exhausted_action_budget_alarms_and_survives_restart(bench: Bench) -> None:
-    async with bench.life() as acting:
+    async with bench.life() as executor:
         for number in range(4):
-            await acting.authorize(proposal("reaping", target=f"pid {number}"))
+            await executor.authorize(proposal("reaping", target=f"pid {number}"))
         bench.pass_by(11.0)
         words = [
-            await acting.authorize(proposal("reaping", target=f"pid {number}"))
+            await executor.authorize(proposal("reaping", target=f"pid {number}"))
             for number in range(4)
         ]
-    async with bench.life() as acting:
-        mode = acting.rules.mode("reaping")
+    async with bench.life() as executor:
+        mode = executor.rules.mode("reaping")
 
     assert why(words[3]) == "budget"
     assert len(bench.alarms) == 1
@@ -205,8 +205,8 @@ async def test_exhausted_action_budget_alarms_and_survives_restart(bench: Bench)
 
 
 async def test_action_interrupted_by_a_crash_is_audited_as_unknown(bench: Bench) -> None:
-    async with bench.life() as acting:
-        ticket = ticket_of(await acting.authorize(proposal()))
+    async with bench.life() as executor:
+        ticket = ticket_of(await executor.authorize(proposal()))
     async with bench.life():
         pass
 
@@ -223,10 +223,10 @@ async def test_unreadable_state_file_pauses_actions_until_resumed(
     bench.control.mkdir()
     (bench.control / "memory.json").write_text(content)
 
-    async with bench.life() as acting:
-        paused = await acting.authorize(proposal())
-        await acting.resume(EVERYTHING, by="alice")
-        after = await acting.authorize(proposal())
+    async with bench.life() as executor:
+        paused = await executor.authorize(proposal())
+        await executor.resume(EVERYTHING, by="alice")
+        after = await executor.authorize(proposal())
 
     assert why(paused) == "paused"
     assert len(bench.alarms) == 1
@@ -236,11 +236,11 @@ async def test_unreadable_state_file_pauses_actions_until_resumed(
 
 @pytest.mark.parametrize("clock", ["wall", "sleep"])
 async def test_clock_step_or_suspend_blocks_actions_for_a_minute(bench: Bench, clock: str) -> None:
-    async with bench.life() as acting:
+    async with bench.life() as executor:
         bench.unix += 30.0 if clock == "wall" else 0.0
         bench.now += 0.0 if clock == "wall" else 30.0
         await until(lambda: any("clock step" in one.text("line") for one in bench.entries("note")))
-        verdict = await acting.authorize(proposal())
+        verdict = await executor.authorize(proposal())
 
     assert why(verdict) == "settling"
 
@@ -257,16 +257,16 @@ async def test_expired_lease_is_reverted_with_retries(
         changed="closed",
         until_seconds=bench.now + 150.0,
     )
-    async with bench.life() as acting:
-        assert await acting.lend(lease)
+    async with bench.life() as executor:
+        assert await executor.lend(lease)
     bench.can_restore = False
-    async with bench.life() as acting:
-        held = acting.leases.all
+    async with bench.life() as executor:
+        held = executor.leases.all
         await until(lambda: bench.restored)
         tried = list(bench.restored)
         bench.can_restore = True
         bench.pass_by(1.0)
-        left = await acting.undo("act-1", by="alice")
+        left = await executor.undo("act-1", by="alice")
 
     assert [one.id for one in held] == ["act-1"]
     assert tried == ["gpu GPU-a open"]
@@ -277,9 +277,9 @@ async def test_expired_lease_is_reverted_with_retries(
 async def test_newer_state_file_is_preserved_and_blocks_actions(bench: Bench) -> None:
     bench.control.mkdir()
     (bench.control / "memory.json").write_text(newer := '{"schema": "esnode.control_memory/2"}')
-    async with bench.life() as acting:
-        await acting.resume(EVERYTHING, by="root")
-        verdict = await acting.authorize(proposal())
+    async with bench.life() as executor:
+        await executor.resume(EVERYTHING, by="root")
+        verdict = await executor.authorize(proposal())
 
     assert "needs a newer esnode" in verdict.line
     assert (bench.control / "memory.json").read_text() == newer
@@ -287,17 +287,17 @@ async def test_newer_state_file_is_preserved_and_blocks_actions(bench: Bench) ->
 
 async def test_exception_closes_only_the_tickets_of_its_block(bench: Bench) -> None:
     async def fail_after_authorization() -> None:
-        async with acting.closing_tickets(), trio.open_nursery() as nursery:
+        async with executor.closing_tickets(), trio.open_nursery() as nursery:
             nursery.start_soon(authorize_and_fail)
 
     async def authorize_and_fail() -> None:
-        ticket_of(await acting.authorize(proposal(target="gpu b")))
+        ticket_of(await executor.authorize(proposal(target="gpu b")))
         raise KeyError("gpu")
 
-    async with bench.life() as acting:
-        ticket_of(await acting.authorize(proposal(target="gpu a")))
+    async with bench.life() as executor:
+        ticket_of(await executor.authorize(proposal(target="gpu a")))
         with pytest.raises(ExceptionGroup):
             await fail_after_authorization()
 
-        assert why(await acting.authorize(proposal(target="gpu a"))) == "in-progress"
+        assert why(await executor.authorize(proposal(target="gpu a"))) == "in-progress"
     assert [entry.text("result") for entry in bench.entries("after")] == ["unknown"]

@@ -30,7 +30,7 @@ def test_freeze_pauses_only_migration_and_policies_even_after_a_resume(rules):
 
 
 def test_control_status_names_the_freeze(rules):
-    first, *_ = status_lines(describe_control(rules, (), trouble="", now=0.0))
+    first, *_ = status_lines(describe_control(rules, (), error="", now=0.0))
 
     assert first.startswith("migration and policy are paused by ada since 1970-01-01")
     assert first.endswith("the rack is frozen (test)")

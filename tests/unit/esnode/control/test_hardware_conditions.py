@@ -165,7 +165,7 @@ def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cau
     monkeypatch.setattr(ConditionMonitor, "poll", lambda _: NodeConditions())
     monkeypatch.setattr("esnode.schedulers.health.drain_reason_of", lambda _: "")
     monitor = ConditionMonitor(
-        neighbours=None,
+        peers=None,
         heat=SimpleNamespace(decisions=(), refusals=dict),
         power=SimpleNamespace(host=None),
         work=SimpleNamespace(snapshot=snapshot),

@@ -86,12 +86,12 @@ def test_a_rate_limited_controller_is_resumed_not_reconfigured():
 )
 def test_overheating_in_another_rack_degrades_the_cluster(flags, celsius, code):
     state = replace(STATE, flags=flags, temperature_max_celsius=celsius)
-    told = {2: ReportedNodeState(state=state, age_seconds=1.0)}
-    document = describe_cluster(known(member(2, rack=R02), told=told))
+    reported = {2: ReportedNodeState(state=state, age_seconds=1.0)}
+    document = describe_cluster(known(member(2, rack=R02), reported=reported))
 
     assert exit_code(document, None) == exit_code(document, ["gpu-overheating"]) == code
     assert document["racks"][1]["state"] == ("degraded" if code else "ok")
-    assert codes(describe_cluster(known(member(2, MemberStatus.LEFT), told=told))) == []
+    assert codes(describe_cluster(known(member(2, MemberStatus.LEFT), reported=reported))) == []
 
 
 def capped(cluster, cap_watts):
@@ -108,7 +108,9 @@ def test_caps_above_the_budget_degrade_an_idle_rack(others, cap_watts, code):
 
 
 def test_header_compares_the_budget_with_the_draw_of_budgeted_racks_only():
-    cluster = known(member(2, rack=R02), told={2: ReportedNodeState(state=STATE, age_seconds=1.0)})
+    cluster = known(
+        member(2, rack=R02), reported={2: ReportedNodeState(state=STATE, age_seconds=1.0)}
+    )
 
     text = summary(capped(cluster, 1000.0), TableStyle())
 

@@ -24,7 +24,7 @@ from tests.support.harness.ticked_agent import GPU, IDLE_GPU, MIB, TickedAgent
 
 PID = 7
 SESSION = ProcessOwner(kind="session", name="c1 of uid 120")
-XORG = GpuProcess(pid=3, kind="graphics", name="Xorg", memory_used_bytes=300 * MIB, keeper=SESSION)
+XORG = GpuProcess(pid=3, kind="graphics", name="Xorg", memory_used_bytes=300 * MIB, owner=SESSION)
 POD = Allocation(device=GPU, kind="kubernetes", namespace="ml", pod="notebook")
 MAPPED = Allocation(device="0", kind="hpc", job="4711")
 CONTAINER = ProcessOwner(kind="container", name="0123456789ab")
@@ -57,7 +57,7 @@ HOLDERS = {
 
 def process(owner, pid=PID):
     return GpuProcess(
-        pid=pid, kind="compute", name="python", memory_used_bytes=400 * MIB, keeper=owner
+        pid=pid, kind="compute", name="python", memory_used_bytes=400 * MIB, owner=owner
     )
 
 
@@ -178,7 +178,7 @@ def test_own_power_limit_applies_beside_a_desktop(tmp_path, kind):
     [
         (gpu_with(XORG, utilization_ratio=0.6), "Xorg (pid 3)"),
         (gpu_with(replace(XORG, memory_used_bytes=4096 * MIB)), "Xorg (pid 3)"),
-        (gpu_with(replace(XORG, keeper=SLURM)), "Slurm job 4711"),
+        (gpu_with(replace(XORG, owner=SLURM)), "Slurm job 4711"),
         (gpu_with(utilization_ratio=0.6), "cannot see"),
         (gpu_with(unlisted_process_count=1), "cannot see"),
     ],

@@ -13,7 +13,7 @@ from tests.support.builders.host_trees import root_of, write_tree
 
 
 def kernel(names: dict[str, int]) -> Callable[[int, int, bytes], int]:
-    def ioctl(door: int, request: int, text: bytes) -> int:
+    def ioctl(descriptor: int, request: int, text: bytes) -> int:
         interface, address = struct.unpack("=16sQ16x", text)
         assert (request, interface.rstrip(b"\0")) == (ETHTOOL, b"eth0")
         command = ctypes.c_uint32.from_address(address).value
@@ -59,7 +59,7 @@ def test_drops_are_reported_per_queue(
 
 
 def test_a_driver_without_statistics_counts_none() -> None:
-    def refuse(door: int, request: int, text: bytes) -> int:
+    def refuse(descriptor: int, request: int, text: bytes) -> int:
         raise OSError(95, "Operation not supported")
 
     assert read_queue_drops("eth0", refuse) is None

@@ -23,7 +23,7 @@ def alerts_of(*conditions, status=MemberStatus.ALIVE, budget_watts=None):
     """n2 and n3 have the conditions, each for a minute."""
     dated = tuple(replace(one, since_unix_seconds=NOW - 60) for one in conditions)
     state = ReportedNodeState(state=replace(STATE, conditions=dated), age_seconds=0.5)
-    snapshot = known(member(2, status), member(3), told={2: state, 3: state})
+    snapshot = known(member(2, status), member(3), reported={2: state, 3: state})
     return list_alerts(
         describe_cluster(replace(snapshot, power=RackBudgetSummary(budget_watts=budget_watts)))
     )

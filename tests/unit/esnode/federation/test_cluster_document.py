@@ -32,9 +32,9 @@ from tests.support.builders.identities import DAY, NOW
 
 
 def test_healthy_cluster_has_correct_totals_and_no_warnings() -> None:
-    told = {2: ReportedNodeState(state=STATE, age_seconds=0.5)}
+    reported = {2: ReportedNodeState(state=STATE, age_seconds=0.5)}
 
-    document = describe_cluster(known(member(2), told=told))
+    document = describe_cluster(known(member(2), reported=reported))
 
     assert document["schema"] == "esnode.cluster_status/1"
     assert document["generated_at"] == "2027-01-15T08:00:00Z"
@@ -141,7 +141,9 @@ def test_unresponsive_rack_is_shown_from_its_gossiped_summary() -> None:
 
 def test_newer_gossiped_summary_replaces_stale_rack_detail() -> None:
     summary = RackState(rack=R02, power_draw_watts=Total(value=650.0, known_count=1))
-    before = known(member(2, rack=R02), told={2: ReportedNodeState(state=STATE, age_seconds=900.0)})
+    before = known(
+        member(2, rack=R02), reported={2: ReportedNodeState(state=STATE, age_seconds=900.0)}
+    )
     seen = replace(before, summaries={R02: (node_id(2), summary, 4.0)})
 
     document = describe_cluster(seen)
@@ -274,7 +276,7 @@ def test_expiring_certificate_gives_an_early_warning() -> None:
     seen = replace(
         known(member(2)),
         now_unix_seconds=late,
-        troubles=ClusterFaults(shared_names={}, now_unix_seconds=late),
+        faults=ClusterFaults(shared_names={}, now_unix_seconds=late),
     )
 
     document = describe_cluster(seen)
@@ -307,7 +309,7 @@ def test_two_live_machines_of_one_name_are_a_conflict() -> None:
     twin = replace(member(9), name=OWN.name)
     seen = replace(
         known(member(2), twin),
-        troubles=ClusterFaults(
+        faults=ClusterFaults(
             shared_names={OWN.name: (OWN.node_id, twin.node_id)}, now_unix_seconds=float(NOW)
         ),
     )
@@ -340,21 +342,21 @@ def test_one_rack_has_its_own_nodes_and_warnings() -> None:
 
 
 def test_large_version_skew_gives_a_warning() -> None:
-    told = {2: ReportedNodeState(state=replace(STATE, agent_version="0.5.1"), age_seconds=0.1)}
+    reported = {2: ReportedNodeState(state=replace(STATE, agent_version="0.5.1"), age_seconds=0.1)}
 
-    assert "version-skew" in codes(describe_cluster(known(member(2), told=told)))
+    assert "version-skew" in codes(describe_cluster(known(member(2), reported=reported)))
 
 
 def test_live_peer_without_state_reports_is_stale() -> None:
-    told = {2: ReportedNodeState(state=STATE, age_seconds=25.0)}
+    reported = {2: ReportedNodeState(state=STATE, age_seconds=25.0)}
 
-    assert "node-stale" in codes(describe_cluster(known(member(2), told=told)))
+    assert "node-stale" in codes(describe_cluster(known(member(2), reported=reported)))
 
 
 def test_duplicate_node_key_gives_a_warning() -> None:
-    troubles = ClusterFaults(shared_names={}, is_contested=True, now_unix_seconds=float(NOW))
+    faults = ClusterFaults(shared_names={}, is_contested=True, now_unix_seconds=float(NOW))
 
-    document = describe_cluster(replace(known(member(2)), troubles=troubles))
+    document = describe_cluster(replace(known(member(2)), faults=faults))
 
     assert "key-contested" in codes(document)
     assert document["cluster"]["state"] == "degraded"
@@ -364,14 +366,14 @@ def test_duplicate_node_key_gives_a_warning() -> None:
     ("has_answer", "state"), [pytest.param(False, "degraded"), pytest.param(True, "healthy")]
 )
 def test_lost_records_are_a_warning_until_a_member_answers(has_answer: bool, state: str) -> None:
-    troubles = ClusterFaults(
+    faults = ClusterFaults(
         shared_names={},
         losses=("operator.log: 99 bytes were damaged",),
         has_answer_since_loss=has_answer,
         now_unix_seconds=float(NOW),
     )
 
-    document = describe_cluster(replace(known(member(2)), troubles=troubles))
+    document = describe_cluster(replace(known(member(2)), faults=faults))
 
     assert "records-lost" in codes(document)
     assert "operator.log: 99 bytes were damaged" in texts(document)

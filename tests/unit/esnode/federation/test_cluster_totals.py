@@ -44,9 +44,10 @@ def test_partly_reporting_rack_can_be_flagged_over_budget() -> None:
 
 
 def test_failed_node_warning_counts_its_held_jobs() -> None:
-    told = replace(STATE, jobs=JobCounts(running=2, queued=1))
+    reported = replace(STATE, jobs=JobCounts(running=2, queued=1))
     gone = known(
-        member(2, MemberStatus.FAILED), told={2: ReportedNodeState(state=told, age_seconds=9.0)}
+        member(2, MemberStatus.FAILED),
+        reported={2: ReportedNodeState(state=reported, age_seconds=9.0)},
     )
 
     warning = next(

@@ -31,7 +31,7 @@ async def test_member_reports_about_other_racks_are_ignored() -> None:
         answers={"10.0.0.2:7947": lies, "10.0.0.3:7947": []},
     )
 
-    seen = await draws(ClusterView(host.peering))
+    seen = await draws(ClusterView(host.cluster_service))
 
     assert seen == {"n1": 800.0, "n2": 700.0, "n3": None, "n4": None}
 
@@ -40,7 +40,7 @@ async def test_concurrent_viewers_share_one_timeout_per_silent_rack(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     host = AskedHost(member(2, rack=R02), answers={})
-    view = ClusterView(host.peering)
+    view = ClusterView(host.cluster_service)
     began = trio.current_time()
 
     async with trio.open_nursery() as nursery:
@@ -56,7 +56,7 @@ async def test_view_cache_lifetime_grows_with_cluster_size(
 ) -> None:
     monkeypatch.setattr("esnode.federation.view.REPORTS_PER_SECOND_MAX", 1)
     host = AskedHost(member(2), member(3), answers={"10.0.0.2:7947": [], "10.0.0.3:7947": []})
-    view = ClusterView(host.peering)
+    view = ClusterView(host.cluster_service)
 
     for _ in range(18):  # three members report on three: nine seconds
         await view.document(is_everybody_asked=True)
@@ -80,7 +80,7 @@ async def test_unqueried_member_is_asked_next_time_and_not_marked_silent(
         answers={place(number): view_of(number) if number != 5 else None for number in numbers},
     )
     host.answer_seconds = 0.6  # 16 at once, twice within a look
-    view = ClusterView(host.peering)
+    view = ClusterView(host.cluster_service)
     seen: list[tuple[int, int, int]] = []
 
     for _ in range(4):
@@ -105,7 +105,7 @@ async def test_peer_view_is_compared_with_the_local_view_of_that_time(
     host = AskedHost(
         member(2), member(3), answers={place(2): view_of(2, n3="alive"), place(3): view_of(3)}
     )
-    view = ClusterView(host.peering)
+    view = ClusterView(host.cluster_service)
     await view.document(is_everybody_asked=True)
 
     later = known(member(2), member(3, MemberStatus.SUSPECT))
@@ -125,7 +125,7 @@ async def test_oversized_response_is_limited_to_known_members() -> None:
         member(2, rack=R02), answers={"10.0.0.2:7947": [report(9, 1.0)] * 50 + [report(2, 5.0)]}
     )
 
-    seen = await draws(ClusterView(host.peering))
+    seen = await draws(ClusterView(host.cluster_service))
 
     assert seen == {"n1": 800.0, "n2": None}
 
@@ -134,7 +134,7 @@ async def test_rack_power_comes_only_from_its_own_nodes() -> None:
     host = AskedHost(
         member(2, rack=R02), member(3, rack=R03), answers={"10.0.0.2:7947": [report(2, 700.0)]}
     )
-    view = ClusterView(host.peering)
+    view = ClusterView(host.cluster_service)
 
     described = [await view.power_document(rack) for rack in ("r01", "r02", "r09")]
 
@@ -163,7 +163,7 @@ async def test_node_that_cannot_join_gets_a_warning_with_the_cause(facts, code, 
     host = AskedHost(answers={})
     vars(host).update(facts)
 
-    document = await ClusterView(host.peering).document()
+    document = await ClusterView(host.cluster_service).document()
 
     (warning,) = (warning for warning in document["warnings"] if warning["code"] == code)
     assert warning["severity"] in ("warning", "critical")

@@ -35,6 +35,6 @@ def test_an_invalid_port_does_not_discard_the_state():
 def test_port_is_assumed_only_for_a_member_on_another_machine(host, count):
     snapshot = known(replace(member(2), address=f"{host}:7001"))
 
-    groups = ScrapeTargets().describe(replace(snapshot, address="192.0.2.1:7000", told={}))
+    groups = ScrapeTargets().describe(replace(snapshot, address="192.0.2.1:7000", reported={}))
 
     assert len({target for group in groups for target in group["targets"]}) == len(groups) == count

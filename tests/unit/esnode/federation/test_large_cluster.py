@@ -30,7 +30,7 @@ NODE = ObservedNode(status="alive", state=STATE, age_seconds=0.5)
 LOG = Log()
 LOG.say(
     GenesisCommand(
-        currency="row:a",
+        domain_id="row:a",
         budget_watts=9000,
         margin_ppm=0,
         slots=tuple(Slot(name=f"r{n}/u1", floor_watts=900, node_id=node_id(n)) for n in (100, 101)),
@@ -67,7 +67,7 @@ async def test_slow_full_read_asks_every_rack_and_finds_nothing_stale(autojump_c
     host = large_host()
     host.answer_seconds = 1.4
 
-    document = await ClusterView(host.peering).document()
+    document = await ClusterView(host.cluster_service).document()
 
     assert [one["power"]["draw_watts"]["value"] for one in document["nodes"]] == [800.0] * 101
     assert max(one["age_seconds"] for one in document["racks"]) == 0.5
@@ -78,7 +78,7 @@ async def test_slow_full_read_asks_every_rack_and_finds_nothing_stale(autojump_c
 async def test_reading_one_rack_asks_one_rack(read):
     host = large_host()
 
-    assert await read(ClusterView(host.peering), "r150")
+    assert await read(ClusterView(host.cluster_service), "r150")
     assert host.asked == [place(150)]
 
 
@@ -89,7 +89,7 @@ async def test_rack_is_asked_unless_its_summary_is_a_current_all_clear():
     publish(host, 102, is_quiet=False)
     publish(host, 103, is_frozen=True)
 
-    document = await ClusterView(host.peering).document(detailed=["r106", "n107"])
+    document = await ClusterView(host.cluster_service).document(detailed=["r106", "n107"])
 
     assert sorted(host.asked) == list(map(place, range(100, 108)))
     assert len(document["summarized_racks"]) == 92
@@ -106,7 +106,7 @@ async def test_row_is_graded_by_summaries_only_if_each_rack_confirms_it(monkeypa
     publish(host, 100, CLEAR_ROW)
     publish(host, 101, replace(CLEAR_ROW, **change))
 
-    (row,) = (await ClusterView(host.peering).document(detailed=()))["domains"]
+    (row,) = (await ClusterView(host.cluster_service).document(detailed=()))["domains"]
 
     expected = ("C", None, 2) if change else ("A", 80, 0)  # the nodes' own reports have no cap
     assert (row["grade"], row["caps_watts"], len(host.asked)) == expected
@@ -130,19 +130,19 @@ def test_rack_is_quiet_only_with_routine_conditions(change, is_quiet):
 
 
 async def test_rack_without_a_summary_is_graded_by_its_nodes(monkeypatch):
-    config = replace(ROW, founded=replace(ROW.genesis, currency="rack:r100"))
+    config = replace(ROW, genesis=replace(ROW.genesis, domain_id="rack:r100"))
     monkeypatch.setattr("esnode.federation.view.domain_configs_of", lambda _: {"rack:r100": config})
     host = large_host()
     del host.seen.view.gossip.racks["r100"]
 
-    document = await ClusterView(host.peering).document(detailed=())
+    document = await ClusterView(host.cluster_service).document(detailed=())
 
     assert document["racks"][1]["power"]["budget_watts"]["value"] == 9000
     assert [one["code"] for one in document["warnings"]] == ["rack-unprotected"]
 
 
 async def test_service_discovery_asks_each_rack_once(autojump_clock):
-    view = ClusterView((host := large_host()).peering)
+    view = ClusterView((host := large_host()).cluster_service)
     first = await view.scrape_targets()
     await trio.sleep(60)
 
@@ -150,7 +150,7 @@ async def test_service_discovery_asks_each_rack_once(autojump_clock):
 
 
 async def test_concurrent_requests_share_one_build_and_later_ones_do_not(autojump_clock):
-    shared, builds, bodies = SharedDocument(large_host().peering), [], []
+    shared, builds, bodies = SharedDocument(large_host().cluster_service), [], []
 
     async def build():
         builds.append({"list": list(range(200)), "empty": [], "count": len(builds)})
@@ -171,7 +171,7 @@ async def test_concurrent_requests_share_one_build_and_later_ones_do_not(autojum
 async def test_status_screen_names_failed_nodes_first_and_folds_healthy_racks():
     host = large_host(*(member(n, MemberStatus.FAILED, f"r{100 + n}") for n in range(10, 40)))
 
-    text = render(await ClusterView(host.peering).document(detailed=()), StatusOptions())
+    text = render(await ClusterView(host.cluster_service).document(detailed=()), StatusOptions())
 
     assert text.index("n[10-39]: is not responding") < text.index("r[01,100-109,140-199]")
     assert len(text.splitlines()) < 30

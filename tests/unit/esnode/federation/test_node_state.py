@@ -41,9 +41,9 @@ def test_empty_node_state_has_no_values() -> None:
         Snapshot(taken_at_seconds=1.0, sequence=1), agent_version="0.2.0", loop_lag_seconds=None
     )
 
-    told = {name: getattr(state, name) for name in state.__slots__}
+    reported = {name: getattr(state, name) for name in state.__slots__}
     known = {
-        name: value for name, value in told.items() if value not in (None, "", (), JobCounts())
+        name: value for name, value in reported.items() if value not in (None, "", (), JobCounts())
     }
     assert known == {
         "agent_version": "0.2.0",
@@ -56,7 +56,7 @@ def test_empty_node_state_has_no_values() -> None:
     }
 
 
-def told_without_a_reading_of_the_first(*, is_up: bool | None) -> NodeState:
+def reported_without_a_reading_of_the_first(*, is_up: bool | None) -> NodeState:
     snapshot = rich_snapshot()
     first, *others = snapshot.gpus
     silent = replace(first, is_up=is_up, reading=None)
@@ -66,7 +66,7 @@ def told_without_a_reading_of_the_first(*, is_up: bool | None) -> NodeState:
 
 
 def test_a_gpu_that_does_not_answer_makes_the_sum_of_draws_unknown() -> None:
-    state = told_without_a_reading_of_the_first(is_up=False)
+    state = reported_without_a_reading_of_the_first(is_up=False)
 
     assert state.gpu_draw_watts is None
     assert state.gpu_cap_watts is None
@@ -74,7 +74,7 @@ def test_a_gpu_that_does_not_answer_makes_the_sum_of_draws_unknown() -> None:
 
 
 def test_unpolled_gpus_are_not_reported_unhealthy() -> None:
-    state = told_without_a_reading_of_the_first(is_up=None)
+    state = reported_without_a_reading_of_the_first(is_up=None)
 
     # The number of GPUs as well: a rack adds it up, and takes those that are well from it.
     assert (state.gpu_count, state.gpu_healthy_count, state.gpu_busy_count) == (None,) * 3

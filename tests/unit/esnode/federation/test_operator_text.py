@@ -47,7 +47,7 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
 
 
 @pytest.mark.parametrize(
-    ("decree", "said"),
+    ("command", "said"),
     [
         pytest.param(
             founded(),
@@ -55,23 +55,23 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
             id="genesis",
         ),
         pytest.param(
-            BudgetSet(currency=RACK, budget_watts=9000),
+            BudgetSet(domain_id=RACK, budget_watts=9000),
             "the budget of rack:r01 is 9,000 W",
             id="budget",
         ),
         pytest.param(
-            BudgetSet(currency=RACK, budget_watts=9000, settles=(bytes(32),)),
+            BudgetSet(domain_id=RACK, budget_watts=9000, settles=(bytes(32),)),
             "the budget of rack:r01 is 9,000 W, which resolves a fork of the operator log",
             id="settling",
         ),
         pytest.param(
-            JoinCommand(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH),
+            JoinCommand(domain_id=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH),
             "node a4a4a4a4 was assigned to slot u41 of rack:r01",
             id="join",
         ),
         pytest.param(
             RetireCommand(
-                currency=RACK,
+                domain_id=RACK,
                 epoch=FIRST_EPOCH,
                 rank=1,
                 members=(node_id(1), node_id(2)),
@@ -83,12 +83,12 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
         ),
     ],
 )
-def test_power_commands_are_rendered_as_text(decree: PowerCommand, said: str) -> None:
-    assert record_line(Log().say(decree)).endswith(f": {said}")
+def test_power_commands_are_rendered_as_text(command: PowerCommand, said: str) -> None:
+    assert record_line(Log().say(command)).endswith(f": {said}")
 
 
 def test_node_is_shown_by_name_when_known() -> None:
-    said = Log().say(JoinCommand(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH))
+    said = Log().say(JoinCommand(domain_id=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH))
 
     line = record_line(said, lambda _: "gpu-04")
 

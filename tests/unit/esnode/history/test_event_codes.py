@@ -50,9 +50,9 @@ def test_stored_event_of_an_older_agent_gets_its_code(kind, reason, code):
 def test_reworded_rack_change_merges_with_that_of_an_older_agent():
     lines = []
     deps = SimpleNamespace(
-        counts=Counter(), audit=SimpleNamespace(add=lambda kind, **_: None), tell=lines.append
+        counts=Counter(), audit=SimpleNamespace(add=lambda kind, **_: None), notify=lines.append
     )
-    report_effect(EmergencyChanged(currency="rack:r01", cut_ppm=400_000, reason="over"), deps)
+    report_effect(EmergencyChanged(domain_id="rack:r01", cut_ppm=400_000, reason="over"), deps)
     reworded = EventMessage("Throttled by 40%.", lines[0].code, lines[0].rack_change)
     new = ClusterEvents(lambda: 1.0).add("power", "power", reason=reworded)
     old = {key: new[key] for key in ("id", "at", "unix_seconds", "kind", "subject")}

@@ -42,8 +42,8 @@ def test_any_supported_encoding_and_line_ending_is_read(tmp_path, encoding, line
 
     for kind, text in RACKS.items():
         for name in (f"rack.{kind.upper()}", "rack.txt"):
-            wish = rack(tmp_path / name, saved(text))
-            assert (wish.currency, wish.budget_watts, wish.slots[0].node) == (
+            spec = rack(tmp_path / name, saved(text))
+            assert (spec.domain_id, spec.budget_watts, spec.slots[0].node) == (
                 "rack:r01",
                 9000,
                 "n1",

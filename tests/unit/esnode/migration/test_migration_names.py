@@ -16,19 +16,19 @@ C2 = PeerNode(node_id=NodeId(bytes.fromhex("c1" * 16)), name="c2", rack="r")
 
 @pytest.fixture
 def moves() -> MigrationService:
-    neighbours: Any = SimpleNamespace(others=lambda: (C1, C2), own=lambda: None)
+    peers: Any = SimpleNamespace(others=lambda: (C1, C2), own=lambda: None)
     unused: Any = None
     return MigrationService(
-        mover=unused,
-        seeker=unused,
-        answering=unused,
+        outbound=unused,
+        scheduler=unused,
+        inbound=unused,
         evacuator=unused,
-        luggage=unused,
-        standing=unused,
+        receiver=unused,
+        ownership=unused,
         replacer=unused,
         staying=unused,
         listing=unused,
-        neighbours=neighbours,
+        peers=peers,
         is_sending=False,
     )
 

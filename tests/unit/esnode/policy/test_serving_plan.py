@@ -38,7 +38,7 @@ def node(app, *users):
         uuid = f"g{index}"
         owner = ProcessOwner(kind="systemd", name=unit) if unit else None
         process = GpuProcess(
-            pid=index, kind="compute", name=name, memory_used_bytes=None, keeper=owner
+            pid=index, kind="compute", name=name, memory_used_bytes=None, owner=owner
         )
         identity = GpuIdentity(uuid=uuid, index=index, name="H100", vendor="nvidia")
         reading = GpuReading(identity=identity, processes=(process,) * bool(name))

@@ -48,7 +48,9 @@ class LimitMachine(RuleBasedStateMachine):
         journal = SimpleNamespace(append=lambda entry: None)
         setter = PowerSetter([self.backend], journal, make_calls=InlineCalls)
         devices = PowerDevices(settle_seconds=2, rest_watts=100)
-        writer = InlineCapWriter(setter, devices, clock=lambda: self.now, tell=lambda notice: None)
+        writer = InlineCapWriter(
+            setter, devices, clock=lambda: self.now, notify=lambda notice: None
+        )
         trio.run(writer.discover)
         deps = SimpleNamespace(gate=PowerGate())
         self.power = SimpleNamespace(hardware=writer, governor=None, static_reason="", deps=deps)

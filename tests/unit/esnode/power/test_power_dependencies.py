@@ -33,26 +33,26 @@ def clock() -> Clock:
 
 
 @pytest.fixture
-def told() -> list[str]:
+def notices() -> list[str]:
     return []
 
 
 @pytest.fixture
-def means(tmp_path: Path, clock: Clock, told: list[str]) -> PowerDependencies:
+def means(tmp_path: Path, clock: Clock, notices: list[str]) -> PowerDependencies:
     return PowerDependencies(
-        terms=NodePowerSettings(settle_seconds=1.0),
+        settings=NodePowerSettings(settle_seconds=1.0),
         gate=PowerGate(),
-        logs=LedgerStore(tmp_path, told.append),
+        ledger_store=LedgerStore(tmp_path, notices.append),
         audit=PowerAudit(tmp_path, clock),
         clock=clock,
         rng=random.Random(1),
         read_boot_id=lambda: "boot",
-        tell=told.append,
+        notify=notices.append,
     )
 
 
 def test_standing_alarm_is_reported_once_and_clears_after_its_cause(
-    means: PowerDependencies, clock: Clock, told: list[str]
+    means: PowerDependencies, clock: Clock, notices: list[str]
 ) -> None:
     seen = []
     for _ in range(60):
@@ -62,7 +62,7 @@ def test_standing_alarm_is_reported_once_and_clears_after_its_cause(
     clock.now += 10.0
 
     assert set(seen) == {("gpu:1 does not answer",)}
-    assert told == ["gpu:1 does not answer"]
+    assert notices == ["gpu:1 does not answer"]
     assert means.alarms == ()
 
 

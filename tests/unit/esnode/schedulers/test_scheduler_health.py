@@ -32,7 +32,7 @@ def test_a_hot_gpu_without_readings_keeps_the_node_drained_until_it_is_replaced(
     means = SimpleNamespace(gate=SimpleNamespace(is_open=True))
     peers = SimpleNamespace(own=lambda: None, others=list, steady_seconds=float, why_not_now=str)
     monitor = ConditionMonitor(
-        neighbours=peers,
+        peers=peers,
         heat=heat,
         power=SimpleNamespace(governor=None, host=None, deps=means),
         work=SimpleNamespace(snapshot=None),

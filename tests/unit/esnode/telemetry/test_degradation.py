@@ -165,9 +165,9 @@ def test_every_flag_is_of_a_known_kind_and_can_be_asked_for() -> None:
     )
     states = (gpu(bare_gpu(0, throttle_reasons=("hw_slowdown",)), has_new_ecc_errors=True),)
 
-    troubles = (GpuFault(gpu="GPU-0", line="Xid 79: reboot the node"),)
+    faults = (GpuFault(gpu="GPU-0", line="Xid 79: reboot the node"),)
 
-    health = diagnose(rates, states, THRESHOLDS, troubles)
+    health = diagnose(rates, states, THRESHOLDS, faults)
 
     assert tuple(flag.kind for flag in health.flags) == KINDS
     assert health.score == len(KINDS)

@@ -72,9 +72,9 @@ def test_source_state_change_is_reported_once() -> None:
     ok = Reading(sources=(source("cpu"),))
     failed = Reading(sources=(source("cpu", "failed", "no /proc/stat"),))
 
-    told = [changes(agent, reading, now=0.0) for reading in (ok, ok, failed, failed, ok)]
+    reported = [changes(agent, reading, now=0.0) for reading in (ok, ok, failed, failed, ok)]
 
-    assert told == [
+    assert reported == [
         [("source cpu", "pending", "ok")],
         [],
         [("source cpu", "ok", "failed")],
@@ -104,9 +104,9 @@ def test_target_removal_and_return_are_reported() -> None:
     agent = TelemetryPipeline(SETTINGS)
     present = Reading(sources=(source("filesystem:/data"),))
 
-    told = [changes(agent, reading, now=0.0) for reading in (present, Reading(), present)]
+    reported = [changes(agent, reading, now=0.0) for reading in (present, Reading(), present)]
 
-    assert told[1:] == [
+    assert reported[1:] == [
         [("source filesystem:/data", "ok", "gone")],
         [("source filesystem:/data", "pending", "ok")],
     ]
@@ -122,7 +122,7 @@ def test_flag_is_reported_when_raised_and_cleared() -> None:
     sources = gpus_at(0.0, {0: bare_gpu(0)}).sources
     agent.tick(reading(0.0), now=0.0)
 
-    told = [
+    reported = [
         changes(agent, reading(now, *reasons), now)
         for now, reasons in (
             (5.0, ("hw_slowdown",)),
@@ -131,7 +131,7 @@ def test_flag_is_reported_when_raised_and_cleared() -> None:
         )
     ]
 
-    assert told == [[(name, "clear", "raised")], [], [(name, "raised", "clear")]]
+    assert reported == [[(name, "clear", "raised")], [], [(name, "raised", "clear")]]
 
 
 def test_a_flag_of_a_gpu_that_is_lost_is_cleared() -> None:

@@ -40,7 +40,7 @@ def documents(text="train", *, second=MemberStatus.ALIVE):
         longest_unused_seconds=90,
         longest_unused_job=named,
     )
-    told = {2: ReportedNodeState(state=replace(STATE, work=work), age_seconds=0.5)}
+    reported = {2: ReportedNodeState(state=replace(STATE, work=work), age_seconds=0.5)}
     job = dict.fromkeys(("submitted_at", "started_at", "ended_at", "priority", "power_watts"))
     job |= dict.fromkeys(("name", "user", "why", "limited_by"), text)
     job |= {"id": "7", "node_name": "n1", "state": "running", "gpu_count": 1, "speed_ratio": 0.63}
@@ -52,7 +52,7 @@ def documents(text="train", *, second=MemberStatus.ALIVE):
     event = {"unix_seconds": 0, "kind": "job", "subject": text, "reason": text, "node": "n1"}
     return {
         "/status": {"hostname": "host", "last_scrape_unix_ms": 1000 * unix_seconds()},
-        "/v1/cluster": describe_cluster(known(member(2, second), told=told)),
+        "/v1/cluster": describe_cluster(known(member(2, second), reported=reported)),
         "/v1/cluster/jobs": {
             "jobs": [job],
             "nodes": [{"name": "n1", "node": "ab", "trouble": "", "more_count": 0}],

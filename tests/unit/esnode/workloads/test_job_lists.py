@@ -35,20 +35,20 @@ def one(**more: object) -> ListedJob:
 def test_job_list_contains_only_public_fields() -> None:
     (view,) = views(submitted(), starting(), waits=("needs 2 GPUs",))
 
-    told = describe_listed(listed(view))
+    reported = describe_listed(listed(view))
 
-    assert told.pop("why") == "needs 2 GPUs"
+    assert reported.pop("why") == "needs 2 GPUs"
     for key in ("speed_ratio", "limited_by", "unused_gpu_count", "unused_seconds"):
-        assert told.pop(key) is None
+        assert reported.pop(key) is None
     shown = summarize(view)
-    assert told == {key: shown[key] for key in told}
-    assert "true" not in repr(told)  # its command
+    assert reported == {key: shown[key] for key in reported}
+    assert "true" not in repr(reported)  # its command
 
 
 def test_job_list_round_trips() -> None:
-    told = [one(), one(priority=None, gpu_count=None, started_unix_seconds=int(NOW))]
+    reported = [one(), one(priority=None, gpu_count=None, started_unix_seconds=int(NOW))]
 
-    assert decode_job_list(encode_job_list(told, 7)) == (told, 7)
+    assert decode_job_list(encode_job_list(reported, 7)) == (reported, 7)
 
 
 def test_running_jobs_come_first_and_ended_jobs_only_on_request() -> None:
@@ -56,30 +56,30 @@ def test_running_jobs_come_first_and_ended_jobs_only_on_request() -> None:
         submitted(), starting(), ended(), submitted(OTHER), submitted(THIRD), starting(THIRD)
     )
 
-    assert [told.job for told in select(known, is_all=False)[0]] == [THIRD, OTHER]
-    assert [told.job for told in select(known, is_all=True)[0]] == [THIRD, OTHER, JOB]
+    assert [reported.job for reported in select(known, is_all=False)[0]] == [THIRD, OTHER]
+    assert [reported.job for reported in select(known, is_all=True)[0]] == [THIRD, OTHER, JOB]
 
 
 def test_jobs_omitted_from_a_full_response_are_counted() -> None:
     (view,) = views(submitted(), waits=("ü" * 300,))
 
-    told, more_count = select([view] * 500, is_all=False)
+    reported, more_count = select([view] * 500, is_all=False)
 
-    assert len(encode_job_list(told, more_count)) <= RESPONSE_BYTES_MAX + 100
-    assert len(told) > 50
-    assert len(told) + more_count == 500
+    assert len(encode_job_list(reported, more_count)) <= RESPONSE_BYTES_MAX + 100
+    assert len(reported) > 50
+    assert len(reported) + more_count == 500
 
 
 def test_migrating_job_is_listed_once_at_its_current_node() -> None:
     (given,) = views(submitted(), handed())
-    giver = listed(given)
-    taker = one(epoch=giver.epoch)
-    before = one(epoch=giver.epoch - 1, phase="running")
+    source = listed(given)
+    destination = one(epoch=source.epoch)
+    before = one(epoch=source.epoch - 1, phase="running")
 
-    assert merge_job_lists({"n1": [giver], "n2": [taker]}) == [("n2", taker)]
-    assert merge_job_lists({"n2": [taker], "n1": [giver]}) == [("n2", taker)]
-    assert merge_job_lists({"n1": [giver]}) == [("n1", giver)]
-    assert merge_job_lists({"n2": [taker], "n1": [before]}) == [("n2", taker)]
+    assert merge_job_lists({"n1": [source], "n2": [destination]}) == [("n2", destination)]
+    assert merge_job_lists({"n2": [destination], "n1": [source]}) == [("n2", destination)]
+    assert merge_job_lists({"n1": [source]}) == [("n1", source)]
+    assert merge_job_lists({"n2": [destination], "n1": [before]}) == [("n2", destination)]
 
 
 @pytest.mark.parametrize(

@@ -33,8 +33,10 @@ def resume(records, may_restart=True):
 
 
 def test_a_resumed_job_and_its_lost_progress_survive_replay_and_compaction():
-    book = JobTable(decode_record(encode_record(record)) for record in (*STOPPED, resume(STOPPED)))
-    job = JobTable(book.sum_up(NOW)).get(JOB)
+    job_table = JobTable(
+        decode_record(encode_record(record)) for record in (*STOPPED, resume(STOPPED))
+    )
+    job = JobTable(job_table.sum_up(NOW)).get(JOB)
     assert (job.phase, job.result, job.gpus, job.progress_lost) == (Phase.QUEUED, None, (), "5 s")
 
 

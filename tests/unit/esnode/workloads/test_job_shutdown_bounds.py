@@ -49,7 +49,7 @@ async def running_job(folder, adapter):
         WorkloadDependencies(
             journal=journal,
             adapter=adapter,
-            placer=scheduler,
+            scheduler=scheduler,
             gate=PowerGate(reason=""),
             room_rules=None,
             meter=JobMeter(),

@@ -38,8 +38,8 @@ async def test_failed_process_scan_delays_jobs_and_kills_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(manager, "READ_AGAIN_SECONDS", 0.01)
-    troubles = []
-    adapter = Crowded(lambda: troubles.append(work.error))
+    faults = []
+    adapter = Crowded(lambda: faults.append(work.error))
     means: Any = SimpleNamespace(
         journal=JobJournal(tmp_path, trio.current_time),
         adapter=adapter,
@@ -54,5 +54,5 @@ async def test_failed_process_scan_delays_jobs_and_kills_nothing(
             await work.started.wait()
             nursery.cancel_scope.cancel()
 
-    assert "Too many open files" in troubles[-1]
+    assert "Too many open files" in faults[-1]
     assert work.error == ""

@@ -36,7 +36,7 @@ NODES = [NodeId(number.to_bytes(16)) for number in range(300)]
 
 def genesis(domain_id, count, name_characters):
     return GenesisCommand(
-        currency=domain_id,
+        domain_id=domain_id,
         budget_watts=WATTS_MAX,
         margin_ppm=100_000,
         slots=tuple(
@@ -70,7 +70,7 @@ def test_genesis_with_too_many_slots_is_refused(domain_id, count):
 def test_largest_ledger_can_retire_a_node(domain_id, outbox):
     members, epoch = tuple(NODES[: slots_max(domain_id)]), Epoch(1000, 1000)
     record = RetireCommand(
-        currency=domain_id, epoch=epoch, rank=1000, members=members, out=members[:100]
+        domain_id=domain_id, epoch=epoch, rank=1000, members=members, out=members[:100]
     )
     statement = ClosingStatement(
         node_id=members[-1],

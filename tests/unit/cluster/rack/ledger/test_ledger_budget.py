@@ -13,7 +13,7 @@ def cut(bench: Bench, dynamic_watts: int = 1500) -> BenchNode:
     """The first node hears of another budget; the bench has begun."""
     bench.desk.set_budget(FLOORS + dynamic_watts)
     node = bench.nodes[0]
-    node.hear_decrees()
+    node.apply_commands()
     return node
 
 
@@ -23,7 +23,7 @@ def test_nonmember_has_zero_allowance() -> None:
     node.start()
     node.keep_all()
 
-    node.hear_decrees()
+    node.apply_commands()
 
     assert node.waiting == []
     assert node.ledger.row(node.now) is None
@@ -32,8 +32,8 @@ def test_nonmember_has_zero_allowance() -> None:
 
 def test_compliance_includes_shares_reserved_for_transfer() -> None:
     bench = Bench()
-    node, taker, _ = bench.begin()
-    node.give(taker, 10**8)
+    node, recipient, _ = bench.begin()
+    node.give(recipient, 10**8)
     cut(bench)
     node.keep_all()
 
@@ -61,7 +61,7 @@ def test_older_budget_version_is_ignored() -> None:
     node = cut(bench)
     node.keep_all()
 
-    node.hear_decrees(1)
+    node.apply_commands(1)
 
     assert node.written == []
     assert node.ledger.allowance_watts == 500
@@ -72,7 +72,7 @@ def test_a_budget_below_the_floors_leaves_nothing_to_share() -> None:
     bench.begin()
     bench.desk.set_budget(FLOORS - 1)
 
-    bench.nodes[0].hear_decrees()
+    bench.nodes[0].apply_commands()
 
     assert bench.nodes[0].ledger.allowance_watts == 0
 
@@ -83,7 +83,7 @@ def test_crash_before_persisting_a_budget_recovers_it_later() -> None:
     node = cut(bench)
 
     node.start()
-    node.hear_decrees()
+    node.apply_commands()
 
     assert BudgetTaken in node.written
     assert node.ledger.allowance_watts == 500
@@ -91,39 +91,39 @@ def test_crash_before_persisting_a_budget_recovers_it_later() -> None:
 
 def test_new_member_starts_at_zero_and_can_receive_shares() -> None:
     bench = Bench(strangers=1)
-    giver, *_ = bench.begin()
+    donor, *_ = bench.begin()
     newcomer = bench.strangers[0]
     bench.desk.join(newcomer.id, "spare0", FIRST_EPOCH)
     for node in bench.nodes:
-        node.hear_decrees()
+        node.apply_commands()
         assert node.written == [MemberAdded]
     newcomer.start()
-    newcomer.hear_decrees()
+    newcomer.apply_commands()
     bench.settle()
 
-    is_begun = giver.give(newcomer, 10**8)
+    is_begun = donor.give(newcomer, 10**8)
     bench.settle()
 
     assert is_begun
-    assert newcomer.book.own_shares == 10**8
+    assert newcomer.ledger_state.own_shares == 10**8
     assert newcomer.ledger.allowance_watts == 300
 
 
 def test_grant_from_unknown_member_is_deferred() -> None:
     bench = Bench(strangers=1)
-    giver, other, _ = bench.begin()
+    donor, other, _ = bench.begin()
     newcomer = bench.strangers[0]
     bench.desk.join(newcomer.id, "spare0", FIRST_EPOCH)
     newcomer.start()
-    for node in (giver, newcomer):
-        node.hear_decrees()
+    for node in (donor, newcomer):
+        node.apply_commands()
         node.keep_all()
         node.is_low()
         node.keep_all()
-    giver.give(newcomer, 10**8)
-    giver.is_low()
-    giver.keep_all()
-    bench.deliver(giver)
+    donor.give(newcomer, 10**8)
+    donor.is_low()
+    donor.keep_all()
+    bench.deliver(donor)
     newcomer.keep_all()
     newcomer.is_low()
     newcomer.keep_all()
@@ -134,7 +134,7 @@ def test_grant_from_unknown_member_is_deferred() -> None:
 
     other.receive(newcomer, grant)
     early = list(other.waiting)
-    other.hear_decrees()
+    other.apply_commands()
     other.keep_all()
     other.receive(newcomer, grant)
 
@@ -147,11 +147,11 @@ def test_quarantine_outlives_a_restart() -> None:
     node = bench.nodes[0]
     node.start(may_found=False)
     node.keep_all()
-    node.hear_decrees()
+    node.apply_commands()
     node.keep_all()
 
     node.start()
-    node.hear_decrees()
+    node.apply_commands()
     node.keep_all()
 
     assert node.ledger.allowance_watts == 0

@@ -80,7 +80,7 @@ MESSAGES = st.one_of(
     st.builds(AllowanceLoan, stamp=NUMBERS, joules=NUMBERS),
 )
 FROZEN = st.builds(Frozen, rank=st.integers(0, 9), digest=st.binary(min_size=16, max_size=16))
-BOOKS = st.builds(
+LEDGER_STATES = st.builds(
     LedgerState,
     node_id=IDS,
     currency=st.just(PowerDomainId("rack:r01")),
@@ -113,7 +113,7 @@ ENTRIES = st.one_of(
         Switched, epoch=EPOCHS, members=MEMBERS, own_shares=SHARES, statement=st.binary(max_size=9)
     ),
     st.builds(Quarantined, reason=st.text("abc", max_size=9)),
-    st.builds(LedgerSnapshot, book=BOOKS),
+    st.builds(LedgerSnapshot, book=LEDGER_STATES),
 )
 _LEAVES = st.none() | st.booleans() | st.integers(-(2**63), 2**63) | st.text(max_size=9)
 _FLAT = _LEAVES | st.binary(max_size=20) | st.lists(_LEAVES | st.binary(), max_size=4).map(tuple)
@@ -131,14 +131,14 @@ def test_ledger_entry_round_trips(entry: LedgerEntry) -> None:
 
 @given(MESSAGES)
 def test_ledger_message_round_trips(message: Message) -> None:
-    currency = PowerDomainId("rack:r01")
+    domain_id = PowerDomainId("rack:r01")
 
-    assert decode_message(encode_message(currency, message)) == (currency, message)
+    assert decode_message(encode_message(domain_id, message)) == (domain_id, message)
 
 
 @given(st.binary(max_size=200) | st.lists(VALUES, max_size=12).map(encode_document))
 def test_arbitrary_bytes_decode_or_give_one_line_error(data: bytes) -> None:
-    for read in (decode_entry, decode_message, *(_decree_of(kind) for kind in KINDS)):
+    for read in (decode_entry, decode_message, *(_command_of(kind) for kind in KINDS)):
         _read_or_refused(read, data)
 
 
@@ -152,7 +152,7 @@ def test_near_valid_documents_decode_or_are_rejected(word: str, values: list[obj
             _read_or_refused(read, data)
 
 
-def _decree_of(kind: str) -> Callable[[bytes], object]:
+def _command_of(kind: str) -> Callable[[bytes], object]:
     return lambda data: decode_power_command(kind, data)
 
 

@@ -17,7 +17,7 @@ from cluster.rack.ledger.messages import (
 )
 from cluster.rack.ledger.state import Froze, Switched
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
-from simulations.power.operator import CURRENCY
+from simulations.power.operator import DOMAIN_ID
 from tests.support.harness.ledger_benches import Bench, BenchNode
 
 TENTH = 10**8
@@ -29,7 +29,7 @@ def retire_third(bench: Bench) -> tuple[BenchNode, BenchNode]:
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     del third.ledger
     for node in (first, second):
-        node.hear_decrees()
+        node.apply_commands()
     return first, second
 
 
@@ -40,9 +40,9 @@ def test_retirement_moves_all_nodes_to_one_epoch_with_all_shares() -> None:
 
     bench.settle()
 
-    assert first.book.epoch == second.book.epoch == Epoch(2, 0)
-    assert first.book.members == second.book.members == (first.id, second.id)
-    assert first.book.own_shares + second.book.own_shares == SHARES_TOTAL
+    assert first.ledger_state.epoch == second.ledger_state.epoch == Epoch(2, 0)
+    assert first.ledger_state.members == second.ledger_state.members == (first.id, second.id)
+    assert first.ledger_state.own_shares + second.ledger_state.own_shares == SHARES_TOTAL
     assert first.ledger.may_trade
 
 
@@ -67,7 +67,7 @@ def test_freeze_waits_for_pending_writes() -> None:
     first.is_low()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
 
-    first.hear_decrees()
+    first.apply_commands()
     before = [one.__name__ for one in first.written]
     first.keep_all()
 
@@ -81,7 +81,7 @@ def test_unpersisted_transfer_is_abandoned_on_retirement() -> None:
     first.give(second, TENTH)
     bench.desk.retire(FIRST_EPOCH, third.id, None)
 
-    first.hear_decrees()
+    first.apply_commands()
 
     assert first.ledger.allowance_watts == 1000
     assert not first.ledger.may_trade
@@ -96,7 +96,7 @@ def test_no_credits_are_accepted_after_a_retirement_arrives() -> None:
     first.keep_all()
     grant = first.messages(Grant)[0]
     bench.desk.retire(FIRST_EPOCH, third.id, None)
-    second.hear_decrees()
+    second.apply_commands()
     second.keep_all()
 
     second.receive(first, grant)
@@ -111,13 +111,13 @@ def test_in_flight_transfer_is_refunded_to_the_sender() -> None:
     second.is_low()
     second.keep_all()
     second.said.clear()
-    owned = second.book.own_shares
+    owned = second.ledger_state.own_shares
 
     retire_third(bench)
     bench.settle()
 
-    assert second.book.own_shares == owned + TENTH
-    assert dict(second.book.outbox) == {}
+    assert second.ledger_state.own_shares == owned + TENTH
+    assert dict(second.ledger_state.outbox) == {}
 
 
 def test_late_grant_from_old_epoch_is_ignored() -> None:
@@ -130,12 +130,12 @@ def test_late_grant_from_old_epoch_is_ignored() -> None:
     second.said.clear()
     retire_third(bench)
     bench.settle()
-    owned = first.book.own_shares
+    owned = first.ledger_state.own_shares
 
     first.receive(second, grant)
     bench.settle()
 
-    assert first.book.own_shares == owned
+    assert first.ledger_state.own_shares == owned
 
 
 def test_closing_statement_is_resent_each_second_until_epoch_ends() -> None:
@@ -164,7 +164,7 @@ def test_absent_signer_blocks_the_epoch_change() -> None:
         first.wait(1.0)
 
     assert first.view.absent == (second.id,)
-    assert first.book.epoch == FIRST_EPOCH
+    assert first.ledger_state.epoch == FIRST_EPOCH
     assert first.ledger.allowance_watts == 1000
 
 
@@ -178,7 +178,7 @@ def test_restarted_signer_helps_lagging_nodes_finish_the_epoch() -> None:
     first.keep_all()
     first.start()
     first.keep_all()
-    first.hear_decrees()
+    first.apply_commands()
     row = second.ledger.row(second.now)
     assert row is not None
 
@@ -188,7 +188,7 @@ def test_restarted_signer_helps_lagging_nodes_finish_the_epoch() -> None:
     bench.settle()
 
     assert first.log[-1] != second.log[-1]
-    assert second.book.epoch == Epoch(2, 0)
+    assert second.ledger_state.epoch == Epoch(2, 0)
 
 
 def test_messages_of_an_epoch_being_persisted_do_not_cause_quarantine() -> None:
@@ -211,7 +211,7 @@ def test_messages_of_an_epoch_being_persisted_do_not_cause_quarantine() -> None:
     first.keep_all()
 
     assert first.alarms == []
-    assert first.book.epoch == Epoch(2, 0)
+    assert first.ledger_state.epoch == Epoch(2, 0)
 
 
 def test_a_signer_of_a_lower_rank_makes_all_finish_that_rank() -> None:
@@ -220,17 +220,17 @@ def test_a_signer_of_a_lower_rank_makes_all_finish_that_rank() -> None:
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     del fourth.ledger
     for node in (first, second, third):
-        node.hear_decrees()
+        node.apply_commands()
         node.keep_all()
     for node in (second, third):
         bench.deliver(node)
     first.keep_all()  # finishes rank 0
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     del third.ledger
-    second.hear_decrees()
+    second.apply_commands()
     second.keep_all()
-    assert first.book.epoch == Epoch(2, 0)
-    assert second.book.epoch == FIRST_EPOCH
+    assert first.ledger_state.epoch == Epoch(2, 0)
+    assert second.ledger_state.epoch == FIRST_EPOCH
     row = first.ledger.row(first.now)
     assert row is not None
 
@@ -238,7 +238,7 @@ def test_a_signer_of_a_lower_rank_makes_all_finish_that_rank() -> None:
     second.wait(0.0)
     bench.settle()
 
-    assert second.book.epoch == Epoch(2, 0)
+    assert second.ledger_state.epoch == Epoch(2, 0)
 
 
 def test_second_failure_during_closing_is_resolved_by_higher_rank() -> None:
@@ -247,17 +247,17 @@ def test_second_failure_during_closing_is_resolved_by_higher_rank() -> None:
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     del fourth.ledger
     for node in (first, second):
-        node.hear_decrees()
+        node.apply_commands()
         node.keep_all()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     del third.ledger
 
     for node in (first, second):
-        node.hear_decrees()
+        node.apply_commands()
     bench.settle()
 
-    assert first.book.epoch == second.book.epoch == Epoch(2, 1)
-    assert first.book.own_shares + second.book.own_shares == SHARES_TOTAL
+    assert first.ledger_state.epoch == second.ledger_state.epoch == Epoch(2, 1)
+    assert first.ledger_state.own_shares + second.ledger_state.own_shares == SHARES_TOTAL
 
 
 def test_two_retirements_of_one_rank_are_not_signed() -> None:
@@ -269,7 +269,7 @@ def test_two_retirements_of_one_rank_are_not_signed() -> None:
             bench.desk.records.pop()
             bench.desk._sign(replace(record, rank=0, out=(fourth.id,)))
 
-    first.hear_decrees()
+    first.apply_commands()
 
     assert first.written == []
     assert "contradict each other" in first.alarms[0]
@@ -279,7 +279,7 @@ def test_retirement_omitting_a_member_is_not_signed() -> None:
     bench = Bench()
     first, second, third = bench.begin()
     record = RetireCommand(
-        currency=CURRENCY,
+        domain_id=DOMAIN_ID,
         epoch=FIRST_EPOCH,
         rank=0,
         members=(first.id, third.id),
@@ -287,8 +287,8 @@ def test_retirement_omitting_a_member_is_not_signed() -> None:
     )
     bench.desk._sign(record)
 
-    first.hear_decrees()
-    second.hear_decrees()
+    first.apply_commands()
+    second.apply_commands()
 
     assert (first.written, second.written) == ([], [])
     assert second.id.short in first.alarms[0]
@@ -300,7 +300,7 @@ def test_running_node_loses_all_shares_when_retired() -> None:
     *_, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
 
-    third.hear_decrees()
+    third.apply_commands()
 
     assert third.ledger.allowance_watts == 0
     assert "retired" in third.alarms[0]
@@ -313,15 +313,18 @@ def test_new_member_signs_and_receives_the_remaining_shares() -> None:
     bench.desk.retire(FIRST_EPOCH, third.id, (newcomer.id, "spare0"))
     del third.ledger
     newcomer.start()
-    newcomer.hear_decrees()
+    newcomer.apply_commands()
     newcomer.keep_all()
     for node in (first, second):
-        node.hear_decrees()
+        node.apply_commands()
 
     bench.settle()
 
-    assert newcomer.book.epoch == Epoch(2, 0)
-    assert newcomer.book.own_shares == SHARES_TOTAL - first.book.own_shares - second.book.own_shares
+    assert newcomer.ledger_state.epoch == Epoch(2, 0)
+    assert (
+        newcomer.ledger_state.own_shares
+        == SHARES_TOTAL - first.ledger_state.own_shares - second.ledger_state.own_shares
+    )
     assert newcomer.ledger.allowance_watts > 900
 
 
@@ -360,7 +363,7 @@ def test_new_closing_statement_is_relayed_to_the_other_signers() -> None:
     first, second, third, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for node in (first, second):
-        node.hear_decrees()
+        node.apply_commands()
         node.keep_all()
     first.said.clear()
     statement = second.messages(ClosingMessage)[0]
@@ -377,7 +380,7 @@ def test_retirement_of_the_next_epoch_begins_as_soon_as_that_epoch_does() -> Non
     bench.desk.retire(Epoch(2, 0), third.id, None)
     del fourth.ledger
     for node in (first, second, third):
-        node.hear_decrees()
+        node.apply_commands()
 
     bench.settle()
 
@@ -405,7 +408,7 @@ def test_statement_that_names_no_member_as_a_recipient_closes_no_epoch() -> None
     first.keep_all()
     second.keep_all()
     statement = second.messages(ClosingMessage)[0].signed.statement
-    payload = encode_statement(CURRENCY, replace(statement, outbox=((len(bench.nodes), 1, 1),)))
+    payload = encode_statement(DOMAIN_ID, replace(statement, outbox=((len(bench.nodes), 1, 1),)))
     signed = read_statement(payload, second.signer.sign(Purpose.POWER_STATEMENT.wrap(payload)))
 
     first.receive(second, ClosingMessage(signed=signed))

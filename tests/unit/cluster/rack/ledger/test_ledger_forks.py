@@ -5,7 +5,7 @@ from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand
 from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
 from cluster.rack.units import FIRST_EPOCH
 from tests.support.harness.ledger_bench import (
-    CURRENCY,
+    DOMAIN_ID,
     NOW,
     A,
     B,
@@ -31,26 +31,26 @@ class Fork:
         self.high = self.log.sign(genesis({A: 7 * TENTH, B: 2 * TENTH, C: TENTH}), after=self.root)
         self.low = self.log.sign(genesis({A: TENTH, B: 8 * TENTH, C: TENTH}), after=self.root)
 
-    def charter(self, *records: SignedRecord) -> DomainConfig:
+    def domain_config(self, *records: SignedRecord) -> DomainConfig:
         """By the root and these."""
         ordered = sorted((self.root, *records), key=lambda one: (one.record.sequence, one.hash))
-        return read_domain_configs(ordered)[CURRENCY]
+        return read_domain_configs(ordered)[DOMAIN_ID]
 
 
-def hear(node: BenchNode, charter: DomainConfig) -> None:
-    node.take(node.ledger.apply_config(charter, NOW))
+def receive(node: BenchNode, config: DomainConfig) -> None:
+    node.take(node.ledger.apply_config(config, NOW))
     node.keep_all()
 
 
 def test_shares_of_two_geneses_are_never_both_in_force() -> None:
     fork = Fork()
     nodes = [BenchNode(one) for one in (A, B, C)]
-    for node, heard in zip(nodes, (fork.high, fork.low, fork.low), strict=True):
-        hear(node, fork.charter(heard))
+    for node, received in zip(nodes, (fork.high, fork.low, fork.low), strict=True):
+        receive(node, fork.domain_config(received))
 
-    whole = fork.charter(fork.high, fork.low)
+    whole = fork.domain_config(fork.high, fork.low)
     for node in nodes:
-        hear(node, whole)
+        receive(node, whole)
 
     assert sum(node.ledger.allowance_watts for node in nodes) <= whole.version.watts
     assert any("creates the budget on each branch" in line for line in whole.alarms)
@@ -62,7 +62,7 @@ def test_no_account_opens_while_two_genesis_records_conflict() -> None:
     fork = Fork()
     node = BenchNode(A)
 
-    hear(node, fork.charter(fork.high, fork.low))
+    receive(node, fork.domain_config(fork.high, fork.low))
 
     assert not node.ledger.state.is_open
 
@@ -71,14 +71,14 @@ def test_budget_that_voids_a_branch_resolves_the_genesis_conflict() -> None:
     fork = Fork()
     settled = fork.log.sign(budget(900, settles=[fork.high]), after=fork.low)
     node, other = BenchNode(A), BenchNode(B)
-    hear(other, fork.charter(fork.high))
+    receive(other, fork.domain_config(fork.high))
 
-    charter = fork.charter(fork.high, fork.low, settled)
+    config = fork.domain_config(fork.high, fork.low, settled)
     for one in (node, other):
-        hear(one, charter)
+        receive(one, config)
 
-    assert charter.genesis.shares[0] == (A, TENTH)
-    assert not charter.is_contested
+    assert config.genesis.shares[0] == (A, TENTH)
+    assert not config.is_contested
     assert node.ledger.state.own_shares == TENTH
     assert other.ledger.allowance_watts == 0
 
@@ -87,9 +87,9 @@ def test_a_second_genesis_after_the_first_is_ignored() -> None:
     log = founded_log()
     log.sign(genesis({A: TENTH, B: 8 * TENTH, C: TENTH}))
 
-    assert log.charter.genesis.shares[0] == (A, 5 * TENTH)
-    assert not log.charter.is_contested
-    assert "the budget already exists" in log.charter.alarms[0]
+    assert log.domain_config.genesis.shares[0] == (A, 5 * TENTH)
+    assert not log.domain_config.is_contested
+    assert "the budget already exists" in log.domain_config.alarms[0]
 
 
 def test_first_of_two_joins_gets_the_slot() -> None:
@@ -97,32 +97,32 @@ def test_first_of_two_joins_gets_the_slot() -> None:
     founded = genesis()
     log.sign(founded)
     for node_id in (D, E):
-        log.sign(JoinCommand(currency=CURRENCY, node_id=node_id, slot="u0", epoch=FIRST_EPOCH))
+        log.sign(JoinCommand(domain_id=DOMAIN_ID, node_id=node_id, slot="u0", epoch=FIRST_EPOCH))
 
-    charter = log.charter
+    config = log.domain_config
 
-    assert [slot.node_id for slot in charter.slots] == [A, B, C]
-    assert len(charter.alarms) == 2
-    assert "slot u0 is not free" in charter.alarms[0]
+    assert [slot.node_id for slot in config.slots] == [A, B, C]
+    assert len(config.alarms) == 2
+    assert "slot u0 is not free" in config.alarms[0]
 
 
 def test_member_without_a_slot_is_limited_to_the_floor() -> None:
     log = founded_log()
-    log.sign(JoinCommand(currency=CURRENCY, node_id=D, slot="u0", epoch=FIRST_EPOCH))
+    log.sign(JoinCommand(domain_id=DOMAIN_ID, node_id=D, slot="u0", epoch=FIRST_EPOCH))
     node = BenchNode(D)
     node.obey(log)
     node.keep_all()
 
     assert node.ledger.state.is_open
     assert node.ledger.allowance_watts == 0
-    assert not log.charter.has_slot(D)
+    assert not log.domain_config.has_slot(D)
 
 
 def test_released_slot_can_be_reused() -> None:
     log = founded_log()
     log.sign(
         RetireCommand(
-            currency=CURRENCY,
+            domain_id=DOMAIN_ID,
             epoch=FIRST_EPOCH,
             rank=0,
             members=(A, B, C),
@@ -132,7 +132,7 @@ def test_released_slot_can_be_reused() -> None:
     )
     log.sign(
         RetireCommand(
-            currency=CURRENCY,
+            domain_id=DOMAIN_ID,
             epoch=FIRST_EPOCH,
             rank=1,
             members=(A, B, C),
@@ -141,15 +141,15 @@ def test_released_slot_can_be_reused() -> None:
         )
     )
 
-    assert log.charter.alarms == ()
-    assert [slot.node_id for slot in log.charter.slots] == [A, B, E]
+    assert log.domain_config.alarms == ()
+    assert [slot.node_id for slot in log.domain_config.slots] == [A, B, E]
 
 
 def test_join_to_an_occupied_slot_gets_no_slot() -> None:
     log = founded_log()
     log.sign(
         RetireCommand(
-            currency=CURRENCY,
+            domain_id=DOMAIN_ID,
             epoch=FIRST_EPOCH,
             rank=0,
             members=(A, B, C),
@@ -158,26 +158,26 @@ def test_join_to_an_occupied_slot_gets_no_slot() -> None:
         )
     )
 
-    assert len(log.charter.alarms) == 2
-    assert not log.charter.has_slot(D)
-    assert not log.charter.has_slot(E)
+    assert len(log.domain_config.alarms) == 2
+    assert not log.domain_config.has_slot(D)
+    assert not log.domain_config.has_slot(E)
 
 
 def test_budget_below_the_floors_raises_alarm() -> None:
     log = founded_log()
-    log.sign(BudgetSet(currency=CURRENCY, budget_watts=200))
+    log.sign(BudgetSet(domain_id=DOMAIN_ID, budget_watts=200))
 
-    assert log.charter.version.watts == 0
-    assert "below the floors" in log.charter.alarms[0]
+    assert log.domain_config.version.watts == 0
+    assert "below the floors" in log.domain_config.alarms[0]
 
 
 def test_alarm_of_a_hold_ends_with_the_hold() -> None:
     fork = Fork()
     node = BenchNode(A)
-    hear(node, fork.charter(fork.high))
-    hear(node, fork.charter(fork.low))
+    receive(node, fork.domain_config(fork.high))
+    receive(node, fork.domain_config(fork.low))
     assert "superseded budget record" in node.ledger.view().alarms[-1]
 
-    hear(node, fork.charter(fork.high))
+    receive(node, fork.domain_config(fork.high))
 
     assert node.ledger.view().alarms == ()

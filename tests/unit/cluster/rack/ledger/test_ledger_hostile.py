@@ -24,7 +24,7 @@ from cluster.rack.ledger.messages import (
 )
 from cluster.rack.rows import AccountReport, PendingTransfer
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
-from simulations.power.operator import CURRENCY
+from simulations.power.operator import DOMAIN_ID
 from tests.support.harness.ledger_benches import Bench, BenchNode
 
 TENTH = 10**8
@@ -48,7 +48,7 @@ def word_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
         outbox=(),
         last_in=(0,) * len(record.members),
     )
-    payload = encode_statement(CURRENCY, statement)
+    payload = encode_statement(DOMAIN_ID, statement)
     signature = node.signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
     return ClosingMessage(signed=read_statement(payload, signature))
 
@@ -57,7 +57,7 @@ def switch_of(bench: Bench, node: BenchNode, rank: int) -> SwitchMessage:
     """A word of this node that it has ended the first epoch by the record of this rank."""
     record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[rank]
     switch = Switch(node_id=node.id, epoch=FIRST_EPOCH, rank=rank, digest=record.digest)
-    payload = encode_switch(CURRENCY, switch)
+    payload = encode_switch(DOMAIN_ID, switch)
     signature = node.signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
     return SwitchMessage(signed=read_switch(payload, signature))
 
@@ -74,7 +74,7 @@ def test_message_with_invalid_power_domain_is_rejected_on_decode(kind: str) -> N
     payload = encode_document((1, *words[kind]))  # type: ignore[arg-type]  # documents by table
 
     with pytest.raises(Malformed):
-        decode_message(encode_document((1, CURRENCY, kind, payload, bytes(64))))
+        decode_message(encode_document((1, DOMAIN_ID, kind, payload, bytes(64))))
 
 
 def test_messages_for_another_power_domain_are_ignored() -> None:
@@ -82,7 +82,7 @@ def test_messages_for_another_power_domain_are_ignored() -> None:
     first, second, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     for node in (first, second):
-        node.hear_decrees()
+        node.apply_commands()
         node.keep_all()
     payload = switch_of(bench, second, 0).signed.payload.replace(b"rack:r00", b"rack:r01")
 
@@ -94,25 +94,25 @@ def test_messages_for_another_power_domain_are_ignored() -> None:
 
 def test_grant_not_backed_by_senders_gossiped_row_is_rejected() -> None:
     bench = Bench()
-    taker, other, giver = bench.begin()
-    grant = Grant(epoch=FIRST_EPOCH, sequence=1, shares=6 * TENTH, row=row_of(giver))
+    recipient, other, donor = bench.begin()
+    grant = Grant(epoch=FIRST_EPOCH, sequence=1, shares=6 * TENTH, row=row_of(donor))
 
-    taker.receive(giver, grant)
-    other.receive(giver, grant)
+    recipient.receive(donor, grant)
+    other.receive(donor, grant)
 
-    assert (taker.waiting, other.waiting) == ([], [])
-    assert giver.id.short in taker.alarms[0]
+    assert (recipient.waiting, other.waiting) == ([], [])
+    assert donor.id.short in recipient.alarms[0]
 
 
 def test_grant_exceeding_the_remaining_shares_is_rejected() -> None:
     bench = Bench()
-    taker, _, giver = bench.begin()
-    promise = PendingTransfer(to=taker.id, sequence=1, shares=4 * TENTH)
-    row = replace(row_of(giver), promises=(promise,))
+    recipient, _, donor = bench.begin()
+    promise = PendingTransfer(to=recipient.id, sequence=1, shares=4 * TENTH)
+    row = replace(row_of(donor), promises=(promise,))
 
-    taker.receive(giver, Grant(epoch=FIRST_EPOCH, sequence=1, shares=promise.shares, row=row))
+    recipient.receive(donor, Grant(epoch=FIRST_EPOCH, sequence=1, shares=promise.shares, row=row))
 
-    assert taker.waiting == []
+    assert recipient.waiting == []
 
 
 def test_conflicting_closing_statements_halt_all_receivers() -> None:
@@ -121,7 +121,7 @@ def test_conflicting_closing_statements_halt_all_receivers() -> None:
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     del fourth.ledger
     for node in (first, second, hostile):
-        node.hear_decrees()
+        node.apply_commands()
         node.keep_all()
     hostile.said.clear()
     quarter = SHARES_TOTAL // 4
@@ -131,7 +131,7 @@ def test_conflicting_closing_statements_halt_all_receivers() -> None:
         node.receive(hostile, word_of(bench, hostile, quarter - stated))
     bench.settle()
 
-    assert first.book.epoch == second.book.epoch == FIRST_EPOCH
+    assert first.ledger_state.epoch == second.ledger_state.epoch == FIRST_EPOCH
     assert first.messages(ClosingMessage) == []
     for node in (first, second):
         assert "conflicting closing statements" in node.alarms[-1]
@@ -142,7 +142,7 @@ def test_conflicting_closing_statement_is_relayed() -> None:
     first, second, hostile, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for node in (first, second, hostile):
-        node.hear_decrees()
+        node.apply_commands()
         node.keep_all()
     first.said.clear()
 
@@ -157,7 +157,7 @@ def test_unknown_own_closing_statement_proves_a_rollback() -> None:
     bench = Bench(4)
     first, second, _, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
-    first.hear_decrees()
+    first.apply_commands()
     first.receive(second, word_of(bench, first, 7))
 
     first.keep_all()
@@ -171,13 +171,13 @@ def test_next_epoch_row_alone_does_not_finish_a_lower_rank() -> None:
     first, second, hostile, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for node in (first, second, hostile):
-        node.hear_decrees()
+        node.apply_commands()
         node.keep_all()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for one in (second, hostile):
         bench.deliver(one)
         one.said.clear()
-    first.hear_decrees()
+    first.apply_commands()
 
     first.ledger.handle_report(replace(row_of(hostile), epoch=Epoch(2, 0)), first.now)
     first.wait(0.0)
@@ -191,27 +191,27 @@ def test_peer_claiming_two_epoch_outcomes_is_not_followed() -> None:
     first, second, hostile, fourth = bench.begin()
     for _ in range(3):
         bench.desk.retire(FIRST_EPOCH, fourth.id, None)
-    first.hear_decrees()
+    first.apply_commands()
     first.keep_all()
 
     for rank in (0, 1):
         first.receive(hostile, switch_of(bench, hostile, rank))
 
     assert "in two ways" in first.alarms[-1]
-    assert second.book.epoch == first.book.epoch
+    assert second.ledger_state.epoch == first.ledger_state.epoch
 
 
 def test_statements_for_unknown_records_use_bounded_memory() -> None:
     bench = Bench()
     node, hostile, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
-    node.hear_decrees()
+    node.apply_commands()
     node.keep_all()
     chance = random.Random(1)
     known = word_of(bench, hostile, 5)
     for _ in range(200):
         statement = replace(known.signed.statement, digest=chance.randbytes(16))
-        payload = encode_statement(CURRENCY, statement)
+        payload = encode_statement(DOMAIN_ID, statement)
         signature = hostile.signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
         node.receive(hostile, ClosingMessage(signed=read_statement(payload, signature)))
 
@@ -226,7 +226,7 @@ def test_closing_statements_from_nonsigners_are_ignored() -> None:
     node, _, third = bench.begin()
     stranger = bench.strangers[0]
     bench.desk.retire(FIRST_EPOCH, third.id, None)
-    node.hear_decrees()
+    node.apply_commands()
     node.keep_all()
     node.said.clear()
 
@@ -247,18 +247,18 @@ def test_full_rack_closing_statement_fits_one_datagram() -> None:
         outbox=tuple((176 + at, 60_000, 10**8) for at in range(24)),
         last_in=tuple(chance.randrange(60_000) for _ in range(200)),
     )
-    payload = encode_statement(CURRENCY, statement)
+    payload = encode_statement(DOMAIN_ID, statement)
     signed = SignedClosingStatement(
-        currency=CURRENCY, statement=statement, payload=payload, signature=bytes(64)
+        domain_id=DOMAIN_ID, statement=statement, payload=payload, signature=bytes(64)
     )
 
-    assert len(encode_message(CURRENCY, ClosingMessage(signed=signed))) <= 1200
+    assert len(encode_message(DOMAIN_ID, ClosingMessage(signed=signed))) <= 1200
 
 
 def test_open_transfers_are_limited_by_closing_statement_size() -> None:
     bench = Bench(30)
-    giver, *others = bench.begin()
+    donor, *others = bench.begin()
 
-    begun = [giver.give(one, 1000) for one in others]
+    begun = [donor.give(one, 1000) for one in others]
 
     assert sum(begun) == 24

@@ -20,7 +20,7 @@ from cluster.rack.rows import Credit, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion
 from simulations.power.checker import Account
 from tests.support.examples import examples
-from tests.support.harness.ledger_bench import CURRENCY, NOW, A, B, C, budget, founded_log, opened
+from tests.support.harness.ledger_bench import DOMAIN_ID, NOW, A, B, C, budget, founded_log, opened
 
 if TYPE_CHECKING:
     from cluster.rack.ledger.messages import Message
@@ -56,10 +56,10 @@ class LedgerMachine(RuleBasedStateMachine):
     def _is_running(self, one: NodeId) -> bool:
         return one != self.off
 
-    @rule(giver=_NODES, taker=_NODES, watts=st.integers(1, 600))
-    def give(self, giver: NodeId, taker: NodeId, watts: int) -> None:
-        if self._is_running(giver):
-            self.nodes[giver].give(taker, watts)
+    @rule(donor=_NODES, recipient=_NODES, watts=st.integers(1, 600))
+    def give(self, donor: NodeId, recipient: NodeId, watts: int) -> None:
+        if self._is_running(donor):
+            self.nodes[donor].give(recipient, watts)
             self._note()
 
     @rule(one=_NODES)
@@ -82,11 +82,11 @@ class LedgerMachine(RuleBasedStateMachine):
             self.nodes[one].keep_one()
             self._note()
 
-    @rule(giver=_NODES, taker=_NODES, watts=st.integers(50, 200))
-    def give_and_send(self, giver: NodeId, taker: NodeId, watts: int) -> None:
+    @rule(donor=_NODES, recipient=_NODES, watts=st.integers(50, 200))
+    def give_and_send(self, donor: NodeId, recipient: NodeId, watts: int) -> None:
         """As it goes when nothing goes wrong: up to the grant."""
-        self.give(giver, taker, watts)
-        self.get_on(giver)
+        self.give(donor, recipient, watts)
+        self.get_on(donor)
 
     @rule(one=_NODES)
     def get_on(self, one: NodeId) -> None:
@@ -101,7 +101,7 @@ class LedgerMachine(RuleBasedStateMachine):
         if len(self.wire) > back:
             sender, to, message = self.wire[-1 - back]
             if self._is_running(to):
-                self.nodes[to].hear(sender, message)
+                self.nodes[to].receive(sender, message)
                 self._note()
                 if is_kept:
                     self.get_on(to)
@@ -126,7 +126,7 @@ class LedgerMachine(RuleBasedStateMachine):
         place = data.draw(st.integers(0, len(self.wire) - 1))
         sender, to, message = self.wire[place] if is_again else self.wire.pop(place)
         if to in self.nodes and self._is_running(to):
-            self.nodes[to].hear(sender, message)
+            self.nodes[to].receive(sender, message)
             self._note()
 
     @rule(one=_NODES, seconds=st.sampled_from([0.2, 3.0]))
@@ -136,12 +136,12 @@ class LedgerMachine(RuleBasedStateMachine):
             self._note()
 
     @rule(watts=st.integers(0, 2000))
-    def decree(self, watts: int) -> None:
+    def set_budget(self, watts: int) -> None:
         if len(self.log.records) <= _BUDGETS_MAX:
             self.log.sign(budget(watts))
 
     @rule(one=_NODES, is_kept=st.booleans())
-    def hear_operators(self, one: NodeId, is_kept: bool) -> None:
+    def apply_operator_commands(self, one: NodeId, is_kept: bool) -> None:
         if self._is_running(one):
             if is_kept:
                 self.records_kept[one] = len(self.log.records)
@@ -159,11 +159,11 @@ class LedgerMachine(RuleBasedStateMachine):
         row = replace(
             row,
             version=BudgetVersion(sequence=data.draw(st.integers(0, 9)), watts=2**60),
-            wants=PowerDemand(demand_watts=2**62, minimum_watts=2**62, maximum_watts=2**62),
-            credits=(Credit(giver=to, sequence=number),),
+            demand=PowerDemand(demand_watts=2**62, minimum_watts=2**62, maximum_watts=2**62),
+            credits=(Credit(donor=to, sequence=number),),
         )
         grant = Grant(epoch=row.epoch, sequence=number, shares=SHARES_TOTAL, row=row)
-        self.nodes[to].hear(liar, data.draw(st.sampled_from([AccountUpdate(row=row), grant])))
+        self.nodes[to].receive(liar, data.draw(st.sampled_from([AccountUpdate(row=row), grant])))
         self._note()
 
     @rule(one=_NODES, chance=st.integers(0, 3))
@@ -174,7 +174,7 @@ class LedgerMachine(RuleBasedStateMachine):
             self.caps[one] = 0
             self.log.sign(
                 RetireCommand(
-                    currency=CURRENCY,
+                    domain_id=DOMAIN_ID,
                     epoch=FIRST_EPOCH,
                     rank=0,
                     members=(A, B, C),
@@ -200,16 +200,16 @@ class LedgerMachine(RuleBasedStateMachine):
         if newest == FIRST_EPOCH:
             assert total == SHARES_TOTAL, "shares are lost"
 
-    def _has_arrived(self, giver: NodeId, to: NodeId, number: int, newest: object) -> bool:
-        taker, own = self.accounts[to], self.accounts[giver]
+    def _has_arrived(self, donor: NodeId, to: NodeId, number: int, newest: object) -> bool:
+        recipient, own = self.accounts[to], self.accounts[donor]
         if to == self.off and newest != FIRST_EPOCH:
             return True
-        if own.epoch is not None and taker.epoch is not None and taker.epoch > own.epoch:
-            return taker.closed_last_in[own.epoch].get(giver, 0) >= number
-        return taker.last_in.get(giver, 0) >= number
+        if own.epoch is not None and recipient.epoch is not None and recipient.epoch > own.epoch:
+            return recipient.closed_last_in[own.epoch].get(donor, 0) >= number
+        return recipient.last_in.get(donor, 0) >= number
 
     @invariant()
-    def no_hardware_has_more_than_its_book(self) -> None:
+    def no_hardware_has_more_than_its_ledger(self) -> None:
         if hasattr(self, "nodes"):
             for one, cap in self.caps.items():
                 assert one == self.off or cap <= self.accounts[one].worth_watts
@@ -222,7 +222,9 @@ class LedgerMachine(RuleBasedStateMachine):
                 for one, account in self.accounts.items()
                 if one != self.off
             )
-            budgets = [one.watts for one in self.log.charter.budgets if one.sequence >= behind]
+            budgets = [
+                one.watts for one in self.log.domain_config.budgets if one.sequence >= behind
+            ]
             assert sum(self.caps.values()) <= max(budgets)
 
 

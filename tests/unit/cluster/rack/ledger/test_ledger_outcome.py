@@ -10,7 +10,7 @@ from cluster.rack.ledger.closing import settle_epoch
 from cluster.rack.ledger.commands import RetireCommand
 from cluster.rack.ledger.messages import ClosingStatement
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
-from simulations.power.operator import CURRENCY
+from simulations.power.operator import DOMAIN_ID
 
 THIRD = SHARES_TOTAL // 3
 A, B, C, D = (NodeId(bytes([number]) * 16) for number in (1, 2, 3, 4))
@@ -19,7 +19,7 @@ A, B, C, D = (NodeId(bytes([number]) * 16) for number in (1, 2, 3, 4))
 def retired_of(**changes: object) -> RetireCommand:
     """C goes, A and B stay."""
     record = RetireCommand(
-        currency=CURRENCY, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=(C,)
+        domain_id=DOMAIN_ID, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=(C,)
     )
     return replace(record, **changes)  # type: ignore[arg-type]  # by the tests
 

@@ -9,7 +9,7 @@ from cluster.rack.ledger.commands import RetireCommand
 from cluster.rack.ledger.messages import AccountUpdate
 from cluster.rack.ledger.state import Froze, Frozen, LedgerState, OutboxTransfer, apply_entry
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
-from simulations.power.operator import CURRENCY
+from simulations.power.operator import DOMAIN_ID
 from tests.support.harness.ledger_benches import Bench, BenchNode
 
 
@@ -21,7 +21,7 @@ def hand_over(sender: BenchNode, to: BenchNode) -> None:
 
 
 def total(nodes: list[BenchNode]) -> int:
-    return sum(one.book.own_shares + one.book.sent_shares for one in nodes)
+    return sum(one.ledger_state.own_shares + one.ledger_state.sent_shares for one in nodes)
 
 
 def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() -> None:
@@ -31,7 +31,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     newcomer.start()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for node in (first, third, dying):
-        node.hear_decrees(2)
+        node.apply_commands(2)
         node.keep_all()
     hand_over(dying, first)
     for node in (dying, third, first):
@@ -39,7 +39,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     bench.desk.retire(FIRST_EPOCH, dying.id, (newcomer.id, "spare0"))
     for _ in range(2):
         for node in (first, third, newcomer):
-            node.hear_decrees(3)
+            node.apply_commands(3)
             node.keep_all()
     hand_over(third, first)
     hand_over(newcomer, first)
@@ -49,11 +49,11 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     newcomer.keep_all()
 
     third.start()  # its own log is on disk; the operators' log has the second record not yet
-    third.hear_decrees(2)
+    third.apply_commands(2)
     third.keep_all()
-    heard = first.ledger.row(first.now)
-    assert heard is not None
-    third.ledger.handle_report(heard, third.now)
+    received = first.ledger.row(first.now)
+    assert received is not None
+    third.ledger.handle_report(received, third.now)
     for seconds in (0.5, 4.5):
         third.wait(seconds)
         third.keep_all()
@@ -64,19 +64,24 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     hand_over(first, third)
     third.keep_all()
 
-    assert third.book.frozen == Frozen(
+    assert third.ledger_state.frozen == Frozen(
         rank=1, digest=bench.desk.rack_config.closings_of(FIRST_EPOCH)[1].digest
     )
-    assert third.book.epoch == FIRST_EPOCH
+    assert third.ledger_state.epoch == FIRST_EPOCH
     assert total([first, third, newcomer]) <= SHARES_TOTAL
 
-    third.hear_decrees(3)
+    third.apply_commands(3)
     first.wait(2.0)
     first.receive(third, AccountUpdate(row=row))
     hand_over(first, third)
     third.keep_all()
 
-    assert third.book.epoch == first.book.epoch == newcomer.book.epoch == Epoch(2, 1)
+    assert (
+        third.ledger_state.epoch
+        == first.ledger_state.epoch
+        == newcomer.ledger_state.epoch
+        == Epoch(2, 1)
+    )
     assert total([first, third, newcomer]) == SHARES_TOTAL
 
 
@@ -88,22 +93,22 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     ],
 )
 def test_ledger_rejects_out_of_order_closing_statement(rank: int, digest: bytes) -> None:
-    book = LedgerState(node_id=Bench().nodes[0].id, currency=CURRENCY, epoch=FIRST_EPOCH)
-    book = apply_entry(book, Froze(frozen=Frozen(rank=2, digest=bytes(16))))
+    state = LedgerState(node_id=Bench().nodes[0].id, domain_id=DOMAIN_ID, epoch=FIRST_EPOCH)
+    state = apply_entry(state, Froze(frozen=Frozen(rank=2, digest=bytes(16))))
 
     with pytest.raises(Malformed):
-        apply_entry(book, Froze(frozen=Frozen(rank=rank, digest=digest)))
+        apply_entry(state, Froze(frozen=Frozen(rank=rank, digest=digest)))
 
 
 def test_nothing_is_signed_before_the_operators_record_is_on_disk() -> None:
     bench = Bench()
     first, _, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
-    charter = bench.desk.rack_config
+    config = bench.desk.rack_config
 
-    first.take(first.ledger.apply_config(charter, first.now, is_kept=False))
+    first.take(first.ledger.apply_config(config, first.now, is_kept=False))
     early = list(first.waiting)
-    first.take(first.ledger.apply_config(charter, first.now))
+    first.take(first.ledger.apply_config(config, first.now))
 
     assert early == []
     assert first.written == [Froze]
@@ -113,13 +118,13 @@ def test_conflicting_record_of_an_already_signed_rank_is_not_signed() -> None:
     bench = Bench()
     first, _, third = bench.begin()
     record = bench.desk.retire(FIRST_EPOCH, third.id, None)
-    first.hear_decrees()
+    first.apply_commands()
     first.keep_all()
     bench.desk.records.pop()
-    bench.desk._charters.clear()
+    bench.desk._domain_configs.clear()
     bench.desk._sign(replace(record, evidence="seen to be off"))
 
-    first.hear_decrees()
+    first.apply_commands()
     first.wait(3.0)
 
     assert first.written == []
@@ -132,7 +137,7 @@ def test_node_follows_peer_that_finished_one_of_two_same_rank_records() -> None:
     record = bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     del fourth.ledger
     for node in (first, second, third):
-        node.hear_decrees()
+        node.apply_commands()
         node.keep_all()
     for node in (second, third):
         hand_over(node, first)
@@ -140,7 +145,7 @@ def test_node_follows_peer_that_finished_one_of_two_same_rank_records() -> None:
     first.keep_all()  # finishes by the first record
     bench.desk._sign(replace(record, evidence="another word"))
     for node in (second, third):
-        node.hear_decrees()
+        node.apply_commands()
         node.keep_all()
 
     for node in (second, third):
@@ -149,7 +154,7 @@ def test_node_follows_peer_that_finished_one_of_two_same_rank_records() -> None:
         first.receive(node, AccountUpdate(row=row))
     bench.settle()
 
-    assert {one.book.epoch for one in (first, second, third)} == {Epoch(2, 0)}
+    assert {one.ledger_state.epoch for one in (first, second, third)} == {Epoch(2, 0)}
     assert total([first, second, third]) == SHARES_TOTAL
 
 
@@ -160,15 +165,15 @@ def test_retirement_of_rank_twenty_still_closes_the_epoch() -> None:
     for _ in range(20):
         bench.desk.retire(FIRST_EPOCH, fourth.id, None)
         for node in (first, second):
-            node.hear_decrees()
+            node.apply_commands()
             node.keep_all()
         hand_over(second, first)
         hand_over(first, second)
 
-    absent.hear_decrees()
+    absent.apply_commands()
     bench.settle()
 
-    assert {one.book.epoch for one in (first, second, absent)} == {Epoch(2, 19)}
+    assert {one.ledger_state.epoch for one in (first, second, absent)} == {Epoch(2, 19)}
     assert total([first, second, absent]) == SHARES_TOTAL
 
 
@@ -178,16 +183,16 @@ def test_record_omitting_a_creditor_raises_alarm_and_is_not_signed() -> None:
     first.give(second, 10**8)
     first.is_low()
     first.keep_all()
-    assert first.book.outbox == {second.id: OutboxTransfer(sequence=1, shares=10**8)}
+    assert first.ledger_state.outbox == {second.id: OutboxTransfer(sequence=1, shares=10**8)}
     wrong = RetireCommand(
-        currency=CURRENCY,
+        domain_id=DOMAIN_ID,
         epoch=FIRST_EPOCH,
         rank=0,
         members=(first.id, third.id, fourth.id),
         out=(fourth.id,),
     )
     bench.desk._sign(wrong)
-    first.hear_decrees()
+    first.apply_commands()
 
     word = first.ledger._epoch_closer._statements.state(wrong)
 
@@ -201,7 +206,7 @@ def test_new_member_retired_at_once_is_not_a_signer() -> None:
     first, second, third = bench.nodes
     newcomer = bench.strangers[0]
     record = RetireCommand(
-        currency=CURRENCY,
+        domain_id=DOMAIN_ID,
         epoch=FIRST_EPOCH,
         rank=0,
         members=(first.id, second.id, third.id),

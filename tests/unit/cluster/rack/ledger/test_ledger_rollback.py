@@ -32,7 +32,7 @@ def begin_again(bench: Bench, node: BenchNode) -> None:
     """The node's agent starts once more, with what its log says; nobody has answered yet."""
     node.start()
     node.keep_all()
-    node.hear_decrees()
+    node.apply_commands()
     node.keep_all()
     node.is_low()
     node.keep_all()
@@ -56,15 +56,15 @@ def allowed_watts(bench: Bench) -> int:
 
 def test_disk_rollback_is_detected_by_a_grant_recipient() -> None:
     bench = Bench()
-    giver, taker, _ = bench.begin()
-    set_back(bench, giver, taker)
+    donor, recipient, _ = bench.begin()
+    set_back(bench, donor, recipient)
 
     bench.settle()
 
-    assert giver.ledger.allowance_watts == 0
+    assert donor.ledger.allowance_watts == 0
     assert allowed_watts(bench) <= 3000
-    assert taker.id.short in giver.alarms[-1]
-    assert not giver.give(taker, TENTH)
+    assert recipient.id.short in donor.alarms[-1]
+    assert not donor.give(recipient, TENTH)
 
 
 def test_transfers_wait_for_rollback_replies_from_all_live_peers() -> None:
@@ -122,7 +122,7 @@ def test_rollback_claim_is_cleared_when_the_witness_retracts() -> None:
     begin_again(node.bench, node)
     node.receive(
         other,
-        AccountUpdate(row=replace(row_of(other), credits=(Credit(giver=node.id, sequence=9),))),
+        AccountUpdate(row=replace(row_of(other), credits=(Credit(donor=node.id, sequence=9),))),
     )
     assert node.ledger.allowance_watts == 0
 
@@ -141,12 +141,12 @@ def test_two_rollback_witnesses_cause_permanent_quarantine() -> None:
     for one in (other, third):
         node.receive(
             one,
-            AccountUpdate(row=replace(row_of(one), credits=(Credit(giver=node.id, sequence=9),))),
+            AccountUpdate(row=replace(row_of(one), credits=(Credit(donor=node.id, sequence=9),))),
         )
     node.keep_all()
     node.said.clear()
     node.start()
-    node.hear_decrees()
+    node.apply_commands()
 
     assert node.ledger.allowance_watts == 0
     assert "old copy" in node.view.quarantine
@@ -159,7 +159,7 @@ def test_single_peer_row_cannot_quarantine_a_confirmed_node() -> None:
     bench.settle()
 
     for sequence in (10**9, 7, 8):
-        row = replace(row_of(liar), credits=(Credit(giver=node.id, sequence=sequence),))
+        row = replace(row_of(liar), credits=(Credit(donor=node.id, sequence=sequence),))
         node.receive(liar, AccountUpdate(row=row))
 
     assert node.ledger.allowance_watts == 1000
@@ -180,20 +180,20 @@ def test_false_grant_sequence_gap_does_not_quarantine_the_receiver() -> None:
 
 def test_snapshot_rollback_is_detected_after_gossip_suspicion() -> None:
     bench = Bench()
-    giver, taker, _ = bench.begin()
-    set_back(bench, giver, taker)
-    giver.ledger._rollback_detector._check_started_seconds = (
+    donor, recipient, _ = bench.begin()
+    set_back(bench, donor, recipient)
+    donor.ledger._rollback_detector._check_started_seconds = (
         None  # as if all had confirmed it long ago
     )
-    giver.ledger._rollback_detector._confirmed = {taker.id: None}
-    giver.receive(taker, Receipt(epoch=FIRST_EPOCH, sequence=1, row=row_of(taker)))
-    before = giver.ledger.allowance_watts
+    donor.ledger._rollback_detector._confirmed = {recipient.id: None}
+    donor.receive(recipient, Receipt(epoch=FIRST_EPOCH, sequence=1, row=row_of(recipient)))
+    before = donor.ledger.allowance_watts
 
-    giver.take(giver.ledger.recheck_rollback(giver.now))
+    donor.take(donor.ledger.recheck_rollback(donor.now))
     bench.settle()
 
     assert before == 1000
-    assert giver.ledger.allowance_watts == 0
+    assert donor.ledger.allowance_watts == 0
 
 
 def test_higher_incarnation_seen_by_peers_counts_as_rollback_claim() -> None:
@@ -214,37 +214,37 @@ def test_higher_incarnation_seen_by_peers_counts_as_rollback_claim() -> None:
 
 def test_receipt_for_duplicate_grant_names_the_latest_transfer() -> None:
     bench = Bench()
-    giver, taker, _ = bench.begin()
+    donor, recipient, _ = bench.begin()
     first = None
     for _ in range(2):
-        assert giver.give(taker, TENTH)
-        giver.is_low()
-        giver.keep_all()
-        first = first or giver.messages(Grant)[0]
+        assert donor.give(recipient, TENTH)
+        donor.is_low()
+        donor.keep_all()
+        first = first or donor.messages(Grant)[0]
         bench.settle()
 
-    taker.receive(giver, first)
+    recipient.receive(donor, first)
 
-    assert [one.sequence for one in taker.messages(Receipt)] == [2]
+    assert [one.sequence for one in recipient.messages(Receipt)] == [2]
 
 
 def test_quarantined_ledger_sends_no_grants() -> None:
     bench = Bench()
-    giver, taker, third = bench.begin()
-    giver.give(taker, TENTH)
-    giver.is_low()
-    giver.keep_all()
-    begin_again(bench, giver)
-    giver.receive(
+    donor, recipient, third = bench.begin()
+    donor.give(recipient, TENTH)
+    donor.is_low()
+    donor.keep_all()
+    begin_again(bench, donor)
+    donor.receive(
         third,
-        AccountUpdate(row=replace(row_of(third), credits=(Credit(giver=giver.id, sequence=9),))),
+        AccountUpdate(row=replace(row_of(third), credits=(Credit(donor=donor.id, sequence=9),))),
     )
-    giver.said.clear()
+    donor.said.clear()
 
     for _ in range(20):
-        giver.wait(0.5)
+        donor.wait(0.5)
 
-    assert giver.messages(Grant) == []
+    assert donor.messages(Grant) == []
 
 
 def test_retired_rollback_witness_is_ignored() -> None:
@@ -252,18 +252,18 @@ def test_retired_rollback_witness_is_ignored() -> None:
     node, liar, *others = bench.begin()
     begin_again(bench, node)
     node.receive(
-        liar, AccountUpdate(row=replace(row_of(liar), credits=(Credit(giver=node.id, sequence=9),)))
+        liar, AccountUpdate(row=replace(row_of(liar), credits=(Credit(donor=node.id, sequence=9),)))
     )
     bench.desk.retire(FIRST_EPOCH, liar.id, None)
     del liar.ledger
 
     for one in (node, *others):
-        one.hear_decrees()
+        one.apply_commands()
     bench.settle()
 
-    assert node.book.epoch is not None
-    assert node.book.epoch.number == 2
-    assert sum(one.book.own_shares for one in (node, *others)) == SHARES_TOTAL
+    assert node.ledger_state.epoch is not None
+    assert node.ledger_state.epoch.number == 2
+    assert sum(one.ledger_state.own_shares for one in (node, *others)) == SHARES_TOTAL
 
 
 def test_joined_node_with_lost_ledger_does_not_reopen_its_account() -> None:
@@ -272,7 +272,7 @@ def test_joined_node_with_lost_ledger_does_not_reopen_its_account() -> None:
     newcomer = bench.strangers[0]
     bench.desk.join(newcomer.id, "spare0", FIRST_EPOCH)
     newcomer.start(may_found=False)
-    newcomer.hear_decrees()
+    newcomer.apply_commands()
     newcomer.keep_all()
 
     assert not any(isinstance(one, Opened) for one in newcomer.log)
@@ -283,7 +283,7 @@ def test_joined_node_with_lost_ledger_does_not_reopen_its_account() -> None:
 def test_peer_in_the_next_epoch_is_no_evidence_while_the_switch_is_being_written() -> None:
     own, peer, following = NodeId(b"a" * 16), NodeId(b"b" * 16), Epoch(2, 0)
     state = LedgerState(
-        node_id=own, currency=PowerDomainId("rack:r01"), incarnation=2, epoch=FIRST_EPOCH,
+        node_id=own, domain_id=PowerDomainId("rack:r01"), incarnation=2, epoch=FIRST_EPOCH,
         members=(own, peer),
     )  # fmt: skip
     account = Account(apply_entry(state, Froze(frozen=Frozen(rank=0, digest=b"d"))))
@@ -335,8 +335,8 @@ def test_claim_about_an_epoch_that_this_incarnation_began_lowers_no_cap() -> Non
     node, other, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     del third.ledger
-    node.hear_decrees()
-    other.hear_decrees()
+    node.apply_commands()
+    other.apply_commands()
     bench.settle()
     allowance_watts = node.ledger.allowance_watts
 

@@ -65,79 +65,79 @@ def test_genesis_opens_accounts_only_for_listed_nodes() -> None:
 
 
 def test_allowance_drops_before_a_transfer_is_persisted_or_sent() -> None:
-    giver = opened(A, founded_log())
+    donor = opened(A, founded_log())
 
-    assert giver.give(B, 200)
+    assert donor.give(B, 200)
 
-    assert giver.ledger.allowance_watts == 300
-    assert (giver.waiting, giver.said) == ([], [])
+    assert donor.ledger.allowance_watts == 300
+    assert (donor.waiting, donor.said) == ([], [])
 
 
 def test_debit_waits_until_the_higher_cap_has_settled() -> None:
-    giver = opened(A, founded_log())
-    giver.give(B, 200)
+    donor = opened(A, founded_log())
+    donor.give(B, 200)
 
-    giver.bound(301)
-    assert giver.waiting == []
+    donor.bound(301)
+    assert donor.waiting == []
 
-    giver.bound(300)
-    assert [type(keep.entry) for keep in giver.waiting] == [Debited]
+    donor.bound(300)
+    assert [type(keep.entry) for keep in donor.waiting] == [Debited]
 
 
 def test_unreadable_hardware_blocks_the_debit() -> None:
-    giver = opened(A, founded_log())
-    giver.give(B, 200)
+    donor = opened(A, founded_log())
+    donor.give(B, 200)
 
-    giver.bound(None)
+    donor.bound(None)
 
-    assert giver.waiting == []
+    assert donor.waiting == []
 
 
 def test_grant_is_sent_only_after_the_debit_is_persisted() -> None:
-    giver = opened(A, founded_log())
-    giver.give(B, 200)
-    giver.bound(300)
-    assert giver.said == []
+    donor = opened(A, founded_log())
+    donor.give(B, 200)
+    donor.bound(300)
+    assert donor.said == []
 
-    giver.keep_one()
+    donor.keep_one()
 
-    assert [(to, type(message)) for to, message in giver.said] == [(B, Grant)]
+    assert [(to, type(message)) for to, message in donor.said] == [(B, Grant)]
 
 
 def test_shares_pending_debit_cannot_be_spent_again() -> None:
-    giver = opened(A, founded_log())
-    giver.give(B, 200)
-    giver.bound(300)
+    donor = opened(A, founded_log())
+    donor.give(B, 200)
+    donor.bound(300)
 
-    assert giver.ledger.allowance_watts == 300
-    assert giver.ledger.view().own_shares == 500 * WATT
-    assert not giver.give(C, 301)
+    assert donor.ledger.allowance_watts == 300
+    assert donor.ledger.view().own_shares == 500 * WATT
+    assert not donor.give(C, 301)
 
 
 def test_refused_cap_decrease_blocks_the_transfer() -> None:
-    giver = opened(A, founded_log())
-    giver.give(B, 200)
+    donor = opened(A, founded_log())
+    donor.give(B, 200)
 
-    giver.take(giver.ledger.refused(NOW))
+    donor.take(donor.ledger.refused(NOW))
 
-    assert giver.ledger.allowance_watts == 500
-    assert giver.ledger.view().is_refusing
-    assert giver.waiting == []
+    assert donor.ledger.allowance_watts == 500
+    assert donor.ledger.view().is_refusing
+    assert donor.waiting == []
 
 
 def test_only_one_transfer_per_peer_is_open_at_a_time() -> None:
-    giver = opened(A, founded_log())
-    giver.give(B, 60)
-    assert giver.give(B, 40)  # nothing is written yet: it goes in the same one
-    giver.bound(400)
-    giver.keep_all()
-    assert [debt.shares for debt in giver.ledger.state.outbox.values()] == [100_000_000]
-    assert not giver.give(B, 100)
+    donor = opened(A, founded_log())
+    donor.give(B, 60)
+    assert donor.give(B, 40)  # nothing is written yet: it goes in the same one
+    donor.bound(400)
+    donor.keep_all()
+    assert [debt.shares for debt in donor.ledger.state.outbox.values()] == [100_000_000]
+    assert not donor.give(B, 100)
 
-    giver.hear(B, _receipt(opened(B, founded_log()), 1))
-    giver.keep_all()
+    donor.receive(B, _receipt(opened(B, founded_log()), 1))
+    donor.keep_all()
 
-    assert giver.give(B, 100)
+    assert donor.give(B, 100)
 
 
 @pytest.mark.parametrize(
@@ -149,68 +149,68 @@ def test_invalid_transfer_amount_is_rejected(watts: int) -> None:
 
 
 def test_transfer_to_self_or_nonmember_is_rejected() -> None:
-    giver = opened(A, founded_log())
+    donor = opened(A, founded_log())
 
-    assert not giver.give(A, 10)
-    assert not giver.give(D, 10)
+    assert not donor.give(A, 10)
+    assert not donor.give(D, 10)
 
 
 def test_credit_counts_and_is_acknowledged_only_once_persisted() -> None:
     log = founded_log()
-    giver, taker = opened(A, log), opened(B, log)
+    donor, recipient = opened(A, log), opened(B, log)
 
-    taker.hear(A, _grant(giver, 1, 200))
-    assert (taker.ledger.allowance_watts, taker.said) == (300, [])
+    recipient.receive(A, _grant(donor, 1, 200))
+    assert (recipient.ledger.allowance_watts, recipient.said) == (300, [])
 
-    taker.keep_one()
-    assert taker.ledger.allowance_watts == 500
-    assert [(to, type(message)) for to, message in taker.said] == [(A, Receipt)]
+    recipient.keep_one()
+    assert recipient.ledger.allowance_watts == 500
+    assert [(to, type(message)) for to, message in recipient.said] == [(A, Receipt)]
 
 
 def test_a_grant_that_comes_twice_is_acknowledged_twice_and_credited_once() -> None:
     log = founded_log()
-    giver, taker = opened(A, log), opened(B, log)
-    grant = _grant(giver, 1, 200)
+    donor, recipient = opened(A, log), opened(B, log)
+    grant = _grant(donor, 1, 200)
 
-    taker.hear(A, grant)
-    taker.hear(A, grant)  # before the disk has it
-    taker.keep_all()
-    taker.hear(A, grant)
+    recipient.receive(A, grant)
+    recipient.receive(A, grant)  # before the disk has it
+    recipient.keep_all()
+    recipient.receive(A, grant)
 
-    assert taker.own_watts == 500
-    assert [entry for entry in taker.disk if isinstance(entry, Credited)] == [
-        Credited(giver=A, sequence=1, shares=200 * WATT)
+    assert recipient.own_watts == 500
+    assert [entry for entry in recipient.disk if isinstance(entry, Credited)] == [
+        Credited(donor=A, sequence=1, shares=200 * WATT)
     ]
-    assert sum(isinstance(message, Receipt) for _, message in taker.said) == 2
+    assert sum(isinstance(message, Receipt) for _, message in recipient.said) == 2
 
 
 def test_a_restart_between_credit_and_receipt_credits_nothing_twice() -> None:
     log = founded_log()
-    giver, taker = opened(A, log), opened(B, log)
-    grant = _grant(giver, 1, 200)
-    taker.hear(A, grant)
-    taker.keep_all()
+    donor, recipient = opened(A, log), opened(B, log)
+    grant = _grant(donor, 1, 200)
+    recipient.receive(A, grant)
+    recipient.keep_all()
 
-    again = taker.restart()
+    again = recipient.restart()
     again.keep_all()
-    again.hear(A, grant)
+    again.receive(A, grant)
     again.keep_all()
 
     assert again.own_watts == 500
 
 
 def test_restarted_sender_resends_grant_once_its_cap_is_confirmed() -> None:
-    giver = opened(A, founded_log())
-    giver.give(B, 200)
-    giver.bound(300)
-    giver.keep_all()
+    donor = opened(A, founded_log())
+    donor.give(B, 200)
+    donor.bound(300)
+    donor.keep_all()
 
-    again = giver.restart()
+    again = donor.restart()
     again.keep_all()
-    taker = opened(B, founded_log()).ledger.row(NOW)
-    assert taker is not None
+    recipient = opened(B, founded_log()).ledger.row(NOW)
+    assert recipient is not None
     again.take(again.ledger.advance(NOW + 10.0))
-    again.ledger.handle_report(taker, NOW + 10.0)
+    again.ledger.handle_report(recipient, NOW + 10.0)
     for later in (NOW + 10.5, NOW + 14.0):
         again.take(again.ledger.advance(later))
     assert all(isinstance(message, RollbackQuery) for _, message in again.drain())
@@ -221,32 +221,32 @@ def test_restarted_sender_resends_grant_once_its_cap_is_confirmed() -> None:
 
 def test_only_a_receipt_clears_the_outbox() -> None:
     log = founded_log()
-    giver, taker = opened(A, log), opened(B, log)
-    giver.give(B, 200)
-    giver.bound(300)
-    giver.keep_all()
+    donor, recipient = opened(A, log), opened(B, log)
+    donor.give(B, 200)
+    donor.bound(300)
+    donor.keep_all()
 
-    giver.hear(C, _receipt(opened(C, log), 1))
-    assert B in giver.ledger.state.outbox
-    giver.hear(B, _receipt(taker, 1))
-    giver.keep_all()
+    donor.receive(C, _receipt(opened(C, log), 1))
+    assert B in donor.ledger.state.outbox
+    donor.receive(B, _receipt(recipient, 1))
+    donor.keep_all()
 
-    assert giver.ledger.state.outbox == {}
-    assert giver.disk[-1] == Settled(to=B, sequence=1)
-    assert giver.own_watts == 300
+    assert donor.ledger.state.outbox == {}
+    assert donor.disk[-1] == Settled(to=B, sequence=1)
+    assert donor.own_watts == 300
 
 
 def test_completed_transfer_conserves_watts() -> None:
     log = founded_log()
-    giver, taker = opened(A, log), opened(B, log)
-    giver.give(B, 200)
-    giver.bound(300)
-    giver.keep_all()
+    donor, recipient = opened(A, log), opened(B, log)
+    donor.give(B, 200)
+    donor.bound(300)
+    donor.keep_all()
 
-    deliver([giver, taker])
+    deliver([donor, recipient])
 
-    assert (giver.own_watts, taker.own_watts) == (300, 500)
-    assert giver.ledger.state.outbox == {}
+    assert (donor.own_watts, recipient.own_watts) == (300, 500)
+    assert donor.ledger.state.outbox == {}
 
 
 @pytest.mark.parametrize(
@@ -255,31 +255,33 @@ def test_completed_transfer_conserves_watts() -> None:
 )
 def test_a_grant_counts_only_from_the_member_that_signed_it(sender: object) -> None:
     log = founded_log()
-    giver, taker = opened(A, log), opened(B, log)
+    donor, recipient = opened(A, log), opened(B, log)
 
-    taker.hear(sender, _grant(giver, 1, 200))  # type: ignore[arg-type]  # the table's ids
+    recipient.receive(sender, _grant(donor, 1, 200))  # type: ignore[arg-type]  # the table's ids
 
-    assert taker.waiting == []
+    assert recipient.waiting == []
 
 
 def test_grant_exceeding_total_shares_is_rejected() -> None:
     log = founded_log()
-    giver, taker = opened(A, log), opened(B, log)
+    donor, recipient = opened(A, log), opened(B, log)
 
-    taker.hear(A, _grant(giver, 1, 701))
+    recipient.receive(A, _grant(donor, 1, 701))
 
-    assert taker.waiting == []
-    assert "more shares than its account or the power domain holds" in taker.alarms[0]
+    assert recipient.waiting == []
+    assert "more shares than its account or the power domain holds" in recipient.alarms[0]
 
 
 def test_grant_of_another_epoch_is_ignored() -> None:
     log = founded_log()
-    giver, taker = opened(A, log), opened(B, log)
-    old = _grant(giver, 1, 200)
+    donor, recipient = opened(A, log), opened(B, log)
+    old = _grant(donor, 1, 200)
 
-    taker.hear(A, Grant(epoch=old.epoch._replace(number=2), sequence=1, shares=9, row=old.row))
+    recipient.receive(
+        A, Grant(epoch=old.epoch._replace(number=2), sequence=1, shares=9, row=old.row)
+    )
 
-    assert taker.waiting == []
+    assert recipient.waiting == []
 
 
 @pytest.mark.parametrize(
@@ -298,11 +300,11 @@ def test_rollback_reported_by_a_peer_holds_the_node_at_its_floor(way: str) -> No
     assert row is not None
     match way:
         case "row":
-            node.hear(A, AccountUpdate(row=replace(row, credits=(Credit(giver=B, sequence=4),))))
+            node.receive(A, AccountUpdate(row=replace(row, credits=(Credit(donor=B, sequence=4),))))
         case "receipt":
-            node.hear(A, _receipt(peer, 4))
+            node.receive(A, _receipt(peer, 4))
         case _:
-            node.hear(A, _grant(peer, 3, 200))
+            node.receive(A, _grant(peer, 3, 200))
     node.keep_all()
 
     assert node.ledger.allowance_watts == 0
@@ -364,17 +366,17 @@ def test_compliance_is_reported_only_after_the_cap_is_lowered() -> None:
 
 def test_stalled_disk_only_delays_transfers() -> None:
     log = founded_log()
-    giver = opened(A, log)
-    giver.give(B, 200)
-    giver.bound(300)
+    donor = opened(A, log)
+    donor.give(B, 200)
+    donor.bound(300)
     log.sign(budget(2000))
-    giver.obey(log)
+    donor.obey(log)
 
     for _ in range(5):
-        giver.take(giver.ledger.advance(NOW + 60.0))
+        donor.take(donor.ledger.advance(NOW + 60.0))
 
-    assert giver.said == []
-    assert giver.ledger.allowance_watts == 300
+    assert donor.said == []
+    assert donor.ledger.allowance_watts == 300
 
 
 def test_watts_are_rounded_down_and_never_add_up_to_more_than_the_budget() -> None:
@@ -407,13 +409,13 @@ def test_stuck_node_acknowledges_only_a_floor_that_covers_its_cap(raises, is_ack
     complied = node.ledger.reported_version
     node.bound(600)
     node.take(node.ledger.refused(NOW))
-    for slot in log.charter.slots:
+    for slot in log.domain_config.slots:
         if slot.node_id in raises:
             raised = Slot(name=slot.name, floor_watts=slot.floor_watts + raises[slot.node_id])
-            log.sign(ChangePrepared(currency=log.charter.domain_id, slots=(raised,)))
+            log.sign(ChangePrepared(domain_id=log.domain_config.domain_id, slots=(raised,)))
 
     node.obey(log)
-    assert len(log.charter.layout.pending) == len(raises)
+    assert len(log.domain_config.layout.pending) == len(raises)
     assert not node.ledger.acknowledged
     node.keep_all()
 

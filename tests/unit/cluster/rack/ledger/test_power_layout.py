@@ -8,27 +8,27 @@ import pytest
 from cluster.rack.ledger.commands import ChangeFinished, ChangePrepared, JoinCommand, Slot
 from cluster.rack.units import FIRST_EPOCH
 from tests.support.builders.power_documents import RACK, Log, founded, node_id
-from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
+from tests.support.harness.power_machines import config, found, operators_machine, rack_agent
 
 
 def prepare(log, after=None, **change):
-    return log.say(ChangePrepared(currency=RACK, **change), after=after).hash.hex()[:16]
+    return log.say(ChangePrepared(domain_id=RACK, **change), after=after).hash.hex()[:16]
 
 
 def commit(log, change_id):
-    log.say(ChangeFinished(currency=RACK, change_id=change_id, is_committed=True))
+    log.say(ChangeFinished(domain_id=RACK, change_id=change_id, is_committed=True))
 
 
 def test_preparing_never_raises_a_cap_and_committing_never_lowers_one():
     chance, log = random.Random(1), Log()
     log.say(founded())
     for _ in range(40):
-        before = log.charter()
+        before = log.domain_config()
         slot = Slot(name=f"u0{chance.randrange(6)}", floor_watts=chance.randrange(2000))
         change_id = prepare(log, slots=(slot,), margin_ppm=chance.randrange(100_000))
-        pending = log.charter()
+        pending = log.domain_config()
         commit(log, change_id)
-        after = log.charter()
+        after = log.domain_config()
 
         assert after.layout.slot(slot.name).floor_watts == slot.floor_watts
         assert pending.version.replaces(before.version)
@@ -44,17 +44,17 @@ def test_concurrent_changes_are_both_charged():
     for name in ("a", "b"):
         prepare(log, genesis, slots=(Slot(name=name, floor_watts=700),))
 
-    assert log.charter().version.watts == 15_500 - 1400
+    assert log.domain_config().version.watts == 15_500 - 1400
 
 
 def test_a_slot_that_was_filled_meanwhile_is_not_removed():
     log = Log()
     log.say(founded())
     change_id = prepare(log, removed=("u40", "u41"))
-    log.say(JoinCommand(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH))
+    log.say(JoinCommand(domain_id=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH))
     commit(log, change_id)
 
-    assert [slot.name for slot in log.charter().slots] == ["u01", "u02", "u03", "u41"]
+    assert [slot.name for slot in log.domain_config().slots] == ["u01", "u02", "u03", "u41"]
 
 
 @pytest.fixture
@@ -62,13 +62,13 @@ def rack(tmp_path, monkeypatch):
     machine = operators_machine(tmp_path, monkeypatch)
     with rack_agent(machine) as agent:
         found(machine, agent)
-        currency = agent.answers["/v1/power"][1]["currencies"][0]
-        currency["layout_support"] = {node_id(number).hex(): True for number in range(1, 5)}
-        yield (lambda line: machine.power(*line.split(), "--yes")), agent, currency
+        domain_id = agent.answers["/v1/power"][1]["currencies"][0]
+        domain_id["layout_support"] = {node_id(number).hex(): True for number in range(1, 5)}
+        yield (lambda line: machine.power(*line.split(), "--yes")), agent, domain_id
 
 
 def test_invalid_changes_sign_nothing(rack):
-    run, agent, currency = rack
+    run, agent, domain_id = rack
     for line, code, message in (
         ("slot add r01 pump --static 16kW", 1, "500 W missing"),
         ("slot add r01 U01 --floor 1kW", 1, "slot u01 exists"),
@@ -85,20 +85,20 @@ def test_invalid_changes_sign_nothing(rack):
     ):
         result = run(line)
         assert (result.exit_code, message in result.output) == (code, True), result.output
-    del currency["layout_support"][node_id(3).hex()]
+    del domain_id["layout_support"][node_id(3).hex()]
     assert "gpu-03 is alive, but is not reporting" in run("margin set r01 5%").output
-    assert charter(agent).changed_layout is None
+    assert config(agent).changed_layout is None
 
 
 @pytest.mark.parametrize(("line", "margin_ppm"), [("margin set r01 5%", 50_000), ("cancel r01", 0)])
 def test_a_timed_out_change_can_be_resumed_or_cancelled(rack, line, margin_ppm):
-    run, agent, currency = rack
+    run, agent, domain_id = rack
     assert run("margin set r01 5% --timeout 0s").exit_code == 1
-    (change_id,) = charter(agent).layout.pending
+    (change_id,) = config(agent).layout.pending
     assert "another change is pending" in run("slot remove r01 u41").output
-    currency["pending_changes"] = [{"id": change_id, "waiting_for": ["gpu-02"]}]
+    domain_id["pending_changes"] = [{"id": change_id, "waiting_for": ["gpu-02"]}]
     assert "waiting for gpu-02" in run("margin set r01 5% --timeout 0s").output
-    currency["pending_changes"][0]["waiting_for"] = []
+    domain_id["pending_changes"][0]["waiting_for"] = []
 
     assert run(line).exit_code == 0
-    assert (charter(agent).layout.margin_ppm, charter(agent).layout.pending) == (margin_ppm, {})
+    assert (config(agent).layout.margin_ppm, config(agent).layout.pending) == (margin_ppm, {})

@@ -29,7 +29,7 @@ from cluster.rack.migration.ownership import OwnershipToken, digest_of, sign_own
 JOB = "01mcc5rm00g6n22ryyq5bwwpnd"
 OWN = NodeId(b"\x01" * 16)
 SIGNERS = [Ed25519Signer.generate(lambda size, n=n: bytes([n]) * size) for n in (7, 8)]
-GIVER, OTHER = (NodeId.of_public_key(one.public_key) for one in SIGNERS)
+SOURCE_ID, OTHER = (NodeId.of_public_key(one.public_key) for one in SIGNERS)
 
 
 @dataclass
@@ -58,7 +58,7 @@ class Node:
 
 def arrivals(node: Node) -> MigrationDestination:
     return MigrationDestination(
-        own=lambda: OWN, rights=node, judge=node, progress_of=lambda _: Progress()
+        own=lambda: OWN, rights=node, admission=node, progress_of=lambda _: Progress()
     )
 
 
@@ -66,23 +66,23 @@ def commit(epoch: int, by: int = 0) -> Commit:
     right = OwnershipToken(
         job=JOB,
         epoch=epoch + 1,
-        giver=(GIVER, OTHER)[by],
-        taker=OWN,
+        source=(SOURCE_ID, OTHER)[by],
+        destination=OWN,
         decision="d",
         work_digest=digest_of(b"work"),
     )
     return Commit(
-        job=JOB, epoch=epoch, right=sign_ownership_token(right, SIGNERS[by]), work=b"work"
+        job=JOB, epoch=epoch, signed_token=sign_ownership_token(right, SIGNERS[by]), work=b"work"
     )
 
 
 def test_reservation_blocks_the_same_job_from_another_source() -> None:
-    taker = arrivals(Node())
+    destination = arrivals(Node())
     asked = Reserve(job=JOB, epoch=4, decision="d", work=b"work")
 
-    assert isinstance(taker.receive(asked, GIVER, 0.0).reply, Reserved)
-    stolen = taker.receive(commit(900, by=1), OTHER, 1.0)
-    given = taker.receive(commit(4), GIVER, 2.0)
+    assert isinstance(destination.receive(asked, SOURCE_ID, 0.0).reply, Reserved)
+    stolen = destination.receive(commit(900, by=1), OTHER, 1.0)
+    given = destination.receive(commit(4), SOURCE_ID, 2.0)
 
     assert isinstance(stolen.reply, Refused)
     assert stolen.record is None
@@ -92,22 +92,24 @@ def test_reservation_blocks_the_same_job_from_another_source() -> None:
 
 def test_reservation_of_a_dead_source_passes_to_the_next_owner() -> None:
     node = Node()
-    taker = arrivals(node)
-    taker.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), GIVER, 0.0)
+    destination = arrivals(node)
+    destination.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), SOURCE_ID, 0.0)
     next_one = Reserve(job=JOB, epoch=1004, decision="d", work=b"work")
 
-    assert isinstance(taker.receive(next_one, OTHER, 1.0).reply, Refused)
-    taker.give_up([GIVER])
+    assert isinstance(destination.receive(next_one, OTHER, 1.0).reply, Refused)
+    destination.give_up([SOURCE_ID])
 
     assert node.dropped == [JOB]
-    assert isinstance(taker.receive(next_one, OTHER, 2.0).reply, Reserved)
+    assert isinstance(destination.receive(next_one, OTHER, 2.0).reply, Reserved)
 
 
 def test_outgoing_job_can_return_only_from_its_destination() -> None:
-    passed = JobOwnership(standing=OwnershipStatus.PASSED, epoch=5, came_epoch=1, passed_to=GIVER)
+    passed = JobOwnership(
+        standing=OwnershipStatus.PASSED, epoch=5, came_epoch=1, passed_to=SOURCE_ID
+    )
 
     stolen = arrivals(Node(on_disk=passed)).receive(commit(900, by=1), OTHER, 0.0)
-    back = arrivals(Node(on_disk=passed)).receive(commit(5), GIVER, 0.0)
+    back = arrivals(Node(on_disk=passed)).receive(commit(5), SOURCE_ID, 0.0)
     later = arrivals(Node(on_disk=replace(passed, passed_to=None))).receive(
         commit(6, by=1), OTHER, 0.0
     )
@@ -118,7 +120,7 @@ def test_outgoing_job_can_return_only_from_its_destination() -> None:
 
 
 def test_ownership_token_voided_by_operator_is_superseded() -> None:
-    answer = arrivals(Node(decreed=1005)).receive(commit(4), GIVER, 0.0)
+    answer = arrivals(Node(decreed=1005)).receive(commit(4), SOURCE_ID, 0.0)
 
     assert answer.record is None
     assert answer.reply == Superseded(job=JOB, epoch=4, later_epoch=1005)
@@ -126,26 +128,27 @@ def test_ownership_token_voided_by_operator_is_superseded() -> None:
 
 def test_unrenewed_reservation_expires() -> None:
     node = Node()
-    taker = arrivals(node)
-    taker.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), GIVER, 0.0)
+    destination = arrivals(node)
+    destination.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), SOURCE_ID, 0.0)
 
-    taker.advance(119.0)
-    kept = dict(taker.places)
-    taker.advance(121.0)
+    destination.advance(119.0)
+    kept = dict(destination.places)
+    destination.advance(121.0)
 
     assert list(kept) == [JOB]
-    assert taker.places == {}
+    assert destination.places == {}
     assert node.dropped == [JOB]
 
 
 def reserved(node: Node) -> MigrationDestination:
     destination = arrivals(node)
-    destination.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), GIVER, 0.0)
+    destination.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), SOURCE_ID, 0.0)
     return destination
 
 
 @pytest.mark.parametrize(
-    ("source", "epoch", "is_released"), [(GIVER, 4, True), (GIVER, 3, False), (OTHER, 4, False)]
+    ("source", "epoch", "is_released"),
+    [(SOURCE_ID, 4, True), (SOURCE_ID, 3, False), (OTHER, 4, False)],
 )
 def test_only_its_own_migration_cancels_a_reservation(source, epoch, is_released) -> None:
     node = Node()
@@ -168,7 +171,7 @@ def test_checkpoint_transfer_renews_the_reservation_until_the_deadline() -> None
         token=b"",
     )
 
-    destination.receive(stage, GIVER, 100.0)
+    destination.receive(stage, SOURCE_ID, 100.0)
     assert destination.deadline() == 100.0 + TTL_SECONDS
     destination.advance(100.0 + TTL_SECONDS)
 
@@ -179,7 +182,7 @@ def test_reservation_lasts_until_the_acceptance_is_durable() -> None:
     node = Node()
     destination = reserved(node)
 
-    record = destination.receive(commit(4), GIVER, 1.0).record
+    record = destination.receive(commit(4), SOURCE_ID, 1.0).record
     assert node.dropped == []
     destination.kept(record)
 
@@ -191,11 +194,11 @@ def test_job_can_return_from_the_epoch_in_which_it_left(epoch, reply) -> None:
     left = JobOwnership(standing=OwnershipStatus.PASSED, epoch=5, came_epoch=1)
     request = Reserve(job=JOB, epoch=epoch, decision="d", work=b"work")
 
-    assert isinstance(arrivals(Node(on_disk=left)).receive(request, GIVER, 0.0).reply, reply)
+    assert isinstance(arrivals(Node(on_disk=left)).receive(request, SOURCE_ID, 0.0).reply, reply)
 
 
 def test_operator_reassignment_wins_over_a_token_of_the_same_epoch() -> None:
-    response = arrivals(Node(decreed=5)).receive(commit(4), GIVER, 0.0)
+    response = arrivals(Node(decreed=5)).receive(commit(4), SOURCE_ID, 0.0)
 
     assert response.record is None
     assert isinstance(response.reply, Superseded)
@@ -205,14 +208,15 @@ def test_operator_reassignment_wins_over_a_token_of_the_same_epoch() -> None:
 def test_second_token_for_an_epoch_conflicts_until_the_job_has_advanced(epoch, reply) -> None:
     held = JobOwnership(standing=OwnershipStatus.HELD, epoch=epoch, came_epoch=5, giver=OTHER)
 
-    assert isinstance(arrivals(Node(on_disk=held)).receive(commit(4), GIVER, 0.0).reply, reply)
+    assert isinstance(arrivals(Node(on_disk=held)).receive(commit(4), SOURCE_ID, 0.0).reply, reply)
 
 
 @pytest.mark.parametrize(
-    ("source", "epoch", "is_recorded"), [(GIVER, 4, True), (GIVER, 6, False), (OTHER, 4, False)]
+    ("source", "epoch", "is_recorded"),
+    [(SOURCE_ID, 4, True), (SOURCE_ID, 6, False), (OTHER, 4, False)],
 )
 def test_only_the_migration_that_brought_a_job_settles_it(source, epoch, is_recorded) -> None:
-    held = JobOwnership(standing=OwnershipStatus.HELD, epoch=5, came_epoch=5, giver=GIVER)
+    held = JobOwnership(standing=OwnershipStatus.HELD, epoch=5, came_epoch=5, giver=SOURCE_ID)
 
     response = arrivals(Node(on_disk=held)).receive(Settle(job=JOB, epoch=epoch), source, 0.0)
 

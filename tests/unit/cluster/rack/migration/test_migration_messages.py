@@ -46,20 +46,20 @@ from cluster.rack.migration.ownership import (
 )
 
 JOB = "01mcc5rm00g6n22ryyq5bwwpnd"
-GIVER = Ed25519Signer.generate(lambda size: b"\x07" * size)
-GIVER_ID = NodeId.of_public_key(GIVER.public_key)
-TAKER_ID = NodeId(b"\x02" * 16)
+SOURCE = Ed25519Signer.generate(lambda size: b"\x07" * size)
+SOURCE_ID = NodeId.of_public_key(SOURCE.public_key)
+DESTINATION_ID = NodeId(b"\x02" * 16)
 WORK = b'{"format":1}'
 RIGHT = OwnershipToken(
     job=JOB,
     epoch=5,
-    giver=GIVER_ID,
-    taker=TAKER_ID,
+    source=SOURCE_ID,
+    destination=DESTINATION_ID,
     decision="d1",
     work_digest=digest_of(WORK),
     data_digest=b"\x09" * 32,
 )
-SIGNED = sign_ownership_token(RIGHT, GIVER)
+SIGNED = sign_ownership_token(RIGHT, SOURCE)
 ABOUT = {"job": JOB, "epoch": 4}
 MESSAGES: tuple[Message, ...] = (
     Reserve(job=JOB, epoch=4, decision="d1", work=WORK),
@@ -74,7 +74,7 @@ MESSAGES: tuple[Message, ...] = (
         token=b"\x03" * 32,
         is_shared=True,
     ),
-    Commit(job=JOB, epoch=4, right=SIGNED, work=WORK),
+    Commit(job=JOB, epoch=4, signed_token=SIGNED, work=WORK),
     Settle(job=JOB, epoch=4),
     Reserved(job=JOB, epoch=4, ttl_seconds=120),
     Refused(job=JOB, epoch=4, reason="no GPU is free"),
@@ -138,30 +138,32 @@ def test_ownership_token_verifies_only_with_the_source_key() -> None:
 
     assert read == SIGNED
     assert read.token == RIGHT
-    assert read.is_of(GIVER.public_key, verifier)
+    assert read.is_of(SOURCE.public_key, verifier)
     assert not read.is_of(other.public_key, verifier)
     forged = sign_ownership_token(RIGHT, other)
-    assert not forged.is_of(GIVER.public_key, verifier)
+    assert not forged.is_of(SOURCE.public_key, verifier)
     assert not forged.is_of(other.public_key, verifier)  # it names another giver
 
 
 @pytest.mark.parametrize(
-    "decree",
+    "command",
     [
-        Drain(node_id=TAKER_ID, is_on=True, reason="new fans"),
-        Drain(node_id=TAKER_ID, is_on=False),
-        Reclaim(job=JOB, epoch=1005, from_node=TAKER_ID, to_node=GIVER_ID, evidence="outlet off"),
+        Drain(node_id=DESTINATION_ID, is_on=True, reason="new fans"),
+        Drain(node_id=DESTINATION_ID, is_on=False),
+        Reclaim(
+            job=JOB, epoch=1005, from_node=DESTINATION_ID, to_node=SOURCE_ID, evidence="outlet off"
+        ),
     ],
     ids=["drain", "undrain", "reclaim"],
 )
-def test_operator_workload_command_round_trips(decree: Drain | Reclaim) -> None:
-    kind, body = encode_workload_command(decree)
+def test_operator_workload_command_round_trips(command: Drain | Reclaim) -> None:
+    kind, body = encode_workload_command(command)
 
-    assert decode_workload_command(kind, body) == decree
+    assert decode_workload_command(kind, body) == command
     assert OpaqueCommand(kind=kind, body=body)  # fits the operators' log
 
 
 def test_a_reason_of_an_operator_is_one_line_of_bounded_length() -> None:
     for reason in ("two\nlines", "x" * 201):
         with pytest.raises(Malformed, match="one line of at most 200 characters"):
-            encode_workload_command(Drain(node_id=TAKER_ID, is_on=True, reason=reason))
+            encode_workload_command(Drain(node_id=DESTINATION_ID, is_on=True, reason=reason))

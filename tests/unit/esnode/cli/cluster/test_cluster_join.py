@@ -73,16 +73,16 @@ def test_join_is_delegated_to_a_running_agent(founded: Machine, tmp_path: Path) 
 
 
 @pytest.mark.parametrize(
-    ("wish", "told"),
+    ("options", "message"),
     [
         pytest.param((), "check that a seed in the token is running", id="nobody-answers"),
         pytest.param(("--approve",), "`esnode cluster approve ", id="waits-for-a-word"),
     ],
 )
 def test_rejected_join_exits_1_with_advice(
-    founded: Machine, tmp_path: Path, wish: tuple[str, ...], told: str
+    founded: Machine, tmp_path: Path, options: tuple[str, ...], message: str
 ) -> None:
-    token = token_of(founded, *wish)
+    token = token_of(founded, *options)
     second = Machine(tmp_path / "second")
     status, document = joined_answer("gpu-02")
     waits = document | {"admitted": False, "detail": "no member has let it in yet"}
@@ -94,7 +94,7 @@ def test_rejected_join_exits_1_with_advice(
         as_json = second.run("join", "--name", "gpu-02", "--json", typed=token)
 
     assert (result.exit_code, as_json.exit_code) == (1, 1), result.output
-    assert told in result.output
+    assert message in result.output
     assert json.loads(as_json.stdout)["admitted"] is False
 
 

@@ -33,7 +33,7 @@ from tests.support.builders.cluster_documents import (
 from tests.support.builders.cluster_documents import quantity as given
 from tests.support.builders.cluster_documents import quantity as known
 
-WIDE = StatusOptions(look=TableStyle())
+WIDE = StatusOptions(style=TableStyle())
 
 
 @pytest.mark.parametrize(
@@ -192,7 +192,7 @@ def test_every_line_of_the_tables_fits_the_terminal(width: int) -> None:
     document["nodes"].append(node("gpu-17.hall-2.a-rather-long-name", flags=["a", "b", "c" * 40]))
 
     lines = render(
-        document, StatusOptions(parts=("racks", "nodes"), look=TableStyle(width=width))
+        document, StatusOptions(parts=("racks", "nodes"), style=TableStyle(width=width))
     ).splitlines()
 
     assert all(len(line) <= width for line in lines if not line.startswith("!"))
@@ -201,10 +201,12 @@ def test_every_line_of_the_tables_fits_the_terminal(width: int) -> None:
 
 
 def test_eighty_columns_keep_what_matters_and_only_wide_names_the_rest() -> None:
-    options = StatusOptions(parts=("nodes",), look=TableStyle(width=80))
+    options = StatusOptions(parts=("nodes",), style=TableStyle(width=80))
 
     text = render(small_cluster(), options)
-    wide = render(small_cluster(), StatusOptions(parts=("nodes",), look=options.look, is_wide=True))
+    wide = render(
+        small_cluster(), StatusOptions(parts=("nodes",), style=options.style, is_wide=True)
+    )
 
     assert {"DRAW", "CAP", "TMAX", "FLAGS"} <= set(text.splitlines()[0].split())
     assert "no room" not in text
@@ -229,7 +231,7 @@ def test_output_without_color_has_the_same_text() -> None:
     document = small_cluster()
 
     bare = render(document, WIDE)
-    painted = render(document, dataclasses.replace(WIDE, look=TableStyle(paint=colored)))
+    painted = render(document, dataclasses.replace(WIDE, style=TableStyle(paint=colored)))
 
     assert "\x1b[31mfailed" in painted
     import click
@@ -369,8 +371,8 @@ def test_members_have_headings_like_all_tables() -> None:
 def test_empty_filter_result_prints_a_message() -> None:
     """As `cluster status` hands it over: the rows are chosen before they are drawn."""
     document = small_cluster() | {"nodes": [], "warnings": []}
-    wish = StatusOptions(
-        look=TableStyle(), parts=("nodes",), condition=parse_filter("draw>3k", NODE_COLUMNS)
+    options = StatusOptions(
+        style=TableStyle(), parts=("nodes",), condition=parse_filter("draw>3k", NODE_COLUMNS)
     )
 
-    assert render(document, wish) == "(no rows match --filter)"
+    assert render(document, options) == "(no rows match --filter)"

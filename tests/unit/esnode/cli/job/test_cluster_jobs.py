@@ -23,8 +23,8 @@ def job(name: str, node: str, why: str = "") -> dict[str, Any]:
     }  # fmt: skip
 
 
-def told(name: str, trouble: str = "", more_count: int | None = 0) -> dict[str, Any]:
-    return {"node": "ab", "name": name, "trouble": trouble, "more_count": more_count}
+def message(name: str, error: str = "", more_count: int | None = 0) -> dict[str, Any]:
+    return {"node": "ab", "name": name, "trouble": error, "more_count": more_count}
 
 
 @pytest.fixture
@@ -47,8 +47,10 @@ def test_jobs_list_shows_nodes_and_names_unreachable_ones(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     jobs = [job("train", "n1", "needs 2 GPUs"), job("serve", "gpu-02")]
-    silent = told("n3", "no answer within 2 s", None)
-    agent.answers["/v1/cluster/jobs"] = answer(jobs, told("n1"), told("gpu-02", "", 12), silent)
+    silent = message("n3", "no answer within 2 s", None)
+    agent.answers["/v1/cluster/jobs"] = answer(
+        jobs, message("n1"), message("gpu-02", "", 12), silent
+    )
 
     done = machine.run("jobs")
 
@@ -65,7 +67,7 @@ def test_jobs_list_shows_nodes_and_names_unreachable_ones(
 
 
 def test_the_json_is_the_agents_document(machine: Machine, agent: PretendedAgent) -> None:
-    agent.answers["/v1/cluster/jobs?all=1"] = answer([job("train", "n1")], told("n1"))
+    agent.answers["/v1/cluster/jobs?all=1"] = answer([job("train", "n1")], message("n1"))
 
     done = machine.run("jobs", "--all", "--json")
 
@@ -84,9 +86,9 @@ def test_a_pods_id_and_usage_fit_80_columns(monkeypatch):
 
 
 @pytest.mark.parametrize("options", [(), ("--json",)])
-@pytest.mark.parametrize(("trouble", "code"), [("", 0), ("no answer within 2 s", 1)])
-def test_top_level_jobs_exits_1_if_a_node_is_missing(machine, agent, options, trouble, code):
-    agent.answers["/v1/cluster/jobs?standalone=1"] = answer([], told("n1"), told("n3", trouble))
+@pytest.mark.parametrize(("error", "code"), [("", 0), ("no answer within 2 s", 1)])
+def test_top_level_jobs_exits_1_if_a_node_is_missing(machine, agent, options, error, code):
+    agent.answers["/v1/cluster/jobs?standalone=1"] = answer([], message("n1"), message("n3", error))
     words = ["--state-dir", str(machine.state), "jobs", *options]
 
     done = CliRunner().invoke(cli, words, env={"ESNODE_AGENT": agent.url})

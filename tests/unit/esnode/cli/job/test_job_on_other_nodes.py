@@ -76,7 +76,7 @@ def run(*words: str) -> Result:
 
 
 @pytest.mark.parametrize(
-    ("end", "told", "code"),
+    ("end", "message", "code"),
     [
         pytest.param(("ended", "succeeded", "exit 0"), "succeeded, exit 0", 0, id="succeeded"),
         pytest.param(("ended", "failed", "exit 7"), "failed, exit 7", 1, id="failed"),
@@ -88,7 +88,7 @@ def test_submit_wait_follows_a_job_to_other_nodes(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     end: tuple[str, str | None, str],
-    told: str,
+    message: str,
     code: int,
 ) -> None:
     monkeypatch.setattr(submit, "WATCH_ELSEWHERE_SECONDS", 0.01)
@@ -101,7 +101,7 @@ def test_submit_wait_follows_a_job_to_other_nodes(
 
     assert done.exit_code == code
     assert done.stderr.splitlines() == ["is running on n3 ...", "is migrating from n3 ..."]
-    assert done.stdout == f"counter ({JOB}): {told}\n"
+    assert done.stdout == f"counter ({JOB}): {message}\n"
 
 
 @pytest.mark.parametrize(
@@ -175,9 +175,9 @@ def test_client_timeout_exceeds_the_agents_fan_out_timeout(
     path: str,
     bound_seconds: float,
 ) -> None:
-    def listen(door: AgentEndpoint, path: str, **options: Any) -> dict[str, Any]:
+    def listen(endpoint: AgentEndpoint, path: str, **options: Any) -> dict[str, Any]:
         waits[path.rpartition("/")[2]] = options.get("timeout_seconds", client.TIMEOUT_SECONDS)
-        return ask(door, path, **options)
+        return ask(endpoint, path, **options)
 
     ask, waits = client.request_document, dict[str, float]()
     monkeypatch.setattr(client, "request_document", listen)

@@ -12,7 +12,7 @@ from esnode.client import AgentEndpoint, AgentUnreachable
 def test_wait_reports_an_unreachable_agent_once(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def fetch(door: AgentEndpoint, job_id: str) -> dict[str, Any]:
+    def fetch(endpoint: AgentEndpoint, job_id: str) -> dict[str, Any]:
         if answers:
             return {"phase": answers.pop(), "state": "running"}
         raise AgentUnreachable

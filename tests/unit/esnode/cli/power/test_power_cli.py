@@ -8,15 +8,15 @@ import pytest
 
 from cluster.identity.operator_records import OpaqueCommand, OperatorAdded
 from cluster.rack.ledger.commands import BudgetSet, GenesisCommand
-from tests.support.builders.power_documents import RACK, currency_document, founded, power_document
+from tests.support.builders.power_documents import RACK, domain_document, founded, power_document
 from tests.support.fakes.agent_api import PretendedAgent
 from tests.support.harness.cluster_machines import Machine
 from tests.support.harness.power_machines import (
     FILE,
     UNDER_BUDGET,
-    charter,
+    config,
     found,
-    last_decree,
+    last_command,
     operators_machine,
     rack_agent,
 )
@@ -50,7 +50,7 @@ def test_genesis_is_previewed_then_appended_to_the_log(
     assert "gpu-04: in this rack but assigned no slot" in result.stderr
     records = [type(one.record.statement) for one in agent.log().records]
     assert records == [OperatorAdded, OpaqueCommand]
-    assert charter(agent).genesis == founded()
+    assert config(agent).genesis == founded()
 
 
 def test_a_dry_run_signs_nothing(machine: Machine, agent: PretendedAgent) -> None:
@@ -87,9 +87,9 @@ def test_genesis_accepts_other_file_formats(
     Path(name).write_text(text)
 
     assert machine.power("genesis", "--file", name, *UNDER_BUDGET).exit_code == 0
-    decree = last_decree(agent)
-    assert isinstance(decree, GenesisCommand)
-    assert (decree.budget_watts, decree.margin_ppm) == (9000, 30_000)
+    command = last_command(agent)
+    assert isinstance(command, GenesisCommand)
+    assert (command.budget_watts, command.margin_ppm) == (9000, 30_000)
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_proposed_file_is_accepted_unchanged(machine: Machine, agent: PretendedA
     assert proposal.exit_code == 0, proposal.output
     assert "floor = 2400  # reported by the node" in proposal.stdout
     assert result.exit_code == 0, result.output
-    assert charter(agent).budget_watts == 25_000
+    assert config(agent).budget_watts == 25_000
 
 
 @pytest.mark.parametrize(
@@ -197,8 +197,8 @@ def test_a_budget_is_shown_and_set(machine: Machine, agent: PretendedAgent) -> N
     assert result.exit_code == 0, result.output
     assert "u01   gpu-01  1,000    6,166    3,666  -2,500    2,000" in result.stderr
     assert "budget  12,500 W  was 20,000 W (-7,500 W)" in result.stderr
-    assert last_decree(agent) == BudgetSet(currency=RACK, budget_watts=12_500)
-    assert charter(agent).budget_watts == 12_500
+    assert last_command(agent) == BudgetSet(domain_id=RACK, budget_watts=12_500)
+    assert config(agent).budget_watts == 12_500
 
 
 @pytest.mark.parametrize(
@@ -254,12 +254,12 @@ def test_a_fork_is_settled_by_the_next_budget_and_stays_settled(
     machine.power("budget", "set", "r01", "11kW", *UNDER_BUDGET)
     agent.records += one_branch[len(before) :]
 
-    assert (charter(agent).budget_watts, charter(agent).version.is_unanimous) == (11_000, False)
+    assert (config(agent).budget_watts, config(agent).version.is_unanimous) == (11_000, False)
     result = machine.power("budget", "set", "r01", "14kW", *UNDER_BUDGET)
     machine.run("revoke", "gpu-04", "--yes")  # whatever is said next does not undo it
 
     assert "conflicting budgets; the lowest" in result.stderr
-    assert (charter(agent).budget_watts, charter(agent).version.is_unanimous) == (14_000, True)
+    assert (config(agent).budget_watts, config(agent).version.is_unanimous) == (14_000, True)
 
 
 def test_budget_set_previews_and_creates_the_first_budget(machine, agent):
@@ -276,8 +276,8 @@ def test_budget_set_previews_and_creates_the_first_budget(machine, agent):
 
     assert result.exit_code == 0, result.output
     assert "maximum draw" not in result.output
-    assert charter(agent).budget_watts == 20_000
-    assert [slot.floor_watts for slot in charter(agent).slots] == [2400] * 4
+    assert config(agent).budget_watts == 20_000
+    assert [slot.floor_watts for slot in config(agent).slots] == [2400] * 4
     assert "! 200,000 W is" in machine.power("budget", "set", "r01", "200kW", "--dry-run").stdout
 
 
@@ -285,7 +285,7 @@ def test_budget_set_waits_until_all_nodes_enforce_it(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     found(machine, agent)
-    obeyed = currency_document(founded(), version=3)
+    obeyed = domain_document(founded(), version=3)
     obeyed["slots"] = [
         slot | {"version": 3 if slot["version"] else None} for slot in obeyed["slots"]
     ]

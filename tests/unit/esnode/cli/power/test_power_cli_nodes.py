@@ -16,7 +16,7 @@ from esnode.client import socket_endpoint
 from tests.support.builders.cluster_documents import node, rack, status_document
 from tests.support.builders.power_documents import (
     RACK,
-    currency_document,
+    domain_document,
     founded,
     node_id,
     power_document,
@@ -26,9 +26,9 @@ from tests.support.harness.cluster_machines import Machine
 from tests.support.harness.power_machines import (
     UNDER_BUDGET,
     change_nodes,
-    charter,
+    config,
     found,
-    last_decree,
+    last_command,
     operators_machine,
     rack_agent,
 )
@@ -54,8 +54,8 @@ def test_a_node_joins_a_slot(machine: Machine, agent: PretendedAgent) -> None:
     result = machine.power("join", "gpu-04", "--slot", "u41", *UNDER_BUDGET)
 
     assert result.exit_code == 0, result.output
-    assert last_decree(agent) == JoinCommand(
-        currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH
+    assert last_command(agent) == JoinCommand(
+        domain_id=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH
     )
 
 
@@ -65,8 +65,8 @@ def test_without_a_slot_a_node_joins_an_empty_one(machine: Machine, agent: Prete
     result = machine.power("join", "gpu-04", *UNDER_BUDGET)
 
     assert result.exit_code == 0, result.output
-    assert last_decree(agent) == JoinCommand(
-        currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH
+    assert last_command(agent) == JoinCommand(
+        domain_id=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH
     )
 
 
@@ -83,9 +83,9 @@ def test_a_machine_that_is_off_is_retired_and_replaced(
 
     assert result.exit_code == 0, result.output
     assert "add       gpu-04 into slot u03" in result.stderr
-    decree = last_decree(agent)
-    assert isinstance(decree, RetireCommand)
-    assert (decree.out, decree.added) == ((node_id(3),), ((node_id(4), "u03"),))
+    command = last_command(agent)
+    assert isinstance(command, RetireCommand)
+    assert (command.out, command.added) == ((node_id(3),), ((node_id(4), "u03"),))
 
 
 RETIREMENTS = [
@@ -197,19 +197,19 @@ def test_command_is_not_signed_if_the_log_changed_after_preview(
 ) -> None:
     found(machine, agent)
     speaks = OperatorSession(
-        door=socket_endpoint(agent.socket_path),
+        endpoint=socket_endpoint(agent.socket_path),
         path=machine.keys,
-        folder=load_operator(machine.keys),
+        keys=load_operator(machine.keys),
     )
     looked = fetch_power_context(speaks)
     machine.run("revoke", "gpu-04", "--yes")
 
     with pytest.raises(SystemExit) as ended:
-        sign(speaks, looked, BudgetSet(currency=RACK, budget_watts=9000))
+        sign(speaks, looked, BudgetSet(domain_id=RACK, budget_watts=9000))
 
     assert ended.value.code == 1
     assert "the operator log changed since the preview" in capsys.readouterr().err
-    assert charter(agent).budget_watts == 20_000
+    assert config(agent).budget_watts == 20_000
 
 
 # -- status, explain, gate ------------------------------------------------------------------------
@@ -225,7 +225,7 @@ def test_command_is_not_signed_if_the_log_changed_after_preview(
         ),
         pytest.param({"alarms": ["the disk refuses"]}, 1, id="alarm"),
         pytest.param(
-            {"currencies": [currency_document(founded(), grade="C", missing_slots=["u02"])]}, 1,
+            {"currencies": [domain_document(founded(), grade="C", missing_slots=["u02"])]}, 1,
             id="unprotected",
         ),
     ],
@@ -286,7 +286,7 @@ def test_nonreporting_rack_still_shows_its_totals(
 def test_another_rack_is_shown_by_its_slots(machine: Machine, other: PretendedAgent) -> None:
     other.answers["/v1/racks/r02/power"] = (
         200,
-        rack_power(currencies=[currency_document(founded(), grade="C", missing_slots=["u02"])]),
+        rack_power(currencies=[domain_document(founded(), grade="C", missing_slots=["u02"])]),
     )
 
     result = machine.power("status", "--rack", "r02")

@@ -15,7 +15,7 @@ from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.explanation import explain
 from esnode.power.admin.genesis_file import RackSpec, SlotSpec
 from tests.support.builders.power_documents import (
-    currency_document,
+    domain_document,
     founded,
     machine,
     power_document,
@@ -28,7 +28,7 @@ WIDE = TableStyle()
 
 def document(**more: Any) -> dict[str, Any]:
     """gpu-01 to gpu-03 under 20 kW, with another currency document where handed in."""
-    return power_document(founded(), currencies=[currency_document(founded(), **more)])
+    return power_document(founded(), currencies=[domain_document(founded(), **more)])
 
 
 def test_power_status_matches_expected_screen() -> None:
@@ -233,10 +233,10 @@ def test_explain_traces_the_cap_from_shares_to_hardware() -> None:
     ],
 )
 def test_explain_states_whether_draws_comply_with_limits(source: str | None, says: str) -> None:
-    told = document()
-    told["cap"] = told["cap"] | {"bound_source": source}
+    reported = document()
+    reported["cap"] = reported["cap"] | {"bound_source": source}
 
-    assert says in explain(told, "gpu-01")[2]
+    assert says in explain(reported, "gpu-01")[2]
 
 
 def test_another_node_is_explained_as_far_as_it_is_known() -> None:
@@ -320,10 +320,13 @@ def test_without_a_budget_there_is_nothing_to_explain() -> None:
 def test_gate_is_open_only_if_open_and_settled_or_ungoverned(
     state: str, is_open: bool, is_settled: bool | None, expected: bool
 ) -> None:
-    told = power_document(founded()) | {"state": state, "gate": {"is_open": is_open, "reason": ""}}
-    told["cap"] |= {"is_settled": is_settled}
+    reported = power_document(founded()) | {
+        "state": state,
+        "gate": {"is_open": is_open, "reason": ""},
+    }
+    reported["cap"] |= {"is_settled": is_settled}
 
-    assert evaluate_gate(told)[0] is expected
+    assert evaluate_gate(reported)[0] is expected
 
 
 def test_gate_is_closed_for_a_node_without_a_slot() -> None:
@@ -340,10 +343,10 @@ def test_gate_is_closed_for_a_node_without_a_slot() -> None:
 
 def look_around(*numbers: int) -> LookAround:
     return LookAround(
-        said=None,  # type: ignore[arg-type]  # the questions do not look at the log
-        charters={},
+        log=None,  # type: ignore[arg-type]  # the questions do not look at the log
+        domain_configs={},
         machines=tuple(machine(number) for number in numbers),
-        currencies=(),
+        domains=(),
         power=power_document(),
     )
 
@@ -354,10 +357,10 @@ def ask(typed: str) -> RackSpec:
 
 
 def test_wizard_accepts_defaults_on_enter() -> None:
-    wish = ask("\n" * 20)
+    options = ask("\n" * 20)
 
-    assert wish == RackSpec(
-        currency="rack:r01",
+    assert options == RackSpec(
+        domain_id="rack:r01",
         budget_watts=13_700,
         margin_ppm=30_000,
         slots=(
@@ -370,10 +373,10 @@ def test_wizard_accepts_defaults_on_enter() -> None:
 def test_wizard_repeats_a_prompt_after_invalid_input() -> None:
     typed = "r01\nlots\n12kW\n70 %\n5 %\na1\n2.4kW\n-\ny\nu40\nmany\n500\nn\ny\nu41\n900\nn\n"
 
-    wish = ask(typed)
+    options = ask(typed)
 
-    assert (wish.budget_watts, wish.margin_ppm) == (12_000, 50_000)
-    assert wish.slots == (
+    assert (options.budget_watts, options.margin_ppm) == (12_000, 50_000)
+    assert options.slots == (
         SlotSpec(name="a1", node="gpu-01", floor_watts=2400),
         SlotSpec(name="u40", floor_watts=500, is_static=True),
         SlotSpec(name="u41", floor_watts=900),
@@ -381,9 +384,9 @@ def test_wizard_repeats_a_prompt_after_invalid_input() -> None:
 
 
 def test_wizard_accepts_share_weights() -> None:
-    wish = ask("\n\n\n\n\n\n\nn\n2\n0\n1\n\n\n")
+    options = ask("\n\n\n\n\n\n\nn\n2\n0\n1\n\n\n")
 
-    assert [slot.weight for slot in wish.slots] == [2, 1]
+    assert [slot.weight for slot in options.slots] == [2, 1]
 
 
 @pytest.mark.parametrize("cap", [{}, {"cap": None}, {"cap": {}}], ids=["absent", "null", "empty"])

@@ -42,11 +42,11 @@ async def begin(folder: Path, device: MemoryDevice) -> Bench:
     backend, clock = MemoryDevices({"gpu0": device}), [100.0]
     setter = PowerSetter([backend], Journal(folder))
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100)
-    hardware = CapWriter(setter, devices, clock=lambda: clock[0], tell=lambda told: None)
+    hardware = CapWriter(setter, devices, clock=lambda: clock[0], notify=lambda notice: None)
     means = PowerDependencies(
-        terms=NodePowerSettings(settle_seconds=2.0),
+        settings=NodePowerSettings(settle_seconds=2.0),
         gate=PowerGate(),
-        logs=LedgerStore(folder, lambda line: None),
+        ledger_store=LedgerStore(folder, lambda line: None),
         audit=PowerAudit(folder, lambda: 0.0),
         clock=lambda: clock[0],
         rng=random.Random(7),

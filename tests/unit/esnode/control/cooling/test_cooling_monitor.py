@@ -9,37 +9,37 @@ from tests.support.builders.gpu_machines import gpu, machine
 
 
 def watched(rules: str, *, margin: float) -> tuple[ThermalMonitor, list[str]]:
-    told: list[str] = []
-    watch = ThermalMonitor(lambda feature: rules, told.append)
+    notices: list[str] = []
+    watch = ThermalMonitor(lambda feature: rules, notices.append)
     for second in range(12):
         hot = machine(
             gpu(0, temperature_margin_celsius=margin), gpu(1, temperature_margin_celsius=40.0)
         )
         watch.tick(hot, 100.0 + second)
-    return watch, told
+    return watch, notices
 
 
 def test_a_hot_gpu_gets_no_new_work_and_the_others_do():
-    watch, told = watched("", margin=3.0)
+    watch, reported = watched("", margin=3.0)
 
     refusals = watch.refusals()
 
     assert list(refusals) == ["GPU-0"]
     assert "hot" in refusals["GPU-0"]
-    assert any("GPU-0 is hot" in line for line in told)
+    assert any("GPU-0 is hot" in line for line in reported)
 
 
 def test_observe_mode_reports_a_hot_gpu_without_acting():
-    watch, told = watched("control_thermal is observe", margin=3.0)
+    watch, reported = watched("control_thermal is observe", margin=3.0)
 
     assert watch.refusals() == {}
-    assert any("no action taken: control_thermal is observe" in line for line in told)
+    assert any("no action taken: control_thermal is observe" in line for line in reported)
 
 
 def test_cool_gpus_produce_no_messages():
-    watch, told = watched("", margin=40.0)
+    watch, reported = watched("", margin=40.0)
 
-    assert (watch.refusals(), told) == ({}, [])
+    assert (watch.refusals(), reported) == ({}, [])
 
 
 def migration_only():

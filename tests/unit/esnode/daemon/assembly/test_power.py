@@ -41,7 +41,7 @@ def test_configuration_that_prevents_rebalancing_gives_a_reason(
     controller = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
 
     assert controller.static_reason == reason
-    assert controller.deps.terms.is_observing == (config.power_control != "enforce")
+    assert controller.deps.settings.is_observing == (config.power_control != "enforce")
     assert isinstance(controller.hardware, NoPowerHardware) == (not config.enable_gpu)
     assert list(tmp_path.iterdir()) == []
 
@@ -57,7 +57,7 @@ def test_configured_power_values_reach_the_components(tmp_path: Path) -> None:
 
     controller = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
 
-    terms = controller.deps.terms
+    terms = controller.deps.settings
     assert (terms.settle_seconds, terms.priority, terms.limit_watts) == (3.5, 2, 4000)
     assert not isinstance(controller.hardware, NoPowerHardware)
     assert controller.hardware.devices.chassis.rest_watts == 900

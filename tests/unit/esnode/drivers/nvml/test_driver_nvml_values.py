@@ -129,8 +129,8 @@ def test_renumbered_counters_use_the_loaded_drivers_field_ids(
         ("hw_power_brake_slowdown", 3.0),
     )
     assert reading.violation_seconds_total == (() if first is None else expected)
-    is_told = "violation_seconds_total.hw_thermal_slowdown" in reasons(reading)
-    assert is_told is (first is None)
+    is_reported = "violation_seconds_total.hw_thermal_slowdown" in reasons(reading)
+    assert is_reported is (first is None)
 
 
 @pytest.mark.parametrize(

@@ -46,7 +46,7 @@ events = st.one_of(
 stories = st.lists(st.tuples(st.floats(0.0, 120.0), events), max_size=8)
 
 
-def tell(story: list[tuple[float, Event]]) -> list[Machine]:
+def notify(story: list[tuple[float, Event]]) -> list[Machine]:
     """The machine after each event, each some seconds after the one before it."""
     machines = [MACHINE]
     for wait_seconds, event in story:
@@ -68,7 +68,7 @@ def assert_same(one: Machine, other: Machine) -> None:
 @settings(max_examples=examples(150), deadline=None)
 @given(stories, st.floats(0.0, 300.0), st.floats(0.0, 1.0))
 def test_two_short_steps_make_one_long_one(story, wait_seconds, share) -> None:
-    machine = tell(story)[-1]
+    machine = notify(story)[-1]
     end = machine.at_seconds + wait_seconds
 
     at_once = advance(machine, end)
@@ -80,7 +80,7 @@ def test_two_short_steps_make_one_long_one(story, wait_seconds, share) -> None:
 @settings(max_examples=examples(150), deadline=None)
 @given(stories, st.floats(0.0, 300.0))
 def test_draw_never_exceeds_the_cap_in_force(story, wait_seconds) -> None:
-    for before, machine in itertools.pairwise([*tell(story), None]):
+    for before, machine in itertools.pairwise([*notify(story), None]):
         until = before.at_seconds + wait_seconds if machine is None else machine.at_seconds
         for place in range(4):
             instant = before.at_seconds + (until - before.at_seconds) * place / 3
@@ -93,7 +93,7 @@ def test_draw_never_exceeds_the_cap_in_force(story, wait_seconds) -> None:
 @settings(max_examples=examples(100), deadline=None)
 @given(stories)
 def test_a_requested_cap_is_obeyed_once_it_has_settled(story) -> None:
-    machine = tell(story)[-1]
+    machine = notify(story)[-1]
     later = advance(machine, machine.at_seconds + 1.2)
 
     for gpu in later.gpus:
@@ -104,7 +104,7 @@ def test_a_requested_cap_is_obeyed_once_it_has_settled(story) -> None:
 @settings(max_examples=examples(60), deadline=None)
 @given(stories, st.floats(1.0, 60.0))
 def test_energy_is_the_integral_of_the_draw(story, wait_seconds) -> None:
-    machine = tell(story)[-1]
+    machine = notify(story)[-1]
     steps = 400
     step = wait_seconds / steps
     sums = [0.0] * len(machine.gpus)
@@ -126,7 +126,7 @@ def test_energy_is_the_integral_of_the_draw(story, wait_seconds) -> None:
 @settings(max_examples=examples(150), deadline=None)
 @given(stories, st.floats(0.0, 1000.0))
 def test_temperature_stays_between_the_coldest_air_and_the_shutdown_point(story, wait) -> None:
-    for machine in tell(story):
+    for machine in notify(story):
         later = advance(machine, machine.at_seconds + wait)
         for gpu in later.gpus:
             assert -20.0 <= gpu.temperature_celsius <= PARTS[gpu.part].shutdown_celsius + 1e-5
@@ -135,7 +135,7 @@ def test_temperature_stays_between_the_coldest_air_and_the_shutdown_point(story,
 @settings(max_examples=examples(150), deadline=None)
 @given(stories, st.floats(0.0, 100.0))
 def test_performance_ratio_is_one_exactly_when_unthrottled(story, wait) -> None:
-    machine = tell(story)[-1]
+    machine = notify(story)[-1]
     machine = advance(machine, machine.at_seconds + wait)
 
     for gpu in machine.gpus:
@@ -149,7 +149,7 @@ def test_performance_ratio_is_one_exactly_when_unthrottled(story, wait) -> None:
 @settings(max_examples=examples(100), deadline=None)
 @given(stories)
 def test_machine_state_round_trips(story) -> None:
-    machine = tell(story)[-1]
+    machine = notify(story)[-1]
     state = SavedState(sequence=7, history_bytes=123, machine=machine)
 
     assert decode_state(encode_state(state)) == state

@@ -19,9 +19,9 @@ from esnode.migration.checkpoints.requests import (
 )
 from esnode.migration.checkpoints.server import NO_SUCH_OFFER, CheckpointOffer
 from tests.support.builders.checkpoint_trees import (
+    DESTINATION,
     SECRET,
     STRANGER,
-    TAKER,
     Asker,
     Bench,
     bytes_of,
@@ -55,7 +55,9 @@ async def ask(
     question = CheckpointRequest(
         passage=passage or ticket.passage, token=ticket.token, wanted=wanted
     )
-    parts = await bench.serving.answer(asker or Asker(TAKER), encode_checkpoint_request(question))
+    parts = await bench.serving.answer(
+        asker or Asker(DESTINATION), encode_checkpoint_request(question)
+    )
     return b"".join(parts)
 
 
@@ -70,7 +72,7 @@ async def test_server_returns_exactly_the_requested_range(bench: Bench) -> None:
 async def test_shared_checkpoint_serves_only_its_manifest(bench: Bench) -> None:
     offer = CheckpointOffer(
         passage=bench.ticket.passage,
-        taker_id=TAKER,
+        destination_id=DESTINATION,
         place=bench.place,
         manifest=bench.taken.manifest,
         encoded=bench.taken.encoded,
@@ -119,13 +121,13 @@ async def test_token_is_bound_to_node_job_epoch_and_checkpoint(bench: Bench) -> 
 
 
 def test_token_depends_on_the_secret_and_every_field() -> None:
-    token = make_token(SECRET, PASSAGE, TAKER)
+    token = make_token(SECRET, PASSAGE, DESTINATION)
 
-    assert is_token(token, SECRET, PASSAGE, TAKER)
-    assert not is_token(token, bytes(32), PASSAGE, TAKER)
+    assert is_token(token, SECRET, PASSAGE, DESTINATION)
+    assert not is_token(token, bytes(32), PASSAGE, DESTINATION)
     assert not is_token(token, SECRET, PASSAGE, STRANGER)
-    assert not is_token(token, SECRET, replace(PASSAGE, epoch=3), TAKER)
-    assert not is_token(token[:-1], SECRET, PASSAGE, TAKER)
+    assert not is_token(token, SECRET, replace(PASSAGE, epoch=3), DESTINATION)
+    assert not is_token(token[:-1], SECRET, PASSAGE, DESTINATION)
 
 
 async def test_unconsumed_responses_are_counted_until_dropped(bench: Bench) -> None:
@@ -133,10 +135,10 @@ async def test_unconsumed_responses_are_counted_until_dropped(bench: Bench) -> N
     question = encode_checkpoint_request(
         CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=piece())
     )
-    held = [await bench.serving.answer(Asker(TAKER), question) for _ in range(4)]
+    held = [await bench.serving.answer(Asker(DESTINATION), question) for _ in range(4)]
 
     with pytest.raises(PeerFault, match="too many pending responses"):
-        await bench.serving.answer(Asker(TAKER), question)
+        await bench.serving.answer(Asker(DESTINATION), question)
     held.pop()
 
     assert await ask(bench, piece()) == CONTENT[10:90_010]

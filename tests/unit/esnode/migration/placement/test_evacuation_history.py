@@ -32,13 +32,13 @@ async def run_evacuator(path, *migrations, now=NOW):
     file.save = save_and_notify
     evacuator = Evacuator(
         work=SimpleNamespace(started=started, job_table=SimpleNamespace(held=lambda *_: ())),
-        mover=SimpleNamespace(
+        outbound=SimpleNamespace(
             past=migrations,
             migrations={},
             leaving_count=0,
             peers=SimpleNamespace(has_others=lambda: True),
         ),
-        seeker=None,
+        scheduler=None,
         condition=NodeConditions,
         rules=None,
         clock=trio.current_time,

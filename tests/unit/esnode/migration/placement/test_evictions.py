@@ -62,7 +62,7 @@ async def test_concurrent_requests_to_two_back_ends_start_one_migration(autojump
 @pytest.mark.parametrize(
     ("conditions", "history", "message"),
     [
-        (NodeConditions(steady_seconds=600.0, mates_moving_count=2), {}, "nodes of the rack"),
+        (NodeConditions(steady_seconds=600.0, peers_migrating_count=2), {}, "nodes of the rack"),
         (NodeConditions(steady_seconds=5.0), {}, "membership changed"),
         (STEADY, {"moved": (-60.0,)}, "1 job has left this node within an hour"),
         (STEADY, {"job_moved": (-700.0,)}, "cooldown"),

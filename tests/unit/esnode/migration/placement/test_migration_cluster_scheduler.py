@@ -27,12 +27,12 @@ from tests.support.harness.hosts import until
 async def test_unknown_job_gets_no_placement_search() -> None:
     """It was declined, and an operator asks where it could go."""
     unused: Any = None
-    neighbours: Any = SimpleNamespace(own=object)
+    peers: Any = SimpleNamespace(own=object)
     scheduler = ClusterScheduler(
         work=unused,
-        placer=unused,
-        neighbours=neighbours,
-        mover=unused,
+        local_scheduler=unused,
+        peers=peers,
+        outbound=unused,
         clock=lambda: 0.0,
         unix_clock=lambda: 0.0,
         rng=random.Random(1),
@@ -98,7 +98,7 @@ class Bench:
             job_table=job_table, snapshot=object(), error="", started=begun, waits={}
         )
         work.wake = lambda: None
-        neighbours: Any = SimpleNamespace(
+        peers: Any = SimpleNamespace(
             own=lambda: own,
             others=self.others,
             has_others=lambda: True,
@@ -111,9 +111,9 @@ class Bench:
         )
         return ClusterScheduler(
             work=work,
-            placer=local_scheduler,
-            neighbours=neighbours,
-            mover=outbound,
+            local_scheduler=local_scheduler,
+            peers=peers,
+            outbound=outbound,
             clock=lambda: self.now,
             unix_clock=lambda: self.now,
             rng=random.Random(1),

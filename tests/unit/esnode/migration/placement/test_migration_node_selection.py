@@ -74,12 +74,12 @@ def test_freed_gpu_notifications_are_rate_limited() -> None:
     def free(*counts: int) -> list[PeerNode]:
         return [node(number, 0, count) for number, count in enumerate(counts, start=1)]
 
-    heard = FreeGpus()
+    received = FreeGpus()
 
-    assert not heard.are_more(free(0, 0), 100.0)
-    assert heard.are_more(free(1, 0), 101.0)
-    assert not heard.are_more(free(1, 1), 102.0)
-    assert not heard.are_more(free(0, 1), 103.0)
-    assert heard.are_more(free(0, 1), 101.0 + TRIGGER_INTERVAL_SECONDS)
-    assert not heard.are_more(free(0, 1), 200.0)
-    assert heard.are_more(free(1, 1), 201.0)
+    assert not received.are_more(free(0, 0), 100.0)
+    assert received.are_more(free(1, 0), 101.0)
+    assert not received.are_more(free(1, 1), 102.0)
+    assert not received.are_more(free(0, 1), 103.0)
+    assert received.are_more(free(0, 1), 101.0 + TRIGGER_INTERVAL_SECONDS)
+    assert not received.are_more(free(0, 1), 200.0)
+    assert received.are_more(free(1, 1), 201.0)

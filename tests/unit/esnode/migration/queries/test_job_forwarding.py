@@ -68,9 +68,9 @@ async def send(*envelopes, trust="users", seconds=0):
     peers = SimpleNamespace(own=lambda: OWNER, ask=ask)
     account = LocalAccounts(own_uid=0, name_of={1000: "alice"}.get)
     unused = dict.fromkeys(("placer", "unix_clock", "why_closed", "check_room"))
-    judge = JobAdmission(work=work, account=account, takes=trust, **unused)
+    admission = JobAdmission(work=work, account=account, takes=trust, **unused)
     server = ForwardedRequests(
-        work=work, neighbours=peers, judge=judge, verify_operator=verify, execute=execute
+        work=work, peers=peers, admission=admission, verify_operator=verify, execute=execute
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(server.run)

@@ -56,7 +56,7 @@ class Node:
         )
         self.work.started.set()
         self.ownership = OwnershipMonitor(
-            work=self.work, neighbours=self, unix_clock=self.work.unix_now, tell=print
+            work=self.work, peers=self, unix_clock=self.work.unix_now, notify=print
         )
         self.store = BackupStore(ownership=self.ownership, admission=self, roster=self.others)
         self.sender = BackupSender(work=self.work, peers=self)

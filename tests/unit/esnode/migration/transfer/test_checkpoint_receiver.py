@@ -349,5 +349,5 @@ async def test_total_size_of_cached_manifests_is_bounded(tmp_path: Path) -> None
         for number in range(3):
             destination.receiver.fetch(fetch_of(job, replace(largest, digest=bytes([number]) * 32)))
 
-        assert "try again" in destination.receiver.progress_of(bytes([2]) * 32).trouble
-        assert not destination.receiver.progress_of(bytes([1]) * 32).trouble
+        assert "try again" in destination.receiver.progress_of(bytes([2]) * 32).error
+        assert not destination.receiver.progress_of(bytes([1]) * 32).error

@@ -26,7 +26,7 @@ from esnode.workloads.scheduler.request import ResourceRequest
 from tests.support.builders.job_records import JOB, NOW
 from tests.support.builders.placing_places import gpu, machine
 
-GIVER = NodeId(b"g" * 16)
+SOURCE = NodeId(b"g" * 16)
 SPEC = JobSpec(name="train", command=("true",))
 NEED = ResourceRequest(job="a", gpu_count=1, gpu_models=("h100",), gpu_memory_bytes=40 * GIB)
 
@@ -58,7 +58,7 @@ async def test_missing_prerequisite_is_checked_again(tmp_path: Path) -> None:
     local_scheduler: Any = SimpleNamespace(node=NodeName)
     admission = JobAdmission(
         work=workloads,
-        placer=local_scheduler,
+        scheduler=local_scheduler,
         account=LocalAccounts(own_uid=0, name_of=lambda uid: "root"),
         takes=TAKES_ALL,
         unix_clock=lambda: NOW,
@@ -67,18 +67,18 @@ async def test_missing_prerequisite_is_checked_again(tmp_path: Path) -> None:
     )
 
     await admission.check_files(work)
-    assert "does not exist" in admission.why_never(GIVER, work)
+    assert "does not exist" in admission.why_never(SOURCE, work)
     data.mkdir()
     await admission.check_files(work)
 
-    assert admission.why_never(GIVER, work) == ""
+    assert admission.why_never(SOURCE, work) == ""
 
 
 async def test_running_lookup_does_not_hide_the_previous_result() -> None:
     may_answer = threading.Event()
     admission = JobAdmission(
         work=None,
-        placer=None,
+        scheduler=None,
         account=LocalAccounts(own_uid=0, name_of=lambda uid: may_answer.wait(30) and "root"),
         takes=TAKES_ALL,
         unix_clock=lambda: NOW,

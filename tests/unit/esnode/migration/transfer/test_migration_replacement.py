@@ -58,7 +58,7 @@ class Pair:
             journal=journal,
             unix_clock=lambda: NOW,
             rng=random.Random(1),
-            tell=lambda *_: None,
+            notify=lambda *_: None,
             drain=self._drain,
         )
         self.work = WorkloadManager(means)
@@ -71,11 +71,11 @@ class Pair:
         self.copies = ReplacementJobs(work=self.work, unix_clock=lambda: NOW)
         self.replacer = Replacer(
             work=self.work,
-            neighbours=self,  # type: ignore[arg-type]
+            peers=self,  # type: ignore[arg-type]
             copies=self.copies,
             is_leaving=lambda job: False,
             unix_clock=lambda: NOW,
-            tell=lambda *_: None,
+            notify=lambda *_: None,
         )
 
     async def _drain(self, job: Job) -> None:
@@ -127,11 +127,11 @@ class Pair:
     def mover(self) -> OutboundManager:
         return OutboundManager(
             work=self.work,
-            neighbours=self,  # type: ignore[arg-type]
+            peers=self,  # type: ignore[arg-type]
             clock=trio.current_time,
             unix_clock=lambda: NOW,
             checkpoint_of=CheckpointProvider(),
-            tell=lambda *_: None,
+            notify=lambda *_: None,
         )
 
     def stage(self) -> ReplacementStage | None:

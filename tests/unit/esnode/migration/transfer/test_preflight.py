@@ -18,7 +18,7 @@ from esnode.migration._transfer.preflight import PreflightServer
 from esnode.workloads._model.spec import newest_field
 from esnode.workloads._model.spec_values import parse_checkpoint_path
 from esnode.workloads._model.state import encode_stored_spec
-from tests.support.builders.checkpoint_trees import TAKER, Asker, make_tree
+from tests.support.builders.checkpoint_trees import DESTINATION, Asker, make_tree
 from tests.support.harness.agents import needs_root
 from tests.support.harness.checkpoint_nodes import CURRENT_USER, NOBODY, Node, Wire, read
 
@@ -82,7 +82,7 @@ async def test_shared_directory_is_accepted_unhashed_and_left_unchanged(source, 
     before = sorted(shared.rglob("*"))
     job = start(source, shared, path.format(shared))
 
-    await source.sender.prepare(job, TAKER)
+    await source.sender.prepare(job, DESTINATION)
 
     assert await source.offer(job) is None
     assert sorted(shared.rglob("*")) == before
@@ -92,7 +92,7 @@ async def test_unshared_directory_is_refused_before_the_stop(source, destination
     destination.hidden = shared / "out"
 
     with pytest.raises(NoCheckpoint, match="out is not on storage that both nodes share"):
-        await source.sender.prepare(start(source, shared), TAKER)
+        await source.sender.prepare(start(source, shared), DESTINATION)
 
     assert os.listdir(shared / "out") == ["weights"]
 
@@ -103,11 +103,11 @@ async def test_link_to_local_storage_is_refused_unless_it_is_a_log(source, desti
     job = start(source, shared)
 
     (shared / "out/debug-core.log").symlink_to(local / "core.log")
-    assert await source.sender.refusal_reason(job, TAKER) == ""
+    assert await source.sender.refusal_reason(job, DESTINATION) == ""
     assert await source.offer(job) is None
 
     (shared / "out/steps").symlink_to(local / "steps")
-    assert "steps/last.ckpt is missing" in await source.sender.refusal_reason(job, TAKER)
+    assert "steps/last.ckpt is missing" in await source.sender.refusal_reason(job, DESTINATION)
 
 
 async def test_file_that_appears_late_is_awaited(source, destination, shared):
@@ -153,7 +153,7 @@ async def test_refused_user_gets_no_probe_on_the_destination(destination):
     destination.refusal = "rejects remote jobs"
     body = json.dumps({"work": "not decoded", "marker": "0" * 32}).encode()
 
-    (answer,) = await destination.server.answer(Asker(TAKER), body)
+    (answer,) = await destination.server.answer(Asker(DESTINATION), body)
 
     assert json.loads(answer)["refusal"] == "rejects remote jobs"
 
@@ -161,21 +161,21 @@ async def test_refused_user_gets_no_probe_on_the_destination(destination):
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"work":"\xff"}', b'{"work":"","marker":"../x"}'])
 async def test_malformed_request_is_rejected(destination, body):
     with pytest.raises(Malformed):
-        await destination.server.answer(Asker(TAKER), body)
+        await destination.server.answer(Asker(DESTINATION), body)
 
 
 @needs_root
 async def test_marker_is_written_with_the_permissions_of_the_job(source, destination):
     with tempfile.TemporaryDirectory() as directory:
         job = start(source, directory, owner=NOBODY)
-        assert "Permission denied" in await source.sender.refusal_reason(job, TAKER)
+        assert "Permission denied" in await source.sender.refusal_reason(job, DESTINATION)
 
         owners = []
         os.chown(directory, NOBODY.uid, NOBODY.gid)
         destination.on_marker = lambda: owners.extend(
             path.stat().st_uid for path in Path(directory).iterdir()
         )
-        assert await source.sender.refusal_reason(job, TAKER) == ""
+        assert await source.sender.refusal_reason(job, DESTINATION) == ""
         assert owners == [NOBODY.uid]
 
 
@@ -183,13 +183,13 @@ async def test_private_directory_may_be_missing_but_not_link_outside(source, tmp
     job = source.start(source.take_in({"checkpoint": {"class": "app", "path": "out"}}))
     work = source.folder(job) / "work"
     work.mkdir(parents=True)
-    await source.sender.prepare(job, TAKER)
+    await source.sender.prepare(job, DESTINATION)
     assert await source.offer(job) is None
 
     (work / "out").mkdir()
     (work / "out/link").symlink_to(tmp_path)
     with pytest.raises(NoCheckpoint, match="an absolute path"):
-        await source.sender.prepare(job, TAKER)
+        await source.sender.prepare(job, DESTINATION)
 
 
 async def test_absolute_path_is_never_copied(source, shared):

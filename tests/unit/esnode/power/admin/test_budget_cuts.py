@@ -24,7 +24,7 @@ def allowed(log, watts, peak=None, *, own=(), role=OperatorRole.OPERATOR):
         for index, signed in enumerate(log.records)
     ]
     signed = OperatorLog(records=tuple(records), operators={HELM: signer})
-    return within_cut(watts, peak, config=log.charter(), log=signed, signer=signer)
+    return within_cut(watts, peak, config=log.domain_config(), log=signed, signer=signer)
 
 
 def log_of(*budgets):
@@ -32,7 +32,7 @@ def log_of(*budgets):
     log.say(founded(budget=20_000))
     for budget in budgets:
         watts, peak = budget if isinstance(budget, tuple) else (budget, None)
-        log.say(BudgetSet(currency=RACK, budget_watts=watts, peak_watts=peak))
+        log.say(BudgetSet(domain_id=RACK, budget_watts=watts, peak_watts=peak))
     return log
 
 
@@ -66,6 +66,6 @@ def test_removed_peak_is_not_restored():
 
 def test_cut_on_another_branch_is_kept():
     log = log_of(15_000)
-    log.say(BudgetSet(currency=RACK, budget_watts=22_000), after=log.records[0])
+    log.say(BudgetSet(domain_id=RACK, budget_watts=22_000), after=log.records[0])
 
     assert allowed(log, 22_000) == (15_000, None)

@@ -18,7 +18,14 @@ from esnode.power.admin.budgets import find_domain_config, lowest_budget_watts, 
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode, InventorySlot
 from esnode.power.admin.memberships import RetirePlan, SlotAssignment, plan_join, plan_retire
-from tests.support.builders.power_documents import RACK, Log, charter_of, founded, machine, node_id
+from tests.support.builders.power_documents import (
+    RACK,
+    Log,
+    domain_config_of,
+    founded,
+    machine,
+    node_id,
+)
 
 MACHINES = (machine(1), machine(2), machine(3), machine(4))
 SWITCH_AND_EMPTY = 1500
@@ -42,7 +49,7 @@ def slot(number: int, **more: Any) -> InventorySlot:
 
 def known(*slots: InventorySlot, epoch: Epoch | None = FIRST_EPOCH) -> InventoryDomain:
     return InventoryDomain(
-        currency=RACK, epoch=epoch, version=1, slots=slots or (slot(1), slot(2), slot(3))
+        domain_id=RACK, epoch=epoch, version=1, slots=slots or (slot(1), slot(2), slot(3))
     )
 
 
@@ -50,38 +57,40 @@ def known(*slots: InventorySlot, epoch: Epoch | None = FIRST_EPOCH) -> Inventory
 
 
 def test_a_budget_shows_each_cap_before_and_after() -> None:
-    plan = plan_budget(charter_of(founded()), 12_500, known=known(), machines=MACHINES, settles=())
+    plan = plan_budget(
+        domain_config_of(founded()), 12_500, known=known(), machines=MACHINES, settles=()
+    )
 
-    assert plan.command == BudgetSet(currency=RACK, budget_watts=12_500)
+    assert plan.command == BudgetSet(domain_id=RACK, budget_watts=12_500)
     assert (plan.old_shared_watts, plan.new_shared_watts) == (15_500, 8_000)
     assert [(one.before_watts, one.after_watts) for one in plan.changes] == [(6166, 3666)] * 3
     assert plan.parked == ()
 
 
 def test_the_lowest_budget_pays_for_all_floors_and_the_margin() -> None:
-    charter = charter_of(founded(margin_ppm=30_000))
-    lowest = lowest_budget_watts(charter)
+    config = domain_config_of(founded(margin_ppm=30_000))
+    lowest = lowest_budget_watts(config)
 
     assert lowest == 4640  # 4500 / 0.97
-    plan_budget(charter, lowest, known=known(), machines=MACHINES, settles=())
+    plan_budget(config, lowest, known=known(), machines=MACHINES, settles=())
     with pytest.raises(PowerCommandError, match=r"4,639 W is too low.*the minimum is 4,640 W"):
-        plan_budget(charter, lowest - 1, known=known(), machines=MACHINES, settles=())
+        plan_budget(config, lowest - 1, known=known(), machines=MACHINES, settles=())
 
 
 def test_a_minimum_that_a_pending_change_raises_says_how_to_drop_the_change() -> None:
-    charter = charter_of(founded(margin_ppm=30_000))
-    added = ChangePrepared(currency=charter.domain_id, slots=(Slot(name="u09", floor_watts=500),))
-    charter = replace(charter, changed_layout=replace(charter.layout, pending={"a": added}))
+    config = domain_config_of(founded(margin_ppm=30_000))
+    added = ChangePrepared(domain_id=config.domain_id, slots=(Slot(name="u09", floor_watts=500),))
+    config = replace(config, changed_layout=replace(config.layout, pending={"a": added}))
 
     with pytest.raises(PowerCommandError, match="pending change; `esnode power slot cancel r01`"):
-        plan_budget(charter, 4640, known=known(), machines=MACHINES, settles=())
+        plan_budget(config, 4640, known=known(), machines=MACHINES, settles=())
 
 
 def test_budget_plan_parks_the_lowest_priority_first() -> None:
     slots = (slot(1, priority=0), slot(2, priority=2), slot(3))
 
     plan = plan_budget(
-        charter_of(founded()), 6500, known=known(*slots), machines=MACHINES, settles=()
+        domain_config_of(founded()), 6500, known=known(*slots), machines=MACHINES, settles=()
     )
 
     assert plan.new_shared_watts == 2000  # and each of the three needs 1000 above its floor
@@ -92,7 +101,7 @@ def test_unknown_allocation_is_noted_not_treated_as_zero() -> None:
     slots = (slot(1), slot(2, share_watts=None, minimum_watts=None), slot(3))
 
     plan = plan_budget(
-        charter_of(founded()), 12_500, known=known(*slots), machines=MACHINES, settles=()
+        domain_config_of(founded()), 12_500, known=known(*slots), machines=MACHINES, settles=()
     )
 
     assert plan.changes[1].after_watts is None
@@ -102,7 +111,9 @@ def test_unknown_allocation_is_noted_not_treated_as_zero() -> None:
 def test_budget_plan_names_a_floor_that_is_below_the_nodes_lowest_cap() -> None:
     machines = (machine(1, lowest_watts=900), machine(2, lowest_watts=1750), machine(3))
 
-    plan = plan_budget(charter_of(founded()), 9000, known=known(), machines=machines, settles=())
+    plan = plan_budget(
+        domain_config_of(founded()), 9000, known=known(), machines=machines, settles=()
+    )
 
     (note,) = (note for note in plan.notes if "cannot be capped" in note)
     assert note.startswith("gpu-02")
@@ -110,7 +121,7 @@ def test_budget_plan_names_a_floor_that_is_below_the_nodes_lowest_cap() -> None:
 
 
 def test_refusal_gives_the_minimum_for_nodes_that_need_more_than_their_floors():
-    config = charter_of(founded())
+    config = domain_config_of(founded())
     needed = config.slots[1].floor_watts + 970
     machines = (machine(1, lowest_watts=900), machine(2, lowest_watts=needed), machine(3))
 
@@ -121,8 +132,12 @@ def test_refusal_gives_the_minimum_for_nodes_that_need_more_than_their_floors():
 def test_budget_cut_plan_lists_silent_nodes() -> None:
     machines = (machine(1), machine(2, state="failed"), machine(3))
 
-    cut = plan_budget(charter_of(founded()), 9000, known=known(), machines=machines, settles=())
-    rise = plan_budget(charter_of(founded()), 29_000, known=known(), machines=machines, settles=())
+    cut = plan_budget(
+        domain_config_of(founded()), 9000, known=known(), machines=machines, settles=()
+    )
+    rise = plan_budget(
+        domain_config_of(founded()), 29_000, known=known(), machines=machines, settles=()
+    )
 
     assert any(note.startswith("gpu-02: not reporting") for note in cut.notes)
     assert not any("silent" in note for note in rise.notes)
@@ -131,16 +146,19 @@ def test_budget_cut_plan_lists_silent_nodes() -> None:
 def test_budget_command_resolves_a_fork_by_naming_other_heads() -> None:
     log = Log()
     genesis = log.say(founded())
-    high = log.say(BudgetSet(currency=RACK, budget_watts=19_000), after=genesis)
-    low = log.say(BudgetSet(currency=RACK, budget_watts=11_000), after=genesis)
-    forked = log.charter()
+    high = log.say(BudgetSet(domain_id=RACK, budget_watts=19_000), after=genesis)
+    low = log.say(BudgetSet(domain_id=RACK, budget_watts=11_000), after=genesis)
+    forked = log.domain_config()
 
     plan = plan_budget(forked, 15_000, known=known(), machines=MACHINES, settles=(low.hash,))
     log.say(plan.command, after=high)
 
     assert (forked.budget_watts, forked.version.is_unanimous) == (11_000, False)
     assert any("resolves the conflict" in note for note in plan.notes)
-    assert (log.charter().budget_watts, log.charter().version.is_unanimous) == (15_000, True)
+    assert (log.domain_config().budget_watts, log.domain_config().version.is_unanimous) == (
+        15_000,
+        True,
+    )
 
 
 @pytest.mark.parametrize(
@@ -161,21 +179,21 @@ def test_rack_without_budget_gives_an_error(text: str, says: str) -> None:
 
 
 def test_power_domain_is_found_by_rack_or_domain_name() -> None:
-    charter = charter_of(founded())
-    charters = {RACK: charter}
+    config = domain_config_of(founded())
+    configs = {RACK: config}
 
-    assert find_domain_config("r01", charters, ("r01",)) is charter
-    assert find_domain_config("rack:r01", charters, ("r01",)) is charter
+    assert find_domain_config("r01", configs, ("r01",)) is config
+    assert find_domain_config("rack:r01", configs, ("r01",)) is config
 
 
 # -- joining --------------------------------------------------------------------------------------
 
 
 def join(
-    charter_decrees: tuple[Any, ...], machine: InventoryNode, slot_name: str, **more: Any
+    config_commands: tuple[Any, ...], machine: InventoryNode, slot_name: str, **more: Any
 ) -> JoinCommand:
     return plan_join(
-        charter_of(*charter_decrees),
+        domain_config_of(*config_commands),
         SlotAssignment(machine=machine, slot=slot_name),
         known=more.get("known", known()),
         machines=MACHINES,
@@ -183,20 +201,20 @@ def join(
 
 
 def test_a_node_joins_an_empty_slot_in_the_present_epoch() -> None:
-    decree = join((founded(),), machine(4), "u41")
+    command = join((founded(),), machine(4), "u41")
 
-    assert decree == JoinCommand(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH)
-    assert node_id(4) in charter_of(founded(), decree).members_of(FIRST_EPOCH)
+    assert command == JoinCommand(domain_id=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH)
+    assert node_id(4) in domain_config_of(founded(), command).members_of(FIRST_EPOCH)
 
 
 OPEN = RetireCommand(
-    currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(node_id(1), node_id(2), node_id(3)),
+    domain_id=RACK, epoch=FIRST_EPOCH, rank=0, members=(node_id(1), node_id(2), node_id(3)),
     out=(node_id(3),),
 )  # fmt: skip
 
 
 @pytest.mark.parametrize(
-    ("decrees", "who", "where", "says"),
+    ("commands", "who", "where", "says"),
     [
         pytest.param((founded(),), machine(2), "u41", "gpu-02 is already a member", id="member"),
         pytest.param(
@@ -225,27 +243,27 @@ OPEN = RetireCommand(
     ],
 )
 def test_a_join_that_would_be_ignored_is_refused(
-    decrees: tuple[Any, ...], who: InventoryNode, where: str, says: str
+    commands: tuple[Any, ...], who: InventoryNode, where: str, says: str
 ) -> None:
     with pytest.raises(PowerCommandError, match=says):
-        join(decrees, who, where)
+        join(commands, who, where)
 
 
 def test_retired_identity_cannot_rejoin() -> None:
     second = Epoch(2, 0)
-    told = known(slot(1, epoch=second), slot(2, epoch=second), epoch=second)
+    reported = known(slot(1, epoch=second), slot(2, epoch=second), epoch=second)
 
     with pytest.raises(PowerCommandError, match="gpu-03 was retired under this identity"):
-        join((founded(), OPEN), machine(3), "u03", known=told)
+        join((founded(), OPEN), machine(3), "u03", known=reported)
 
 
 # -- retiring -------------------------------------------------------------------------------------
 
-OFF = machine(3, state="failed", heard_seconds=400.0)
+OFF = machine(3, state="failed", last_contact_seconds=400.0)
 HERE = (machine(1), machine(2), OFF, machine(4))
 
 
-def retire(*decrees: Any, who: InventoryNode = OFF, **more: Any) -> RetirePlan:
+def retire(*commands: Any, who: InventoryNode = OFF, **more: Any) -> RetirePlan:
     options: dict[str, Any] = {
         "evidence": "outlet 3 is switched off",
         "newcomer": None,
@@ -253,14 +271,14 @@ def retire(*decrees: Any, who: InventoryNode = OFF, **more: Any) -> RetirePlan:
         "machines": HERE,
         "is_insisting": False,
     }
-    return plan_retire(charter_of(*(decrees or (founded(),))), who, **(options | more))
+    return plan_retire(domain_config_of(*(commands or (founded(),))), who, **(options | more))
 
 
 def test_powered_off_node_can_be_retired() -> None:
     plan = retire()
 
-    assert plan.decree == RetireCommand(
-        currency=RACK,
+    assert plan.command == RetireCommand(
+        domain_id=RACK,
         epoch=FIRST_EPOCH,
         rank=0,
         members=(node_id(1), node_id(2), node_id(3)),
@@ -268,38 +286,38 @@ def test_powered_off_node_can_be_retired() -> None:
         evidence="outlet 3 is switched off",
     )
     assert (plan.gone, plan.signers, plan.absent) == (("gpu-03",), ("gpu-01", "gpu-02"), ())
-    encode_power_command(plan.decree)
+    encode_power_command(plan.command)
 
 
 def test_replacement_node_takes_the_slot_and_signs() -> None:
     plan = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03"))
 
-    assert plan.decree.added == ((node_id(4), "u03"),)
+    assert plan.command.added == ((node_id(4), "u03"),)
     assert plan.signers == ("gpu-01", "gpu-02", "gpu-04")
-    assert charter_of(founded(), plan.decree).slots[2].node_id == node_id(4)
+    assert domain_config_of(founded(), plan.command).slots[2].node_id == node_id(4)
 
 
 def test_second_failure_creates_a_superset_retirement_of_next_rank() -> None:
-    second = machine(2, state="failed", heard_seconds=90.0)
+    second = machine(2, state="failed", last_contact_seconds=90.0)
     machines = (machine(1), second, OFF, machine(4))
-    first = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03")).decree
+    first = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03")).command
 
     plan = retire(founded(), first, who=second, machines=machines)
 
-    assert plan.decree.rank == 1
-    assert plan.decree.out == (node_id(3), node_id(2))
-    assert plan.decree.added == ((node_id(4), "u03"),)
+    assert plan.command.rank == 1
+    assert plan.command.out == (node_id(3), node_id(2))
+    assert plan.command.added == ((node_id(4), "u03"),)
     assert plan.signers == ("gpu-01", "gpu-04")
     assert any("pending retirement of rank 0" in note for note in plan.notes)
 
 
 def test_new_member_failing_before_epoch_end_is_dropped_from_next_rank() -> None:
-    dead = machine(4, state="failed", heard_seconds=90.0)
-    first = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03")).decree
+    dead = machine(4, state="failed", last_contact_seconds=90.0)
+    first = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03")).command
 
     plan = retire(founded(), first, who=dead, machines=(machine(1), machine(2), OFF, dead))
 
-    assert (plan.decree.rank, plan.decree.out, plan.decree.added) == (1, (node_id(3),), ())
+    assert (plan.command.rank, plan.command.out, plan.command.added) == (1, (node_id(3),), ())
 
 
 @pytest.mark.parametrize(
@@ -319,24 +337,24 @@ def test_node_that_may_draw_power_cannot_be_force_retired(who: InventoryNode, sa
 
 
 def test_absent_signers_block_retirement_unless_forced() -> None:
-    machines = (machine(1), machine(2, state="failed", heard_seconds=75.0), OFF)
-    told = known(slot(1), slot(2, age_seconds=75.0), slot(3, age_seconds=400.0))
+    machines = (machine(1), machine(2, state="failed", last_contact_seconds=75.0), OFF)
+    reported = known(slot(1), slot(2, age_seconds=75.0), slot(3, age_seconds=400.0))
 
     with pytest.raises(PowerCommandError, match=r"within 60 s: gpu-02 \(75 s ago\)"):
-        retire(machines=machines, known=told)
-    plan = retire(machines=machines, known=told, is_insisting=True)
+        retire(machines=machines, known=reported)
+    plan = retire(machines=machines, known=reported, is_insisting=True)
     assert plan.absent == ("gpu-02 (75 s ago)",)
 
 
 def test_never_seen_signer_is_reported_as_never_seen() -> None:
-    told = known(slot(1), slot(2, age_seconds=None), slot(3))
+    reported = known(slot(1), slot(2, age_seconds=None), slot(3))
 
     with pytest.raises(PowerCommandError, match=f"{node_id(2).short} .never seen."):
-        retire(machines=(machine(1), OFF), known=told)
+        retire(machines=(machine(1), OFF), known=reported)
 
 
 @pytest.mark.parametrize(
-    ("told", "decrees", "says"),
+    ("message", "commands", "says"),
     [
         pytest.param(
             known(slot(1), slot(2, epoch=Epoch(2, 0)), slot(3)), (founded(),),
@@ -350,20 +368,20 @@ def test_never_seen_signer_is_reported_as_never_seen() -> None:
     ],
 )  # fmt: skip
 def test_nothing_is_signed_while_epochs_differ(
-    told: InventoryDomain, decrees: tuple[Any, ...], says: str
+    message: InventoryDomain, commands: tuple[Any, ...], says: str
 ) -> None:
     with pytest.raises(PowerCommandError, match=says):
-        retire(*decrees, known=told)
+        retire(*commands, known=message)
 
 
 def test_a_silent_member_that_stayed_in_the_old_epoch_can_be_retired_in_the_new_one() -> None:
     second = Epoch(2, 0)
-    silent = machine(2, state="failed", heard_seconds=400.0)
-    told = known(slot(1, epoch=second), slot(2, age_seconds=400.0), slot(3), epoch=second)
+    silent = machine(2, state="failed", last_contact_seconds=400.0)
+    reported = known(slot(1, epoch=second), slot(2, age_seconds=400.0), slot(3), epoch=second)
 
-    plan = retire(founded(), OPEN, who=silent, known=told, machines=(machine(1), silent, OFF))
+    plan = retire(founded(), OPEN, who=silent, known=reported, machines=(machine(1), silent, OFF))
 
-    assert (plan.decree.epoch, plan.decree.members) == (second, (node_id(1), node_id(2)))
+    assert (plan.command.epoch, plan.command.members) == (second, (node_id(1), node_id(2)))
     assert plan.signers == ("gpu-01",)
 
 
@@ -387,14 +405,14 @@ def test_retirement_evidence_must_be_one_line() -> None:
 
 def test_multi_rack_domain_accepts_nodes_of_each_rack() -> None:
     row = PowerDomainId("row:3")
-    charter = charter_of(founded())
-    of_row = replace(charter, founded=replace(charter.genesis, currency=row))
+    config = domain_config_of(founded())
+    of_row = replace(config, genesis=replace(config.genesis, domain_id=row))
 
-    decree = plan_join(
+    command = plan_join(
         of_row,
         SlotAssignment(machine=machine(4, rack="r02"), slot="u41"),
-        known=replace(known(), currency=row),
+        known=replace(known(), domain_id=row),
         machines=MACHINES,
     )
 
-    assert decree.domain_id == row
+    assert command.domain_id == row

@@ -15,7 +15,7 @@ from esnode.power.admin.genesis_text import write_proposal
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.proposal import LocalPowerBounds, propose
 from esnode.power.admin.quantities import BadQuantity, read_part, read_watts, read_weight
-from tests.support.builders.power_documents import RACK, charter_of, founded, machine, node_id
+from tests.support.builders.power_documents import RACK, domain_config_of, founded, machine, node_id
 
 MACHINES = (machine(1), machine(2), machine(3))
 FILE = """
@@ -95,7 +95,7 @@ def test_genesis_file_yields_a_consistent_command() -> None:
     planned = plan(FILE)
 
     assert planned.founded == GenesisCommand(
-        currency=RACK,
+        domain_id=RACK,
         budget_watts=20_000,
         margin_ppm=50_000,
         slots=(
@@ -226,15 +226,15 @@ def test_a_node_of_another_rack_is_refused_in_a_rack_but_not_in_a_row() -> None:
     with pytest.raises(PowerCommandError, match="slot u02: gpu-02 is in rack r02, not in r01"):
         plan(FILE, machines)
     row = plan(FILE.replace('rack = "r01"', 'currency = "row:3"'), machines)
-    assert row.founded.currency == "row:3"
+    assert row.genesis.domain_id == "row:3"
     assert plan(FILE.replace('rack = "r01"', 'domain = "row:3"'), machines).founded == row.founded
 
 
 def test_a_second_genesis_is_refused() -> None:
-    wish = read_rack_spec(tomllib.loads(FILE))
+    spec = read_rack_spec(tomllib.loads(FILE))
 
     with pytest.raises(PowerCommandError, match="rack:r01 already has a power budget"):
-        plan_genesis(wish, MACHINES, {RACK: charter_of(founded())})
+        plan_genesis(spec, MACHINES, {RACK: domain_config_of(founded())})
 
 
 def test_reimaged_node_resolves_to_its_unremoved_key() -> None:

@@ -25,8 +25,8 @@ from tests.support.builders.rack_rows import node
 RACK = PowerDomainId("rack:r01")
 MEMBERS = (node(1), node(2), node(3))
 CONFIG = DomainConfig(
-    founded=GenesisCommand(
-        currency=RACK,
+    genesis=GenesisCommand(
+        domain_id=RACK,
         budget_watts=6000,
         margin_ppm=30_000,
         slots=tuple(Slot(name=f"u{n}", floor_watts=1000, node_id=node(n)) for n in (1, 2, 3)),
@@ -66,7 +66,7 @@ def test_new_ledgers_hold_all_shares_once_in_a_new_epoch(completed):
     tokens, config = completed
 
     states = [
-        one.redeem(config, LedgerState(node_id=member, currency=RACK, incarnation=1))
+        one.redeem(config, LedgerState(node_id=member, domain_id=RACK, incarnation=1))
         for member, one in tokens.items()
     ]
 
@@ -80,7 +80,7 @@ def test_token_opens_one_ledger_only(completed):
     tokens, config = completed
     assert tokens[node(1)].is_due(config)
 
-    tokens[node(1)].redeem(config, LedgerState(node_id=node(1), currency=RACK))
+    tokens[node(1)].redeem(config, LedgerState(node_id=node(1), domain_id=RACK))
 
     assert not tokens[node(1)].is_due(config)
     assert token_of(tokens[node(1)], config) is None

@@ -31,7 +31,7 @@ def report_of(config, older=()):
     slots = (InventorySlot(slot=one.name, node_id=one.node_id, state="") for one in config.slots)
     support = {node_id(number): number not in older for number in range(1, 10)}
     return InventoryDomain(
-        currency=RACK, epoch=FIRST_EPOCH, version=1, slots=tuple(slots), layout_support=support
+        domain_id=RACK, epoch=FIRST_EPOCH, version=1, slots=tuple(slots), layout_support=support
     )
 
 
@@ -40,7 +40,7 @@ def reconcile(machines, declared=DECLARED, *, older=(), silent=()):
     log, commands = Log(), []
     log.say(founded())
     for _ in range(20):
-        config = log.charter()
+        config = log.domain_config()
         try:
             command = next_slot_command(
                 declared,
@@ -155,7 +155,7 @@ def race(seed, *, awaits_acknowledgements=True):
     rng, log = random.Random(seed), Log()
     genesis = log.say(founded())
     seen = {number: [genesis] for number in range(1, 6)}
-    heard = {number: {} for number in seen}
+    received = {number: {} for number in seen}
     side = {1: 4, 2: 5, 3: rng.choice((4, 5)), 4: 4, 5: 5}
     partition = range(start := rng.randrange(-50, 100), start + rng.randrange(200))
     unsent = []
@@ -167,7 +167,7 @@ def race(seed, *, awaits_acknowledgements=True):
     def plan(signer):
         (config, head), holder = config_at(signer), rng.choice((signer - 3, 3))
         reported, _ = config_at(holder)
-        acknowledged = heard[holder] | {node_id(holder): reported.layout.pending}
+        acknowledged = received[holder] | {node_id(holder): reported.layout.pending}
         waiting_for = {
             change: [one.short for one in reported.waiting_for(change, acknowledged)]
             if awaits_acknowledgements
@@ -195,8 +195,8 @@ def race(seed, *, awaits_acknowledgements=True):
         elif action < 0.6 and is_linked:
             seen[target] += [one for one in seen[source] if one not in seen[target]]
         elif is_linked:
-            heard[target][node_id(source)] = set(config_at(source)[0].layout.pending)
-    return {join.node_id for join in log.charter().joined}
+            received[target][node_id(source)] = set(config_at(source)[0].layout.pending)
+    return {join.node_id for join in log.domain_config().joined}
 
 
 @pytest.mark.costly

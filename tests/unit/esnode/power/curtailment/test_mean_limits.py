@@ -10,7 +10,7 @@ from cluster.identity.limit_records import (
     encode_limit_command,
 )
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, report_rack
-from esnode.power.report.status_limits import judge_mean_limit
+from esnode.power.report.status_limits import check_draw_within_limit
 
 START, LIMIT_WATTS = 1000, 10_000
 
@@ -39,7 +39,7 @@ def report(draws):
     )
     mean = MinuteMean()
     for now, draw in enumerate([12_000, *draws], START - 1):
-        _, cause = judge_mean_limit(LIMIT_WATTS, {"grade": "A"}, draw)
+        _, cause = check_draw_within_limit(LIMIT_WATTS, {"grade": "A"}, draw)
         record.add(now, LIMIT_WATTS, draw, cause, mean.add(record, now, draw))
     return report_rack("r01", record, "n1")
 

@@ -40,7 +40,7 @@ async def capped(
         scan_bus=lambda: AcceleratorScanner(sysfs).unbounded(()),
     )
     devices = PowerDevices(settle_seconds=0.1, rest_watts=rest_watts)
-    writer = CapWriter(setter, devices, clock=lambda: 0.0, tell=lambda _: None, ignored=ignored)
+    writer = CapWriter(setter, devices, clock=lambda: 0.0, notify=lambda _: None, ignored=ignored)
     await writer.discover()
     cap_watts = devices.lowest_watts + 330
     await writer.set_cap(cap_watts, "test", lambda *_: None, is_overtaken=lambda: True)
@@ -132,11 +132,11 @@ def test_cap_of_an_earlier_boot_is_not_confirmed(tmp_path: Path) -> None:
     assert not was_capped_this_boot(tmp_path, "second")
 
 
-@pytest.mark.parametrize("doubt", ["is_silent", "is_unread"])
-def test_rack_meter_gives_no_grade_a_to_an_unconfirmed_slot(doubt: str) -> None:
+@pytest.mark.parametrize("uncertainty", ["is_silent", "is_unread"])
+def test_rack_meter_gives_no_grade_a_to_an_unconfirmed_slot(uncertainty: str) -> None:
     slot = SlotObservation(
         slot="u01", node_id=NodeId(bytes(16)), floor_watts=100, complied=NO_VERSION,
-        row_age_seconds=9.0, **{doubt: True},
+        row_age_seconds=9.0, **{uncertainty: True},
     )  # fmt: skip
     assert grade_enforcement([slot], NO_VERSION, is_rack_metered=True).grade == "B"
 

@@ -41,7 +41,7 @@ class CappedNode:
         lossless = Efficiency(points=((0, 1.0),))
         self.devices = PowerDevices(settle_seconds=2, rest_watts=0, efficiency=lossless, **options)
         self.writer = InlineCapWriter(
-            setter, self.devices, clock=lambda: self.now, tell=lambda notice: None
+            setter, self.devices, clock=lambda: self.now, notify=lambda notice: None
         )
         self.store = OriginalStore(self.folder, self.boot_id)
         self.devices.originals, self.writer.before_write = self.store.originals, self.store.save

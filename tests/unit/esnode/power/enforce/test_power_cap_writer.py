@@ -53,7 +53,7 @@ async def test_superseded_cap_is_not_awaited(
         settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
     )
     setter = PowerSetter([MemoryDevices({"gpu": device})], Journal(tmp_path))
-    hardware = CapWriter(setter, devices, clock=boottime_seconds, tell=lambda told: None)
+    hardware = CapWriter(setter, devices, clock=boottime_seconds, notify=lambda notice: None)
     await hardware.discover()
     began = trio.current_time()
 
@@ -72,7 +72,7 @@ async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
     )
     setter = PowerSetter([MemoryDevices({"gpu": device})], Journal(tmp_path))
     hardware = CapWriter(
-        setter, devices, clock=lambda: now[0], tell=lambda one: reported.append(one.line)
+        setter, devices, clock=lambda: now[0], notify=lambda one: reported.append(one.line)
     )
     await hardware.discover()
     await hardware.set_cap(800, "a test", lambda *_: None, is_overtaken=lambda: True)

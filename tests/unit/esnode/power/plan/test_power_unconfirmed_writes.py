@@ -37,8 +37,8 @@ def test_slow_decrease_settles_from_the_drivers_reply() -> None:
     assert machine.devices.plan(25.1) == (Limit(device="gpu0", watts=700),)
 
 
-@pytest.mark.parametrize("is_refusal_heard", [False, True])
-def test_unacknowledged_write_is_recognized_as_own(is_refusal_heard: bool) -> None:
+@pytest.mark.parametrize("is_refusal_received", [False, True])
+def test_unacknowledged_write_is_recognized_as_own(is_refusal_received: bool) -> None:
     """The driver hung for longer than anybody waits, or whoever waited was cancelled."""
     machine = Machine()
     machine.devices.cap_watts = 1300
@@ -46,7 +46,7 @@ def test_unacknowledged_write_is_recognized_as_own(is_refusal_heard: bool) -> No
     machine.devices.cap_watts = 700
     lowerings = machine.devices.plan(20.0)
     machine.devices.asked(lowerings, 20.0)
-    if is_refusal_heard:
+    if is_refusal_received:
         silent = [
             LimitRefused(
                 device=one.device, asked_watts=one.watts, enforced_watts=None, reason="hangs"

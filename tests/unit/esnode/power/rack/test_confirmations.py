@@ -23,7 +23,7 @@ def test_absent_member_counts_at_the_highest_budget_since_its_confirmation(seque
 def config_of(watts):
     log = Log()
     log.say(founded(budget=watts))
-    return log.charter()
+    return log.domain_config()
 
 
 def reloaded(folder, config):

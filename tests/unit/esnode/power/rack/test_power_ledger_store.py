@@ -42,15 +42,15 @@ class Disk:
     def begin(self, own: NodeId = OWN, *named: PowerDomainId) -> LoadedLedgers:
         return self.logs.begin(own, RACK, frozenset(named))
 
-    def note(self, currency: PowerDomainId, number: int) -> None:
-        self.kept.append((currency, number))
+    def note(self, domain_id: PowerDomainId, number: int) -> None:
+        self.kept.append((domain_id, number))
 
-    async def write(self, *entries: LedgerEntry, currency: PowerDomainId = RACK) -> None:
+    async def write(self, *entries: LedgerEntry, domain_id: PowerDomainId = RACK) -> None:
         wanted = len(self.kept) + len(entries)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.logs.run, OWN, self.note)
             for number, entry in enumerate(entries, 1):
-                self.logs.keep(currency, number, entry)
+                self.logs.keep(domain_id, number, entry)
             await until(lambda: len(self.kept) >= wanted)
             nursery.cancel_scope.cancel()
 
@@ -86,7 +86,7 @@ def test_the_first_start_begins_an_empty_ledger_and_marks_the_key(disk: Disk) ->
     ledgers = disk.begin()
 
     assert not ledgers.is_lost
-    assert ledgers.books[RACK].is_blank
+    assert ledgers.ledgers[RACK].is_blank
     assert disk.path.stat().st_mode & 0o777 == 0o600
     assert (node_folder(disk.folder) / MARK).exists()
 
@@ -112,13 +112,13 @@ def test_unreadable_ledger_is_assumed_to_hold_watts(disk: Disk) -> None:
 async def test_ledger_survives_restart(disk: Disk) -> None:
     disk.begin()
     await disk.write(Started(incarnation=1), OPENED)
-    await disk.write(Started(incarnation=1), currency=FEED)
+    await disk.write(Started(incarnation=1), domain_id=FEED)
 
     again = Disk(disk.folder).begin()
 
     assert disk.kept == [(RACK, 1), (RACK, 2), (FEED, 1)]
-    assert again.books[RACK].own_shares == SHARES_TOTAL
-    assert again.books[FEED].incarnation == 1
+    assert again.ledgers[RACK].own_shares == SHARES_TOTAL
+    assert again.ledgers[FEED].incarnation == 1
     assert again.notes == ()
 
 
@@ -140,13 +140,13 @@ def test_missing_ledger_is_reported_lost_not_recreated(
     again = Disk(disk.folder).begin(OWN, *named)
 
     assert again.is_lost
-    assert RACK not in again.books
+    assert RACK not in again.ledgers
 
 
 async def test_a_lost_ledger_of_a_feed_that_the_node_joined_is_noticed(disk: Disk) -> None:
     disk.begin()
     await disk.write(Started(incarnation=1), OPENED)
-    await disk.write(Started(incarnation=1), currency=FEED)
+    await disk.write(Started(incarnation=1), domain_id=FEED)
     marks = sorted(path.name for path in node_folder(disk.folder).glob(f"{MARK}*"))
     (disk.folder / "power" / "ledger-feed%2Fa.log").unlink()
 
@@ -154,7 +154,7 @@ async def test_a_lost_ledger_of_a_feed_that_the_node_joined_is_noticed(disk: Dis
 
     assert marks == [MARK, f"{MARK}-feed%2Fa"]
     assert again.is_lost
-    assert RACK in again.books
+    assert RACK in again.ledgers
 
 
 async def test_abandoned_write_does_not_reach_the_next_incarnation(disk: Disk) -> None:
@@ -168,7 +168,7 @@ async def test_abandoned_write_does_not_reach_the_next_incarnation(disk: Disk) -
 
     assert not is_ours
     assert disk.path.read_bytes() == before
-    assert disk.begin().books == again.books
+    assert disk.begin().ledgers == again.ledgers
 
 
 def test_the_ledger_of_another_key_is_set_aside(disk: Disk) -> None:
@@ -189,7 +189,7 @@ async def test_torn_tail_is_truncated_and_reported(disk: Disk) -> None:
 
     again = Disk(disk.folder).begin()
 
-    assert again.books[RACK].own_shares == SHARES_TOTAL
+    assert again.ledgers[RACK].own_shares == SHARES_TOTAL
     assert "truncated a damaged tail of 8 bytes" in again.notes[0]
 
 
@@ -288,7 +288,7 @@ async def test_failed_write_is_retried_and_reported_once(disk: Disk) -> None:
 
     assert len(disk.said) == 1
     assert disk.logs.error is None
-    assert Disk(disk.folder).begin().books[RACK].own_shares == SHARES_TOTAL
+    assert Disk(disk.folder).begin().ledgers[RACK].own_shares == SHARES_TOTAL
 
 
 async def test_long_ledger_is_compacted_to_one_entry(disk: Disk) -> None:
@@ -297,8 +297,8 @@ async def test_long_ledger_is_compacted_to_one_entry(disk: Disk) -> None:
     await disk.write(Started(incarnation=1), OPENED, *many)
     before = disk.path.stat().st_size
 
-    ledger_state = Disk(disk.folder).begin().books[RACK]
+    ledger_state = Disk(disk.folder).begin().ledgers[RACK]
 
     assert disk.path.stat().st_size < before / 10
-    assert Disk(disk.folder).begin().books[RACK] == ledger_state
+    assert Disk(disk.folder).begin().ledgers[RACK] == ledger_state
     assert ledger_state.own_shares == SHARES_TOTAL

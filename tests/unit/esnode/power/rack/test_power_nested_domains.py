@@ -29,7 +29,7 @@ def row_of(node_id: NodeId) -> AccountReport:
     return AccountReport(
         node_id=node_id, stamp=1, epoch=FIRST_EPOCH, shares=1,
         version=BudgetVersion(sequence=1, watts=1),
-        wants=PowerDemand(demand_watts=0, maximum_watts=4000),
+        demand=PowerDemand(demand_watts=0, maximum_watts=4000),
     )  # fmt: skip
 
 
@@ -47,7 +47,7 @@ def test_row_draw_takes_the_higher_of_each_racks_meter_and_nodes(
     ]
     operator = SiteOperator(domains, {"r00": {"u1": A}, "r01": {"u2": B}})
     cache = RackStateCache()
-    cache.charters, cache.racks = {ROW: operator.domain_config(ROW)}, {A: "r00", B: "r01"}
+    cache.domain_configs, cache.racks = {ROW: operator.domain_config(ROW)}, {A: "r00", B: "r01"}
     own = NodeState(agent_version="1", power_draw_watts=3000, power_rows=((ROW, row_of(A)),))
     cache.record_local_state("a", A, own, 0.0)
     cache.record_remote(B, "b", NodeLoad(draw_watts=4000), [(ROW, row_of(B))], 0.0, 0.0)

@@ -23,11 +23,11 @@ def crowded_row(lines: int) -> AccountReport:
         epoch=FIRST_EPOCH,
         shares=10**9,
         version=BudgetVersion(sequence=9, watts=10**8),
-        wants=PowerDemand(demand_watts=10**6, maximum_watts=10**6, gang="g" * 40),
+        demand=PowerDemand(demand_watts=10**6, maximum_watts=10**6, gang="g" * 40),
         promises=tuple(
             PendingTransfer(to=node(at), sequence=2**40, shares=10**9) for at in range(2, lines + 2)
         ),
-        credits=tuple(Credit(giver=node(at), sequence=2**40) for at in range(2, lines + 2)),
+        credits=tuple(Credit(donor=node(at), sequence=2**40) for at in range(2, lines + 2)),
     )
 
 

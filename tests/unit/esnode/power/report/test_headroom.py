@@ -14,7 +14,7 @@ def report(demand_watts):
         epoch=FIRST_EPOCH,
         shares=SHARES_TOTAL // 2,
         version=BudgetVersion(sequence=1, watts=1000),
-        wants=PowerDemand(demand_watts=demand_watts),
+        demand=PowerDemand(demand_watts=demand_watts),
     )
 
 

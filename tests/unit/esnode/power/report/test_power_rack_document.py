@@ -13,7 +13,7 @@ from esnode.power.measure.settling import ObservedSettleTime
 from esnode.power.report.status import SCHEMA, PowerStatus, RowFact
 from esnode.power.report.status_rack import rack_draw, slots_of
 from tests.support.builders.rack_documents import (
-    CHARTER,
+    CONFIG,
     FOUNDED,
     HALF,
     KNOWN,
@@ -22,9 +22,9 @@ from tests.support.builders.rack_documents import (
     VERSION,
     A,
     B,
-    currency,
     document,
-    mate,
+    domain_id,
+    peer,
     row_of,
     view,
     with_rows,
@@ -90,7 +90,7 @@ def test_too_short_settle_time_is_reported(at_least_seconds: float, alarms: list
 
 
 def test_enforced_and_metered_rack_document_is_complete() -> None:
-    described = currency()
+    described = domain_id()
 
     assert described["grade"] == "A"
     assert described["floors_watts"] == 2800
@@ -121,33 +121,37 @@ FEED = PowerDomainId("feed-a:r01")
 def test_live_rack_node_without_a_slot_is_listed(
     age_seconds: float, grade: str, outside: list[str]
 ) -> None:
-    peers = {**KNOWN.peer_reports, C: mate("gpu-09", age_seconds=age_seconds)}
+    peers = {**KNOWN.peer_reports, C: peer("gpu-09", age_seconds=age_seconds)}
 
-    described = currency(replace(KNOWN, mates=peers))
+    described = domain_id(replace(KNOWN, peer_reports=peers))
 
     assert (described["grade"], described["outside_nodes"]) == (grade, outside)
     assert described["missing_slots"] == []
-    more_watts = described["draw_watts"] - currency(KNOWN)["draw_watts"]
+    more_watts = described["draw_watts"] - domain_id(KNOWN)["draw_watts"]
     assert more_watts == (int(peers[C].draw_watts or 0) if outside else 0)
     assert ("gpu-09 is not included" in described["grade_reason"]) == bool(outside)
 
 
 def test_retired_node_that_still_gossips_gives_grade_c() -> None:
     retired = RetireCommand(
-        currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
+        domain_id=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
     )
 
-    described = currency(replace(KNOWN, charters={RACK: replace(CHARTER, retired=(retired,))}))
+    described = domain_id(
+        replace(KNOWN, domain_configs={RACK: replace(CONFIG, retired=(retired,))})
+    )
 
     assert (described["grade"], described["outside_nodes"]) == ("C", ["gpu-02"])
 
 
 def test_feed_domain_may_omit_nodes_of_the_rack() -> None:
-    peers = {**KNOWN.peer_reports, C: mate("gpu-09")}
-    feed = replace(CHARTER, founded=replace(FOUNDED, currency=FEED))
+    peers = {**KNOWN.peer_reports, C: peer("gpu-09")}
+    feed = replace(CONFIG, genesis=replace(FOUNDED, domain_id=FEED))
     rows = {(FEED, one): fact for (_, one), fact in KNOWN.rows.items()}
 
-    described = currency(replace(KNOWN, mates=peers, rows=rows, charters={FEED: feed}))
+    described = domain_id(
+        replace(KNOWN, peer_reports=peers, rows=rows, domain_configs={FEED: feed})
+    )
 
     assert (described["grade"], described["outside_nodes"]) == ("A", [])
 
@@ -160,7 +164,7 @@ def test_stranded_watts_are_unknown_for_rows_of_an_old_epoch() -> None:
     }
     known = replace(KNOWN, rows=rows, view=view(epoch=epoch, members=(A, B)))
 
-    assert currency(known)["stranded_watts"] is None
+    assert domain_id(known)["stranded_watts"] is None
 
 
 def test_retired_node_strands_no_watts_in_the_next_epoch() -> None:
@@ -171,13 +175,13 @@ def test_retired_node_strands_no_watts_in_the_next_epoch() -> None:
     }
     known = replace(KNOWN, rows=rows, view=view(epoch=epoch, members=(A,)))
 
-    assert currency(known)["stranded_watts"] == 0
+    assert domain_id(known)["stranded_watts"] == 0
 
 
 def test_modelled_draws_are_grade_b() -> None:
-    peers = {A: mate("gpu-01"), B: mate("gpu-02", is_draw_estimated=True)}
+    peers = {A: peer("gpu-01"), B: peer("gpu-02", is_draw_estimated=True)}
 
-    assert currency(replace(KNOWN, mates=peers))["grade"] == "B"
+    assert domain_id(replace(KNOWN, peer_reports=peers))["grade"] == "B"
 
 
 @pytest.mark.parametrize(
@@ -197,7 +201,7 @@ def test_modelled_draws_are_grade_b() -> None:
     ],
 )
 def test_slot_state_reflects_node_facts(known: PowerStatus, state: str, grade: str) -> None:
-    described = currency(known)
+    described = domain_id(known)
 
     assert described["slots"][1]["state"] == state
     assert described["grade"] == grade
@@ -205,9 +209,9 @@ def test_slot_state_reflects_node_facts(known: PowerStatus, state: str, grade: s
 
 
 def test_node_reporting_uncapped_draw_is_not_enforced() -> None:
-    peers = {A: mate("gpu-01"), B: mate("gpu-02", is_unset=True)}
+    peers = {A: peer("gpu-01"), B: peer("gpu-02", is_unset=True)}
 
-    described = currency(replace(KNOWN, mates=peers))
+    described = domain_id(replace(KNOWN, peer_reports=peers))
 
     assert (described["grade"], described["missing_slots"]) == ("C", ["u02"])
     assert described["slots"][1]["state"] == "missing"
@@ -221,17 +225,17 @@ def test_node_reporting_uncapped_draw_is_not_enforced() -> None:
 def test_a_cap_that_cannot_be_read_is_not_claimed_to_be_enforced(
     age_seconds: float, state: str, grade: str
 ) -> None:
-    peers = {**KNOWN.peer_reports, B: mate("gpu-02", cap_watts=None, age_seconds=age_seconds)}
+    peers = {**KNOWN.peer_reports, B: peer("gpu-02", cap_watts=None, age_seconds=age_seconds)}
 
-    described = currency(replace(KNOWN, mates=peers))
+    described = domain_id(replace(KNOWN, peer_reports=peers))
 
     assert (described["slots"][1]["state"], described["grade"]) == (state, grade)
 
 
 def test_budget_below_the_floors_leaves_the_rack_unprotected() -> None:
-    config = replace(CHARTER, budget_watts=2800, version=replace(VERSION, watts=0))
+    config = replace(CONFIG, budget_watts=2800, version=replace(VERSION, watts=0))
 
-    described = currency(replace(KNOWN, charters={RACK: config}))
+    described = domain_id(replace(KNOWN, domain_configs={RACK: config}))
 
     assert described["grade"] == "C"
     assert "below the sum of the slot floors" in described["grade_reason"]
@@ -245,17 +249,17 @@ def test_shares_that_moved_between_two_live_reports_are_not_stranded():
     after_giving = RowFact(row=row_of(A, shares=SHARES_TOTAL // 4), age_seconds=0.1)
     known = replace(KNOWN, rows={**KNOWN.rows, (RACK, A): after_giving})
 
-    assert currency(known)["stranded_watts"] == 0
+    assert domain_id(known)["stranded_watts"] == 0
 
 
 def test_silent_nodes_watts_are_stranded() -> None:
     rows = dict(KNOWN.rows)
     rows[(RACK, B)] = RowFact(row=row_of(B), age_seconds=70.0)
     known = replace(
-        KNOWN, rows=rows, mates={A: mate("gpu-01"), B: mate("gpu-02", age_seconds=70.0)}
+        KNOWN, rows=rows, peer_reports={A: peer("gpu-01"), B: peer("gpu-02", age_seconds=70.0)}
     )
 
-    described = currency(known)
+    described = domain_id(known)
 
     assert described["slots"][1]["state"] == "silent"
     assert described["slots"][1]["cap_watts"] is None
@@ -269,28 +273,28 @@ def test_transfers_between_live_nodes_are_not_stranded() -> None:
     promised = PendingTransfer(to=B, sequence=1, shares=HALF // 2)
     rows = (row_of(A, shares=HALF // 2, promises=(promised,)), row_of(B))
 
-    assert currency(with_rows(*rows))["stranded_watts"] == 0
+    assert domain_id(with_rows(*rows))["stranded_watts"] == 0
 
 
 def test_quarantined_node_reports_the_reason() -> None:
     known = replace(KNOWN, view=view(quarantine="it is an old copy"))
 
-    slot = currency(known)["slots"][0]
+    slot = domain_id(known)["slots"][0]
 
     assert (slot["state"], slot["why"]) == ("quarantined", "it is an old copy")
 
 
 def test_pending_retirement_lists_awaited_signers() -> None:
     retired = RetireCommand(
-        currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
+        domain_id=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
     )
     known = replace(
         KNOWN,
-        charters={RACK: replace(CHARTER, retired=(retired,))},
+        domain_configs={RACK: replace(CONFIG, retired=(retired,))},
         view=view(is_closing=True, absent=(A,)),
     )
 
-    described = currency(known)
+    described = domain_id(known)
 
     assert described["closing"] == {"rank": 0, "absent": ["gpu-01"]}
     assert described["slots"][1]["state"] == "off"
@@ -307,10 +311,10 @@ def test_node_in_no_power_domain_reports_no_cap() -> None:
 
 def test_slot_member_counts_against_the_budget_until_retired() -> None:
     retired = RetireCommand(
-        currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
+        domain_id=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
     )
 
-    before, after = slots_of(CHARTER), slots_of(replace(CHARTER, retired=(retired,)))
+    before, after = slots_of(CONFIG), slots_of(replace(CONFIG, retired=(retired,)))
 
     assert (before.holders, after.holders) == ({A, B}, {A})
     assert before.unmetered_watts == 300
@@ -321,14 +325,14 @@ def test_rack_draw_is_unknown_while_a_member_without_a_slot_is_silent(has_left, 
     silent = replace(KNOWN.peer_reports[B], age_seconds=600.0, has_left=has_left)
     reports = {**KNOWN.peer_reports, NodeId(b"z" * 16): silent}
 
-    assert (rack_draw(CHARTER, reports, None)[0] is not None) == is_known
+    assert (rack_draw(CONFIG, reports, None)[0] is not None) == is_known
 
 
 def test_rack_draw_matches_the_document_and_is_unknown_with_a_stale_node() -> None:
     reports = dict(KNOWN.peer_reports)
-    static_watts = slots_of(CHARTER).unmetered_watts
+    static_watts = slots_of(CONFIG).unmetered_watts
 
-    assert rack_draw(CHARTER, reports, None)[0] == currency()["draw_watts"] + static_watts
+    assert rack_draw(CONFIG, reports, None)[0] == domain_id()["draw_watts"] + static_watts
     reports[B] = replace(reports[B], age_seconds=60.0)
-    assert rack_draw(CHARTER, reports, None) == (None, "")
-    assert rack_draw(CHARTER, reports, 5000.4) == (5000, "rack meter")
+    assert rack_draw(CONFIG, reports, None) == (None, "")
+    assert rack_draw(CONFIG, reports, 5000.4) == (5000, "rack meter")

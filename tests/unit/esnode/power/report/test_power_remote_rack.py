@@ -9,13 +9,13 @@ import pytest
 from cluster.base.ids import RackId
 from cluster.rack.model import NodeState
 from esnode.power.report.status_remote import RemoteNodeReport, describe_remote_rack_power
-from tests.support.builders.rack_documents import CHARTER, RACK, A, B, row_of
+from tests.support.builders.rack_documents import CONFIG, RACK, A, B, row_of
 
 R01 = RackId("r01")
 STATE = NodeState(agent_version="0", power_draw_watts=2500.0, power_cap_watts=4000.0)
 
 
-def told(name: str, row_owner: object = None) -> RemoteNodeReport:
+def message(name: str, row_owner: object = None) -> RemoteNodeReport:
     owner = A if row_owner is None else row_owner
     state = replace(STATE, power_rows=((RACK, row_of(owner)),))  # type: ignore[arg-type]  # an id
     return RemoteNodeReport(name=name, state=state, age_seconds=0.5)
@@ -25,11 +25,12 @@ def told(name: str, row_owner: object = None) -> RemoteNodeReport:
     ("nodes", "grade", "states"),
     [
         pytest.param(
-            {A: told("gpu-01"), B: told("gpu-02", B)}, "A", ["enforcing", "enforcing"], id="both"
+            {A: message("gpu-01"), B: message("gpu-02", B)}, "A", ["enforcing", "enforcing"],
+            id="both",
         ),
-        pytest.param({A: told("gpu-01")}, "C", ["enforcing", "missing"], id="one"),
+        pytest.param({A: message("gpu-01")}, "C", ["enforcing", "missing"], id="one"),
         pytest.param(
-            {A: told("gpu-01"), B: told("gpu-02", A)}, "C", ["enforcing", "missing"],
+            {A: message("gpu-01"), B: message("gpu-02", A)}, "C", ["enforcing", "missing"],
             id="a row of somebody else",
         ),
     ],
@@ -37,7 +38,7 @@ def told(name: str, row_owner: object = None) -> RemoteNodeReport:
 def test_remote_rack_is_graded_from_its_own_nodes_reports(
     nodes: Mapping[Any, RemoteNodeReport], grade: str, states: list[str]
 ) -> None:
-    described: Any = describe_remote_rack_power(R01, {RACK: CHARTER}, nodes)
+    described: Any = describe_remote_rack_power(R01, {RACK: CONFIG}, nodes)
 
     (domain_id,) = described["currencies"]
     assert domain_id["grade"] == grade
@@ -45,19 +46,19 @@ def test_remote_rack_is_graded_from_its_own_nodes_reports(
 
 
 @pytest.mark.parametrize(
-    ("charters", "nodes", "is_answered", "is_governed"),
+    ("configs", "nodes", "is_answered", "is_governed"),
     [
-        pytest.param({RACK: CHARTER}, {}, False, True, id="nobody answers"),
-        pytest.param({}, {A: told("gpu-01")}, True, False, id="no budget"),
+        pytest.param({RACK: CONFIG}, {}, False, True, id="nobody answers"),
+        pytest.param({}, {A: message("gpu-01")}, True, False, id="no budget"),
     ],
 )
 def test_unreported_rack_is_not_called_unprotected(
-    charters: Mapping[Any, Any],
+    configs: Mapping[Any, Any],
     nodes: Mapping[Any, RemoteNodeReport],
     is_answered: bool,
     is_governed: bool,
 ) -> None:
-    described = describe_remote_rack_power(R01, charters, nodes)
+    described = describe_remote_rack_power(R01, configs, nodes)
 
     assert described["currencies"] == []
     assert (described["is_answered"], described["is_governed"]) == (is_answered, is_governed)

@@ -14,7 +14,7 @@ from esnode.federation.status import ReportedNodeState, describe_cluster
 from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
 from tests.support.builders.cluster_known import R02, STATE, known, member, node_id
 from tests.support.builders.power_documents import (
-    currency_document,
+    domain_document,
     founded,
     slot_document,
     switch_document,
@@ -35,7 +35,7 @@ FAULT = {
 
 
 def verdict(work=(), **domain):
-    document = currency_document(founded(), metered_watts=None) | domain
+    document = domain_document(founded(), metered_watts=None) | domain
     return verdict_of_domain(document, work_of_nodes(work))
 
 
@@ -115,15 +115,16 @@ def test_dark_rack_is_unknown_although_its_last_summary_was_fine():
 @pytest.mark.parametrize("rack_count", [1, 3, 20])
 def test_cluster_status_names_the_slowest_job_at_80_columns_also_without_a_budget(rack_count):
     members = [member(2 + at, rack=f"r{1 + at:02}") for at in range(rack_count)]
-    told = {
+    reported = {
         2 + at: ReportedNodeState(state=replace(STATE, work=WorkDigest()), age_seconds=0.5)
         for at in range(rack_count)
     }
     hot = replace(SLOW, limited_by="thermal")
-    told[1 + rack_count] = ReportedNodeState(state=replace(STATE, work=hot), age_seconds=0.5)
+    reported[1 + rack_count] = ReportedNodeState(state=replace(STATE, work=hot), age_seconds=0.5)
 
     screen = render(
-        describe_cluster(known(*members, told=told)), StatusOptions(look=TableStyle(width=80))
+        describe_cluster(known(*members, reported=reported)),
+        StatusOptions(style=TableStyle(width=80)),
     )
 
     words = " ".join(screen.split())

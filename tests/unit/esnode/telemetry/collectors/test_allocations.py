@@ -77,7 +77,7 @@ def test_an_answer_of_more_than_4_mib_is_taken(tmp_path: Path) -> None:
     [
         pytest.param(silent, "no answer within 0.2 s", id="hangs"),
         pytest.param(
-            answering(b"", status="8", told="rate%20limited\n"),
+            answering(b"", status="8", expected_text="rate%20limited\n"),
             "request refused: gRPC status 8 rate limited",
             id="refuses",
         ),

@@ -138,8 +138,10 @@ def test_nonregular_or_vanished_file_does_not_hide_others(tmp_path: Path) -> Non
     reading = read(tmp_path, e="fine 1\n")
 
     assert [family.name for family in reading.families] == ["fine"]
-    told = {absence.what: absence.reason.removeprefix(str(tmp_path)) for absence in reading.absent}
-    assert told == {
+    reported = {
+        absence.what: absence.reason.removeprefix(str(tmp_path)) for absence in reading.absent
+    }
+    assert reported == {
         "file:a.prom": "/a.prom: is not a regular file",
         "file:b.prom": "/b.prom: is not a regular file",
         "file:c.prom": "/c.prom: is not a regular file",

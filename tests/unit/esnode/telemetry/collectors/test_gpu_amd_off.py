@@ -23,9 +23,9 @@ class Opened:
     def __init__(self) -> None:
         self.below = ""
         self.names: set[str] = set()
-        sys.addaudithook(self._hear)  # for ever: there is no way to take one back
+        sys.addaudithook(self._receive)  # for ever: there is no way to take one back
 
-    def _hear(self, event: str, arguments: tuple[object, ...]) -> None:
+    def _receive(self, event: str, arguments: tuple[object, ...]) -> None:
         if self.below and event == "open" and isinstance(arguments[0], str):
             path = os.path.realpath(arguments[0])
             if path.startswith(self.below) and not os.path.isdir(path):

@@ -29,7 +29,7 @@ from tests.support.harness.simulated_world import World, happen
 UUID = gpu_uuid(0)
 
 
-def told_at(seconds: float, **fields: Any) -> Reading:
+def reported_at(seconds: float, **fields: Any) -> Reading:
     """A GPU that is read now, and told these fields at the same time."""
     detail = GpuDetail(uuid=UUID, **fields)
     reading = gpus_at(seconds, {0: bare_gpu(0)})
@@ -115,9 +115,9 @@ def test_a_device_that_does_not_answer_fails_alone(tmp_path: Path) -> None:
 
 def test_bytes_over_pcie_are_the_rate_over_time_without_the_gaps() -> None:
     state = fold(
-        (0.0, told_at(0.0, pcie_transmit_bytes_per_second=100.0)),
-        (10.0, told_at(10.0, pcie_transmit_bytes_per_second=200.0)),
-        (1000.0, told_at(1000.0, pcie_transmit_bytes_per_second=200.0)),
+        (0.0, reported_at(0.0, pcie_transmit_bytes_per_second=100.0)),
+        (10.0, reported_at(10.0, pcie_transmit_bytes_per_second=200.0)),
+        (1000.0, reported_at(1000.0, pcie_transmit_bytes_per_second=200.0)),
     )
 
     assert state.pcie_transmit_bytes_total == 1500.0
@@ -126,7 +126,8 @@ def test_bytes_over_pcie_are_the_rate_over_time_without_the_gaps() -> None:
 
 def test_a_part_without_rates_of_its_links_gets_them_from_its_counters() -> None:
     state = fold(
-        (0.0, told_at(0.0, links=links(0, 100))), (10.0, told_at(10.0, links=links(50, 150)))
+        (0.0, reported_at(0.0, links=links(0, 100))),
+        (10.0, reported_at(10.0, links=links(50, 150))),
     )
 
     assert state.detail is not None
@@ -138,28 +139,32 @@ def test_one_missing_link_value_does_not_reduce_the_sum() -> None:
     whole = links(10, 10**15)
     partial = (replace(links(30)[0], errors=(("crc", 1),)), GpuLink(link=1))
     counted = (whole[0], replace(whole[1], errors=(("crc", 5),)))
-    before = (0.0, told_at(0.0, links=counted))
+    before = (0.0, reported_at(0.0, links=counted))
 
-    state = fold(before, (10.0, told_at(10.0, links=partial)))
+    state = fold(before, (10.0, reported_at(10.0, links=partial)))
 
     assert state.detail is not None
     assert [one.transmit_bytes_total for one in state.detail.links] == [30, 10**15]
     assert [one.errors for one in state.detail.links] == [(("crc", 1),), (("crc", 5),)]
     assert state.detail.nvlink_transmit_bytes_per_second == 2.0
-    again = fold(before, (10.0, told_at(10.0, links=partial)), (20.0, told_at(20.0, links=whole)))
+    again = fold(
+        before, (10.0, reported_at(10.0, links=partial)), (20.0, reported_at(20.0, links=whole))
+    )
     assert again.detail is not None
     assert again.detail.nvlink_transmit_bytes_per_second is None, "the first began anew"
 
 
 def test_reset_counters_give_no_rate() -> None:
-    state = fold((0.0, told_at(0.0, links=links(100))), (10.0, told_at(10.0, links=links(5))))
+    state = fold(
+        (0.0, reported_at(0.0, links=links(100))), (10.0, reported_at(10.0, links=links(5)))
+    )
 
     assert state.detail is not None
     assert state.detail.nvlink_transmit_bytes_per_second is None
 
 
 def test_stale_detail_is_not_served() -> None:
-    old = told_at(0.0, links=links(1))
+    old = reported_at(0.0, links=links(1))
     later = replace(gpus_at(100.0, {0: bare_gpu(0)}), gpu_details=old.gpu_details)
 
     assert fold((0.0, old)).detail is not None
@@ -167,7 +172,7 @@ def test_stale_detail_is_not_served() -> None:
 
 
 def test_down_gpu_has_no_detail() -> None:
-    reading = replace(told_at(0.0, links=links(1)), gpus={})
+    reading = replace(reported_at(0.0, links=links(1)), gpus={})
 
     assert fold((0.0, reading)).detail is None
 

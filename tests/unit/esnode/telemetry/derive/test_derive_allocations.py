@@ -47,7 +47,7 @@ def test_a_device_is_known_by_all_its_names(device: str, uuid: str | None) -> No
 def on_gpu(index: int, *keepers: ProcessOwner) -> GpuState:
     processes = tuple(
         GpuProcess(
-            pid=100 + at, kind="compute", name="x", memory_used_bytes=1, keeper=keeper, user="1000"
+            pid=100 + at, kind="compute", name="x", memory_used_bytes=1, owner=keeper, user="1000"
         )
         for at, keeper in enumerate(keepers)
     )

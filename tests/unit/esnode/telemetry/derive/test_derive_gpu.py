@@ -79,8 +79,8 @@ def test_the_counter_of_a_whole_module_is_not_taken_for_the_gpus() -> None:
     fold = GpuDeriver()
     superchip = replace(gpu_identity(0), is_superchip=True)
     for at_seconds, joules in ((0.0, 1e6), (10.0, 1e6 + 9000.0)):
-        told = bare_gpu(0, energy_joules_total=joules, power_average_watts=300.0)
-        reading = gpus_at(at_seconds, {0: replace(told, identity=superchip)})
+        reported = bare_gpu(0, energy_joules_total=joules, power_average_watts=300.0)
+        reading = gpus_at(at_seconds, {0: replace(reported, identity=superchip)})
         state = only(fold, reading, at_seconds)
 
     samples = served(
@@ -98,9 +98,9 @@ def test_a_superchip_that_is_known_late_is_not_charged_for_its_module_from_then_
     fold = GpuDeriver()
     only(fold, at(0.0, energy_joules_total=1e6, power_average_watts=300.0), 0.0)
     superchip = replace(gpu_identity(0), is_superchip=True)
-    told = bare_gpu(0, energy_joules_total=1e6 + 9000.0, power_average_watts=300.0)
+    reported = bare_gpu(0, energy_joules_total=1e6 + 9000.0, power_average_watts=300.0)
 
-    state = only(fold, gpus_at(10.0, {0: replace(told, identity=superchip)}), 10.0)
+    state = only(fold, gpus_at(10.0, {0: replace(reported, identity=superchip)}), 10.0)
 
     assert (state.energy_joules_total, state.energy_source) == (3000.0, "integrated")
 

@@ -40,20 +40,20 @@ XID = "NVRM: Xid (PCI:0000:f1:00): {code}, something\n"
 
 
 def a_memory() -> StoredEventState:
-    book = EventTracker()
+    tracker = EventTracker()
     reports = [
         EventReport(
             source=KERNEL_LOG, kind="xid", code=79, device="0000:18:00", at_unix_seconds=5.0
         ),
         EventReport(source=KERNEL_LOG, kind="oom_kill", text="Killed", at_unix_seconds=6.0),
     ]
-    book.take([*reports, GpuAddressMapping(address="0000:18:00", uuid=gpu_uuid(0))], 7.0)
+    tracker.take([*reports, GpuAddressMapping(address="0000:18:00", uuid=gpu_uuid(0))], 7.0)
     return StoredEventState(
         boot_id="boot-a",
         position=KernelLogPosition(log="boot-a", number=7, offset_seconds=1.5),
         gaps_total=1,
         lost_messages_total=9,
-        book=book.keep(),
+        state=tracker.keep(),
     )
 
 
@@ -66,15 +66,17 @@ def test_event_state_round_trips(tmp_path: Path) -> None:
 
 @pytest.mark.costly
 def test_a_flood_of_wide_texts_on_every_gpu_is_read_back(tmp_path: Path) -> None:
-    book = EventTracker()
+    tracker = EventTracker()
     codes = (13, 31, 43, 45, 48, 94, 95, 63)
     for gpu in range(16):
         for code in codes:
             line = f"NVRM: Xid (PCI:0000:{gpu:02x}:00): {code}, " + "\U0001f525" * 2000
             report = read_message(line, 1000.0)
             assert isinstance(report, EventReport)
-            book.take([replace(report, at_unix_seconds=1000 + i / 100) for i in range(600)], 1010.0)
-    flood = StoredEventState(book=book.keep())
+            tracker.take(
+                [replace(report, at_unix_seconds=1000 + i / 100) for i in range(600)], 1010.0
+            )
+    flood = StoredEventState(state=tracker.keep())
 
     save_event_state(tmp_path, flood)
 
@@ -105,7 +107,7 @@ def test_a_damaged_file_is_refused_as_such_or_read(
         load_event_state(folder)
 
 
-def watch_over(folder: Path, log: Path, told: list[str] | None = None) -> EventWatch:
+def watch_over(folder: Path, log: Path, notices: list[str] | None = None) -> EventWatch:
     return EventWatch(
         EventWatchDependencies(
             folder=folder,
@@ -114,7 +116,7 @@ def watch_over(folder: Path, log: Path, told: list[str] | None = None) -> EventW
             read_host_boot_id=lambda: "boot-a",
             read_boot_id=lambda: "boot-a",
             clocks=LogClocks(unix_seconds=lambda: 1e9, monotonic_seconds=monotonic_seconds),
-            tell=(told if told is not None else []).append,
+            notify=(notices if notices is not None else []).append,
         )
     )
 
@@ -135,13 +137,13 @@ def total(watch: EventWatch) -> int:
 async def test_serious_event_is_reported_with_advice(tmp_path: Path) -> None:
     log = tmp_path / "log"
     log.write_text(XID.format(code=31) + XID.format(code=79))
-    told: list[str] = []
-    watch = watch_over(tmp_path, log, told)
+    notices: list[str] = []
+    watch = watch_over(tmp_path, log, notices)
 
     await run_until(watch, lambda: total(watch) == 2)
 
-    assert len(told) == 1
-    assert "reboot" in told[0]
+    assert len(notices) == 1
+    assert "reboot" in notices[0]
 
 
 async def test_a_file_of_a_later_version_is_left_alone_and_events_are_still_served(
@@ -171,7 +173,7 @@ async def test_a_damaged_file_is_set_aside(tmp_path: Path) -> None:
     await run_until(watch, lambda: total(watch) == 1)
 
     assert (tmp_path / FOLDER / f"{FILE}.unreadable").exists()
-    assert [one.code for one in load_event_state(tmp_path / FOLDER).book.events] == [31]
+    assert [one.code for one in load_event_state(tmp_path / FOLDER).state.events] == [31]
 
 
 async def test_disk_failure_affects_persistence_but_not_serving(

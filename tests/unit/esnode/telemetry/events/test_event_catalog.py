@@ -75,9 +75,9 @@ def test_the_parts_of_a_link_error_are_read() -> None:
     ],
 )
 def test_recovery_action_is_parsed_from_its_text(words: str, remedy: Remedy) -> None:
-    told = EventSignature(kind="xid", code=154, text=f"GPU recovery action changed {words}")
+    signature = EventSignature(kind="xid", code=154, text=f"GPU recovery action changed {words}")
 
-    assert explain(told).remedy is remedy
+    assert explain(signature).remedy is remedy
 
 
 def test_nvswitch_errors_map_to_severity_and_remedy() -> None:

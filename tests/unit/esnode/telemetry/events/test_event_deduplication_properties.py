@@ -24,64 +24,64 @@ FAULTS = st.lists(
 """(when, what, how late the driver tells of it, how late the log does)."""
 
 
-def told(source: str, code: int, at: float, *, is_echo: bool = False) -> EventReport:
+def message(source: str, code: int, at: float, *, is_echo: bool = False) -> EventReport:
     device = GPU if source == DRIVER else ADDRESS
     return EventReport(
         source=source, kind="xid", at_unix_seconds=at, device=device, code=code, is_echo=is_echo
     )
 
 
-def counted(book: EventTracker) -> dict[int | None, int]:
-    return {one.code: one.events_total for one in book.counts()}
+def counted(tracker: EventTracker) -> dict[int | None, int]:
+    return {one.code: one.events_total for one in tracker.counts()}
 
 
-def book_that_knows_the_gpu() -> EventTracker:
-    book = EventTracker()
-    book.name(ADDRESS, GPU)
-    return book
+def tracker_that_knows_the_gpu() -> EventTracker:
+    tracker = EventTracker()
+    tracker.name(ADDRESS, GPU)
+    return tracker
 
 
 @given(FAULTS)
 def test_fault_reported_by_both_sources_is_counted_once(
     faults: list[tuple[float, int, float, float]],
 ) -> None:
-    heard = [
-        (at + late, told(source, code, at + late))
+    received = [
+        (at + late, message(source, code, at + late))
         for at, code, *lateness in faults
         for source, late in zip((DRIVER, KERNEL_LOG), lateness, strict=True)
     ]
-    book = book_that_knows_the_gpu()
+    tracker = tracker_that_knows_the_gpu()
 
-    for now, report in sorted(heard, key=lambda one: one[0]):
-        book.take([report], now)
+    for now, report in sorted(received, key=lambda one: one[0]):
+        tracker.take([report], now)
 
     codes = [code for _, code, _, _ in faults]
-    assert counted(book) == {code: codes.count(code) for code in codes}
+    assert counted(tracker) == {code: codes.count(code) for code in codes}
 
 
 @given(FAULTS)
 def test_faults_from_one_source_are_never_merged(
     faults: list[tuple[float, int, float, float]],
 ) -> None:
-    book = book_that_knows_the_gpu()
+    tracker = tracker_that_knows_the_gpu()
 
     for at, code, _, _ in sorted(faults):
-        book.take([told(KERNEL_LOG, code, at)], at)
+        tracker.take([message(KERNEL_LOG, code, at)], at)
 
-    assert sum(counted(book).values()) == len(faults)
+    assert sum(counted(tracker).values()) == len(faults)
 
 
 def test_report_order_of_one_bus_fault_does_not_matter() -> None:
     reports = [
-        told(DRIVER, 79, 100.2),
-        told(KERNEL_LOG, 79, 100.0),
-        told(KERNEL_LOG, 79, 100.1, is_echo=True),
-        told(KERNEL_LOG, 79, 100.3, is_echo=True),
+        message(DRIVER, 79, 100.2),
+        message(KERNEL_LOG, 79, 100.0),
+        message(KERNEL_LOG, 79, 100.1, is_echo=True),
+        message(KERNEL_LOG, 79, 100.3, is_echo=True),
     ]
 
     for order in permutations(reports):
-        book = book_that_knows_the_gpu()
-        book.take(order, 101.0)
-        assert counted(book) == {79: 1}, order
-        (event,) = book.events()
+        tracker = tracker_that_knows_the_gpu()
+        tracker.take(order, 101.0)
+        assert counted(tracker) == {79: 1}, order
+        (event,) = tracker.events()
         assert sorted(event.sources) == [DRIVER, KERNEL_LOG]

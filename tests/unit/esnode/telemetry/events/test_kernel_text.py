@@ -193,7 +193,7 @@ def test_each_vendors_faults_become_events(kind, severity, text):
     assert kind in (*NODE_EVENT_KINDS, "xid")
     assert event.device == ("0000:5d:00" if "5d:00" in text else "")
     if event.device and severity == "fatal":
-        assert [fault.gpu for fault in tracker.troubles()] == [event.device]
+        assert [fault.gpu for fault in tracker.faults()] == [event.device]
 
 
 def test_the_lines_of_one_failed_initialization_count_once():

@@ -24,7 +24,7 @@ OURS = ProcessOwner(kind="esnode", name=JOB)
 
 def process(pid, keeper, memory=1 << 30):
     return GpuProcess(
-        pid=pid, kind="compute", name="python3", memory_used_bytes=memory, keeper=keeper
+        pid=pid, kind="compute", name="python3", memory_used_bytes=memory, owner=keeper
     )
 
 

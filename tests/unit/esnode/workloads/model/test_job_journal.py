@@ -28,7 +28,7 @@ async def test_journal_survives_restart(tmp_path):
     again = journal_at(tmp_path)
     again.load()
 
-    assert again.book.get(JOB).phase is Phase.RUNNING
+    assert again.table.get(JOB).phase is Phase.RUNNING
     assert os.stat(again.path).st_mode & 0o077 == 0
 
 
@@ -41,7 +41,7 @@ async def test_torn_tail_is_truncated_and_reported(tmp_path):
     line = again.load()
 
     assert "truncated a damaged tail" in line
-    assert again.book.get(JOB).phase is Phase.QUEUED
+    assert again.table.get(JOB).phase is Phase.QUEUED
 
 
 async def test_invalid_transition_is_not_written(tmp_path):
@@ -62,10 +62,10 @@ async def test_failed_write_leaves_state_unchanged(tmp_path):
     with pytest.raises(StorageError):
         await journal.add(ended())
 
-    assert journal.book.get(JOB).phase is Phase.RUNNING
+    assert journal.table.get(JOB).phase is Phase.RUNNING
     aside.rename(journal.folder)
     await journal.add(ended())
-    assert journal.book.get(JOB).phase is Phase.ENDED
+    assert journal.table.get(JOB).phase is Phase.ENDED
 
 
 async def test_inconsistent_journal_is_left_unchanged(tmp_path):
@@ -112,5 +112,5 @@ async def test_compaction_preserves_job_state(tmp_path, monkeypatch):
     again = journal_at(tmp_path)
     again.load()
 
-    assert list(again.book) == list(journal.book)
+    assert list(again.table) == list(journal.table)
     assert again.path.read_bytes().count(b'"kept"') == 2

@@ -23,8 +23,8 @@ def looked(seen, days, *, now=None):
 
 
 def forgets(seen, ended_at=NOW):
-    book = JobTable([submitted(at=ended_at), ended(at=ended_at)])
-    return [one.job for one in expiry_records(book, seen)] == [JOB]
+    job_table = JobTable([submitted(at=ended_at), ended(at=ended_at)])
+    return [one.job for one in expiry_records(job_table, seen)] == [JOB]
 
 
 @pytest.fixture

@@ -28,32 +28,32 @@ from tests.support.builders.job_records import (
 )
 
 
-def phase_of(book):
-    job = book.get(JOB)
+def phase_of(job_table):
+    job = job_table.get(JOB)
     return None if job is None else job.phase
 
 
 def test_a_job_is_queued_runs_and_ends():
-    book = JobTable([submitted()])
-    assert phase_of(book) is Phase.QUEUED
+    job_table = JobTable([submitted()])
+    assert phase_of(job_table) is Phase.QUEUED
 
-    book.apply(starting())
-    assert phase_of(book) is Phase.RUNNING
+    job_table.apply(starting())
+    assert phase_of(job_table) is Phase.RUNNING
 
-    book.apply(ended(energy_joules=5.0, exit_code=0))
-    job = book.get(JOB)
+    job_table.apply(ended(energy_joules=5.0, exit_code=0))
+    job = job_table.get(JOB)
     assert (job.phase, job.result, job.energy_joules) == (Phase.ENDED, Result.SUCCEEDED, 5.0)
 
 
 def test_preempted_job_is_requeued_and_its_usage_accumulates():
-    book = JobTable([submitted(), starting(), stop_asked(purpose=StopPurpose.REQUEUE)])
-    assert phase_of(book) is Phase.STOPPING
+    job_table = JobTable([submitted(), starting(), stop_asked(purpose=StopPurpose.REQUEUE)])
+    assert phase_of(job_table) is Phase.STOPPING
 
-    book.apply(stopped(energy_joules=3.0, promised_by_unix_seconds=NOW + 60))
-    book.apply(starting(attempt=2))
-    book.apply(ended(energy_joules=4.0))
+    job_table.apply(stopped(energy_joules=3.0, promised_by_unix_seconds=NOW + 60))
+    job_table.apply(starting(attempt=2))
+    job_table.apply(ended(energy_joules=4.0))
 
-    job = book.get(JOB)
+    job = job_table.get(JOB)
     assert (job.requeues_count, job.energy_joules) == (1, 7.0)
 
 
@@ -86,30 +86,30 @@ def test_preempted_job_is_requeued_and_its_usage_accumulates():
     ],
 )
 def test_transition_that_would_duplicate_or_lose_a_job_is_rejected(records, next_record):
-    book = JobTable(records)
-    before = list(book)
+    job_table = JobTable(records)
+    before = list(job_table)
 
     with pytest.raises(InvalidJobTransition):
-        book.check(next_record)
+        job_table.check(next_record)
     with pytest.raises(InvalidJobTransition):
-        book.apply(next_record)
-    assert list(book) == before
+        job_table.apply(next_record)
+    assert list(job_table) == before
 
 
 def test_transferred_ownership_returns_with_a_higher_epoch():
-    book = JobTable([submitted(), handed(), released()])
-    assert phase_of(book) is Phase.GONE
+    job_table = JobTable([submitted(), handed(), released()])
+    assert phase_of(job_table) is Phase.GONE
 
-    book.apply(submitted(epoch=3, from_node="cd" * 16))
+    job_table.apply(submitted(epoch=3, from_node="cd" * 16))
 
-    assert (phase_of(book), book.get(JOB).epoch) == (Phase.QUEUED, 3)
+    assert (phase_of(job_table), job_table.get(JOB).epoch) == (Phase.QUEUED, 3)
 
 
 def test_unclaimed_ownership_returns_to_this_node():
-    book = JobTable([submitted(), handed(), reowned()])
+    job_table = JobTable([submitted(), handed(), reowned()])
 
-    assert (phase_of(book), book.get(JOB).epoch) == (Phase.QUEUED, 3)
-    book.apply(starting(epoch=3))
+    assert (phase_of(job_table), job_table.get(JOB).epoch) == (Phase.QUEUED, 3)
+    job_table.apply(starting(epoch=3))
 
 
 HISTORIES = [
@@ -124,11 +124,11 @@ HISTORIES = [
 
 @pytest.mark.parametrize("records", HISTORIES)
 def test_compacted_job_table_equals_the_original(records):
-    book = JobTable(records)
+    job_table = JobTable(records)
 
-    summed = [decode_record(encode_record(record)) for record in book.sum_up(NOW)]
+    summed = [decode_record(encode_record(record)) for record in job_table.sum_up(NOW)]
 
-    assert list(JobTable(summed)) == list(book)
+    assert list(JobTable(summed)) == list(job_table)
 
 
 @pytest.mark.parametrize("records", HISTORIES)
@@ -144,9 +144,9 @@ def test_newer_record_is_decoded_ignoring_unknown_fields():
 
 def test_job_compacted_by_a_newer_version_is_readable():
     """Who goes back to the version before finds the jobs, and not a journal that contradicts."""
-    book = JobTable([submitted(), starting(), stop_asked()])
-    (summed,) = book.sum_up(NOW)
+    job_table = JobTable([submitted(), starting(), stop_asked()])
+    (summed,) = job_table.sum_up(NOW)
     later = summed.state.replace('"uid"', '"colour":"red","uid"').replace('"by"', '"why":1,"by"')
     later = later.replace('"attempt"', '"shape":"round","attempt"')
 
-    assert list(JobTable([replace(summed, state=later)])) == list(book)
+    assert list(JobTable([replace(summed, state=later)])) == list(job_table)

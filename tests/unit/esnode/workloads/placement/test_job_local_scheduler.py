@@ -42,7 +42,7 @@ def placer(*, power: PowerHeadroom | None = None, **more) -> LocalScheduler:
     )
 
 
-def book(*records) -> JobTable:
+def job_table(*records) -> JobTable:
     return JobTable(records)
 
 
@@ -51,7 +51,7 @@ def waits_of(decided, job=JOB) -> str:
 
 
 def test_free_gpu_goes_to_only_one_of_two_jobs():
-    decided = placer().decide(book(submitted(), submitted(OTHER)), machine(gpu(0)), NOW)
+    decided = scheduler().decide(job_table(submitted(), submitted(OTHER)), machine(gpu(0)), NOW)
 
     assert [(one.job, one.given.gpus) for one in decided.starts] == [(JOB, ("GPU-0",))]
     assert "GPU" in waits_of(decided, OTHER)
@@ -59,29 +59,29 @@ def test_free_gpu_goes_to_only_one_of_two_jobs():
 
 def test_gpu_used_by_an_external_process_is_not_free():
     process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1)
-    decided = placer().decide(book(submitted()), machine(gpu(0, processes=(process,))), NOW)
+    decided = scheduler().decide(job_table(submitted()), machine(gpu(0, processes=(process,))), NOW)
 
     assert "python3 (pid 812)" in waits_of(decided)
 
 
 @pytest.mark.parametrize("why_not", ["", "control_preemption is observe"])
 def test_capacity_reserved_for_a_remote_job_triggers_no_preemption(why_not):
-    made = placer(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
-    coming = book(submitted(spec=VICTIM, at=NOW - 5000)).get(JOB)
-    assert made.keep_place(coming, book(), machine(gpu(0)), NOW) == ()
+    made = scheduler(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
+    coming = job_table(submitted(spec=VICTIM, at=NOW - 5000)).get(JOB)
+    assert made.keep_place(coming, job_table(), machine(gpu(0)), NOW) == ()
 
-    decided = made.decide(book(submitted(OTHER, spec=WAITER)), machine(gpu(0)), NOW)
+    decided = made.decide(job_table(submitted(OTHER, spec=WAITER)), machine(gpu(0)), NOW)
 
-    assert (decided.starts, decided.rooms) == ((), ())
+    assert (decided.starts, decided.preemptions) == ((), ())
     assert "is allocated to victim" in waits_of(decided, OTHER)
 
 
 def test_clock_rollback_does_not_free_a_busy_gpu():
     process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1)
-    made = placer()
+    made = scheduler()
     made.freed(["GPU-0"], NOW + 3600)
 
-    decided = made.decide(book(submitted()), machine(gpu(0, processes=(process,))), NOW)
+    decided = made.decide(job_table(submitted()), machine(gpu(0, processes=(process,))), NOW)
 
     assert "python3 (pid 812)" in waits_of(decided)
 
@@ -89,14 +89,14 @@ def test_clock_rollback_does_not_free_a_busy_gpu():
 def test_clock_rollback_does_not_delay_a_job():
     records = (submitted(), starting(), stopped(not_before_unix_seconds=NOW + 3600))
 
-    decided = placer().decide(book(*records), machine(gpu(0)), NOW)
+    decided = scheduler().decide(job_table(*records), machine(gpu(0)), NOW)
 
     assert [one.job for one in decided.starts] == [JOB]
 
 
 def test_gpu_assigned_in_the_journal_is_not_free_even_if_idle():
-    decided = placer().decide(
-        book(submitted(), starting(gpus=("GPU-0",)), submitted(OTHER)), machine(gpu(0)), NOW
+    decided = scheduler().decide(
+        job_table(submitted(), starting(gpus=("GPU-0",)), submitted(OTHER)), machine(gpu(0)), NOW
     )
 
     assert decided.starts == ()
@@ -106,7 +106,9 @@ def test_gpu_assigned_in_the_journal_is_not_free_even_if_idle():
 def test_unresponsive_gpu_is_not_assigned():
     silent = GpuState(uuid="GPU-0", index=0, is_up=False, reason="lost")
 
-    assert "not answer" in waits_of(placer().decide(book(submitted()), machine(silent), NOW))
+    assert "not answer" in waits_of(
+        scheduler().decide(job_table(submitted()), machine(silent), NOW)
+    )
 
 
 def test_job_short_of_minimum_watts_waits_while_a_smaller_job_starts():
@@ -114,7 +116,7 @@ def test_job_short_of_minimum_watts_waits_while_a_smaller_job_starts():
     hungry = submitted(spec=replace(SPEC, minimum_watts=600))
     modest = submitted(OTHER, spec=replace(SPEC, minimum_watts=250))
 
-    decided = placer(power=room).decide(book(hungry, modest), machine(gpu(0), gpu(1)), NOW)
+    decided = scheduler(power=room).decide(job_table(hungry, modest), machine(gpu(0), gpu(1)), NOW)
 
     assert "W" in waits_of(decided)
     assert [one.job for one in decided.starts] == [OTHER]
@@ -125,7 +127,7 @@ def test_watts_reserved_for_a_running_job_are_not_reserved_again():
     spec = replace(SPEC, minimum_watts=400)
     records = (submitted(spec=spec), starting(gpus=("GPU-0",)), submitted(OTHER, spec=spec))
 
-    decided = placer(power=room).decide(book(*records), machine(gpu(0), gpu(1)), NOW)
+    decided = scheduler(power=room).decide(job_table(*records), machine(gpu(0), gpu(1)), NOW)
 
     assert decided.starts == ()
     assert "W" in waits_of(decided, OTHER)
@@ -139,15 +141,15 @@ PREEMPTING = (
 
 
 def preempting(why_not: str):
-    made = placer(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
-    return made.decide(book(*PREEMPTING), machine(gpu(0)), NOW)
+    made = scheduler(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
+    return made.decide(job_table(*PREEMPTING), machine(gpu(0)), NOW)
 
 
 def test_restartable_job_is_preempted_with_a_resume_time():
     decided = preempting("")
 
     (room,) = decided.rooms
-    (making,) = room.makings
+    (making,) = room.victims
     assert (room.for_job, room.level) == (OTHER, "L6")
     assert (making.job, making.purpose) == (JOB, StopPurpose.REQUEUE)
     assert "waiter" in making.reason
@@ -158,7 +160,9 @@ def test_restartable_job_is_preempted_with_a_resume_time():
 def test_observe_mode_plans_preemption_without_acting():
     (room,) = preempting("control_preemption is observe").rooms
 
-    assert room.told(JobActionPermit(why_not="it is observed")).startswith("would preempt victim")
+    assert room.pending_reason(JobActionPermit(refusal="it is observed")).startswith(
+        "would preempt victim"
+    )
 
 
 def test_preemption_off_plans_nothing():
@@ -170,23 +174,23 @@ def test_pause_reason_ending_in_off_is_not_taken_for_the_mode():
 
 
 def test_preempted_job_is_immune_and_capacity_goes_to_the_preemptor():
-    made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
-    (room,) = made.decide(book(*PREEMPTING), machine(gpu(0)), NOW).rooms
+    made = scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
+    (room,) = made.decide(job_table(*PREEMPTING), machine(gpu(0)), NOW).preemptions
 
     made.made_room(room, NOW)
 
-    assert made.decide(book(*PREEMPTING), machine(gpu(0)), NOW + 1).rooms == ()
+    assert made.decide(job_table(*PREEMPTING), machine(gpu(0)), NOW + 1).preemptions == ()
 
 
 def test_job_waits_for_a_much_faster_node_until_its_patience_ends():
     patient = submitted(spec=replace(SPEC, gpu_count=1, load="compute", patience_seconds=600.0))
-    made = placer(pace_elsewhere=lambda _: NodeSpeed(work=1e6, node="cd", name="fast"))
+    made = scheduler(pace_elsewhere=lambda _: NodeSpeed(work=1e6, node="cd", name="fast"))
 
     def starts(at):
-        return [one.job for one in made.decide(book(patient), machine(gpu(0)), at).starts]
+        return [one.job for one in made.decide(job_table(patient), machine(gpu(0)), at).starts]
 
     assert "times as fast on fast" in waits_of(
-        made.decide(book(patient), machine(gpu(0)), NOW + 599)
+        made.decide(job_table(patient), machine(gpu(0)), NOW + 599)
     )
     assert (starts(NOW + 599), starts(NOW + 600)) == ([], [JOB])
     assert starts(NOW - 3600) == [JOB]  # a clock that was ahead makes nobody wait longer
@@ -194,50 +198,52 @@ def test_job_waits_for_a_much_faster_node_until_its_patience_ends():
 
 def test_only_a_job_with_a_reservation_skips_the_local_queue():
     """One that was promised that others make room is subject to the rules, which may refuse."""
-    made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
+    made = scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
     started = starting(OTHER, gpus=("GPU-0",), at=NOW - 5000)
-    running = book(submitted(OTHER, spec=VICTIM, at=NOW - 5000), started)
+    running = job_table(submitted(OTHER, spec=VICTIM, at=NOW - 5000), started)
     first = submitted(OTHER, spec=WAITER)
 
     def starts_first():
         made.drop_place(JOB)
-        decided = made.decide(book(submitted(), first), machine(gpu(0)), NOW)
+        decided = made.decide(job_table(submitted(), first), machine(gpu(0)), NOW)
         return [one.job for one in decided.starts]
 
     assert made.promise_room(coming, running, machine(gpu(0)), NOW) == ()
     made.expect(JOB)
     assert starts_first() == [OTHER]
 
-    assert made.keep_place(coming, book(), machine(gpu(0)), NOW) == ()
+    assert made.keep_place(coming, job_table(), machine(gpu(0)), NOW) == ()
     made.expect(JOB)
     assert starts_first() == [JOB]
 
 
 def test_preemption_reservation_is_dropped_when_its_job_leaves():
-    made = placer()
+    made = scheduler()
     coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
-    made.keep_place(coming, book(), machine(gpu(0)), NOW)
+    made.keep_place(coming, job_table(), machine(gpu(0)), NOW)
     made.expect(JOB)
 
-    made.decide(book(), machine(gpu(0)), NOW)
+    made.decide(job_table(), machine(gpu(0)), NOW)
 
     assert made._preempting_nodes == {}
 
 
 def test_node_advertises_the_priority_needed_to_preempt():
-    made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy(preemptions_per_hour=1))
-    aged = book(submitted(spec=VICTIM, at=NOW - 3600), starting(gpus=("GPU-0",), at=NOW - 1200))
+    made = scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy(preemptions_per_hour=1))
+    aged = job_table(
+        submitted(spec=VICTIM, at=NOW - 3600), starting(gpus=("GPU-0",), at=NOW - 1200)
+    )
 
-    def told(at):
+    def report(at):
         return [
             one.yields_above for one in made.machine_with_yields(aged, machine(gpu(0)), at).gpus
         ]
 
-    assert told(NOW) == [6]  # it was started as that, for its age
+    assert report(NOW) == [6]  # it was started as that, for its age
     made.preemptions.append(Preemption(job=OTHER, node="ab", at_seconds=NOW))
-    assert told(NOW + 60) == [None]
-    assert told(NOW + 3600) == [6]
+    assert report(NOW + 60) == [None]
+    assert report(NOW + 3600) == [6]
 
 
 def test_a_job_gets_gpus_that_are_linked_to_each_other():
@@ -252,7 +258,7 @@ def test_a_job_gets_gpus_that_are_linked_to_each_other():
         return replace(gpu(number), detail=GpuDetail(uuid=f"GPU-{number}", neighbours=ways))
 
     pair = submitted(spec=replace(SPEC, gpu_count=2))
-    (start,) = placer().decide(book(pair), machine(*map(linked, range(4))), NOW).starts
+    (start,) = scheduler().decide(job_table(pair), machine(*map(linked, range(4))), NOW).starts
 
     assert start.given.gpus == ("GPU-0", "GPU-3")
 
@@ -274,14 +280,14 @@ def test_busy_cpus_are_not_allocated_whoever_uses_them(busy_ratio, wanted, is_st
     )
     job = submitted(spec=replace(SPEC, gpu_count=0, cpu_count=wanted))
 
-    decided = placer().decide(book(job), seen, NOW)
+    decided = scheduler().decide(job_table(job), seen, NOW)
 
     assert bool(decided.starts) == is_started
 
 
 def test_recently_checkpointed_job_is_preempted_first():
     saving = replace(VICTIM, checkpoint="app")
-    running = book(
+    running = job_table(
         submitted(spec=saving, at=NOW - 8000),
         starting(gpus=("GPU-0",), at=NOW - 8000),
         submitted(OTHER, spec=saving, at=NOW - 7000),
@@ -290,13 +296,13 @@ def test_recently_checkpointed_job_is_preempted_first():
     )
 
     def goes(**saved_at):
-        made = placer(
+        made = scheduler(
             why_no_preemption=lambda: "",
             policy=PreemptionPolicy(),
             saved_at=lambda job: saved_at.get("of_first") if job == JOB else None,
         )
-        (room,) = made.decide(running, machine(gpu(0), gpu(1)), NOW).rooms
-        (making,) = room.makings
+        (room,) = made.decide(running, machine(gpu(0), gpu(1)), NOW).preemptions
+        (making,) = room.victims
         return making.job, making.lost_gpu_seconds
 
     assert goes() == (OTHER, 7000.0)
@@ -304,8 +310,10 @@ def test_recently_checkpointed_job_is_preempted_first():
 
 
 def test_preemption_capacity_is_reserved_for_one_remote_job_only():
-    made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
-    running = book(submitted(spec=VICTIM, at=NOW - 5000), starting(gpus=("GPU-0",), at=NOW - 5000))
+    made = scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
+    running = job_table(
+        submitted(spec=VICTIM, at=NOW - 5000), starting(gpus=("GPU-0",), at=NOW - 5000)
+    )
     first, second = (
         replace(JobTable([submitted(one, spec=WAITER)]).get(one), phase=Phase.RUNNING)
         for one in (OTHER, JobId(OTHER[:-1] + "2"))
@@ -317,19 +325,19 @@ def test_preemption_capacity_is_reserved_for_one_remote_job_only():
 
     assert refused == ("no job on the destination can be preempted now",)
     assert made.promise_room(second, running, machine(gpu(0)), NOW) == ()
-    paused = placer(why_no_preemption=lambda: "it is paused")
+    paused = scheduler(why_no_preemption=lambda: "it is paused")
     assert paused.promise_room(first, running, machine(gpu(0)), NOW) == ("it is paused",)
 
 
 def test_gpu_of_a_dead_job_is_free_despite_an_older_reading():
     process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1 << 30)
     busy = gpu(0, processes=(process,), memory_used_bytes=60 << 30, utilization_ratio=1.0)
-    made = placer()
-    before = made.decide(book(submitted()), machine(busy), NOW)
+    made = scheduler()
+    before = made.decide(job_table(submitted()), machine(busy), NOW)
 
     made.freed(("GPU-0",), NOW - 0.5)
-    freed = made.decide(book(submitted()), machine(busy), NOW)
-    later = made.decide(book(submitted()), machine(busy), NOW + 10)
+    freed = made.decide(job_table(submitted()), machine(busy), NOW)
+    later = made.decide(job_table(submitted()), machine(busy), NOW + 10)
 
     assert [one.starts == () for one in (before, freed, later)] == [True, False, True]
 
@@ -337,7 +345,7 @@ def test_gpu_of_a_dead_job_is_free_despite_an_older_reading():
 def test_requeued_job_waits_before_retry():
     records = (submitted(), starting(), stopped(not_before_unix_seconds=NOW + 10))
 
-    decided = placer().decide(book(*records), machine(gpu(0)), NOW)
+    decided = scheduler().decide(job_table(*records), machine(gpu(0)), NOW)
 
     assert decided.starts == ()
     assert "retrying in 10 s" in waits_of(decided)
@@ -347,20 +355,20 @@ def test_extra_watts_include_running_and_waiting_jobs():
     hungry = replace(SPEC, minimum_watts=380, gpu_count=2)
     records = (submitted(spec=hungry), submitted(OTHER, spec=replace(SPEC, minimum_watts=150)))
 
-    asked = extra_watts(book(*records), machine(gpu(0), gpu(1)))
-    after = extra_watts(book(submitted(spec=hungry), starting(), ended()), machine(gpu(0)))
+    asked = extra_watts(job_table(*records), machine(gpu(0), gpu(1)))
+    after = extra_watts(job_table(submitted(spec=hungry), starting(), ended()), machine(gpu(0)))
 
     assert asked == round(2 * 180 / 0.9)
     assert after == 0
-    assert extra_watts(book(*records), None) == 0
+    assert extra_watts(job_table(*records), None) == 0
 
 
 def test_explain_names_the_reservation_ahead_of_a_job():
     wide = replace(SPEC, name="wide", gpu_count=2)
     third = JobId("01jd0000000000000000000002")
-    known = book(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),
+    known = job_table(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),
                  submitted(third))  # fmt: skip
-    seen, here = machine(gpu(0), gpu(1)), placer()
+    seen, here = machine(gpu(0), gpu(1)), scheduler()
     here.decide(known, seen, NOW)
 
     def refusals(job):
@@ -374,9 +382,9 @@ def test_explain_names_the_reservation_ahead_of_a_job():
 def test_job_too_large_for_the_node_reports_its_size_as_the_reason():
     wide, huge = (replace(SPEC, name=f"for-{count}", gpu_count=count) for count in (2, 3))
     third = JobId("01jd0000000000000000000002")
-    known = book(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),
+    known = job_table(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),
                  submitted(third, spec=huge))  # fmt: skip
 
-    decided = placer().decide(known, machine(gpu(0), gpu(1)), NOW)
+    decided = scheduler().decide(known, machine(gpu(0), gpu(1)), NOW)
 
     assert decided.waits[third] == ("needs 3 GPUs on one node, but the node has 2",)

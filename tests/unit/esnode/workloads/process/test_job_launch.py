@@ -36,13 +36,13 @@ STATE = {
 }
 
 
-def told(folder, **spec):
+def report(folder, **spec):
     job = replace(JOB_HERE, spec=replace(SPEC, **spec))
     return launch_document(job, GIVEN, folder, "/home/alice", ("v2", ("/groups/a",)))
 
 
 def test_launch_document_is_complete_plain_json(tmp_path):
-    document = told(tmp_path)
+    document = report(tmp_path)
 
     assert json.loads(json.dumps(document)) == document
     assert document["schema"] == LAUNCH_SCHEMA
@@ -57,7 +57,7 @@ def test_launch_document_is_complete_plain_json(tmp_path):
 def test_job_environment_cannot_override_job_id_or_visible_gpus(tmp_path):
     forged = (("ESNODE_JOB_ID", "x"), ("ESNODE_JOB_EPOCH", "9"), ("CUDA_VISIBLE_DEVICES", "0"))
 
-    environment = told(tmp_path, environment=forged)["environment"]
+    environment = report(tmp_path, environment=forged)["environment"]
 
     assert environment["ESNODE_JOB_ID"] == JOB
     assert environment["ESNODE_JOB_EPOCH"] == "2"
@@ -88,7 +88,7 @@ def test_visible_devices_are_set_per_vendor(gpus, shown):
 
 def test_a_workdir_that_is_not_absolute_is_refused(tmp_path):
     with pytest.raises(StartRefused, match="workdir: 'here' is not an absolute path"):
-        told(tmp_path, workdir="here")
+        report(tmp_path, workdir="here")
 
 
 def test_supervisor_state_round_trips(tmp_path):
@@ -110,7 +110,7 @@ def test_older_supervisor_state_is_read_with_defaults(tmp_path):
     state = read_state(tmp_path)
 
     assert state is not None
-    assert (state.attempt, state.trouble) == (None, "")
+    assert (state.attempt, state.error) == (None, "")
 
 
 def test_missing_state_file_returns_none(tmp_path):
@@ -138,8 +138,8 @@ def test_invalid_state_file_gives_one_line_error(tmp_path, content, words):
     path = tmp_path / "state.json"
     path.write_bytes(content)
 
-    with pytest.raises(StateUnreadable, match=words) as told:
+    with pytest.raises(StateUnreadable, match=words) as raised:
         read_state(tmp_path)
 
-    assert str(told.value).startswith(f"{path}: ")
-    assert "\n" not in str(told.value)
+    assert str(raised.value).startswith(f"{path}: ")
+    assert "\n" not in str(raised.value)

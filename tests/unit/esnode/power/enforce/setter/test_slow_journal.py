@@ -32,7 +32,7 @@ async def test_failed_journal_lowers_limits_only_to_meet_the_cap(tmp_path):
     devices = PowerDevices(
         settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
     )
-    writer = CapWriter(bench.setter, devices, clock=lambda: now, tell=lambda notice: None)
+    writer = CapWriter(bench.setter, devices, clock=lambda: now, notify=lambda notice: None)
     await writer.discover()
     await writer.set_cap(1000, "a test", lambda *_: None)
     bench.journal.path.unlink()
