@@ -68,7 +68,7 @@ class Agent:
             clock=boottime_seconds,
             unix_clock=unix_seconds,
             rng=self.rng,
-            on_effect=self.hear,
+            on_effect=self.receive,
         )
 
     def receive(self, effect: Effect) -> None:

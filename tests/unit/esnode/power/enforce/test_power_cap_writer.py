@@ -90,7 +90,7 @@ def writer_of(setter) -> CapWriter:
     devices = PowerDevices(
         settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
     )
-    return CapWriter(setter, devices, clock=boottime_seconds, tell=lambda notice: None)
+    return CapWriter(setter, devices, clock=boottime_seconds, notify=lambda notice: None)
 
 
 async def test_unreachable_setter_is_not_taken_for_a_busy_driver() -> None:

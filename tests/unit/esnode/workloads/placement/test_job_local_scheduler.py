@@ -33,7 +33,7 @@ WAITER = replace(SPEC, name="waiter", priority=8)
 VICTIM = replace(SPEC, name="victim", priority=2, is_preemptible=True, is_idempotent=True)
 
 
-def placer(*, power: PowerHeadroom | None = None, **more) -> LocalScheduler:
+def make_scheduler(*, power: PowerHeadroom | None = None, **more) -> LocalScheduler:
     return LocalScheduler(
         node=lambda: NodeName(id="ab", name="n1", rack="r01"),
         power=lambda: power or PowerHeadroom(),
@@ -51,7 +51,9 @@ def waits_of(decided, job=JOB) -> str:
 
 
 def test_free_gpu_goes_to_only_one_of_two_jobs():
-    decided = scheduler().decide(job_table(submitted(), submitted(OTHER)), machine(gpu(0)), NOW)
+    decided = make_scheduler().decide(
+        job_table(submitted(), submitted(OTHER)), machine(gpu(0)), NOW
+    )
 
     assert [(one.job, one.given.gpus) for one in decided.starts] == [(JOB, ("GPU-0",))]
     assert "GPU" in waits_of(decided, OTHER)
@@ -59,14 +61,16 @@ def test_free_gpu_goes_to_only_one_of_two_jobs():
 
 def test_gpu_used_by_an_external_process_is_not_free():
     process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1)
-    decided = scheduler().decide(job_table(submitted()), machine(gpu(0, processes=(process,))), NOW)
+    decided = make_scheduler().decide(
+        job_table(submitted()), machine(gpu(0, processes=(process,))), NOW
+    )
 
     assert "python3 (pid 812)" in waits_of(decided)
 
 
 @pytest.mark.parametrize("why_not", ["", "control_preemption is observe"])
 def test_capacity_reserved_for_a_remote_job_triggers_no_preemption(why_not):
-    made = scheduler(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
+    made = make_scheduler(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
     coming = job_table(submitted(spec=VICTIM, at=NOW - 5000)).get(JOB)
     assert made.keep_place(coming, job_table(), machine(gpu(0)), NOW) == ()
 
@@ -78,7 +82,7 @@ def test_capacity_reserved_for_a_remote_job_triggers_no_preemption(why_not):
 
 def test_clock_rollback_does_not_free_a_busy_gpu():
     process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1)
-    made = scheduler()
+    made = make_scheduler()
     made.freed(["GPU-0"], NOW + 3600)
 
     decided = made.decide(job_table(submitted()), machine(gpu(0, processes=(process,))), NOW)
@@ -89,13 +93,13 @@ def test_clock_rollback_does_not_free_a_busy_gpu():
 def test_clock_rollback_does_not_delay_a_job():
     records = (submitted(), starting(), stopped(not_before_unix_seconds=NOW + 3600))
 
-    decided = scheduler().decide(job_table(*records), machine(gpu(0)), NOW)
+    decided = make_scheduler().decide(job_table(*records), machine(gpu(0)), NOW)
 
     assert [one.job for one in decided.starts] == [JOB]
 
 
 def test_gpu_assigned_in_the_journal_is_not_free_even_if_idle():
-    decided = scheduler().decide(
+    decided = make_scheduler().decide(
         job_table(submitted(), starting(gpus=("GPU-0",)), submitted(OTHER)), machine(gpu(0)), NOW
     )
 
@@ -107,7 +111,7 @@ def test_unresponsive_gpu_is_not_assigned():
     silent = GpuState(uuid="GPU-0", index=0, is_up=False, reason="lost")
 
     assert "not answer" in waits_of(
-        scheduler().decide(job_table(submitted()), machine(silent), NOW)
+        make_scheduler().decide(job_table(submitted()), machine(silent), NOW)
     )
 
 
@@ -116,7 +120,9 @@ def test_job_short_of_minimum_watts_waits_while_a_smaller_job_starts():
     hungry = submitted(spec=replace(SPEC, minimum_watts=600))
     modest = submitted(OTHER, spec=replace(SPEC, minimum_watts=250))
 
-    decided = scheduler(power=room).decide(job_table(hungry, modest), machine(gpu(0), gpu(1)), NOW)
+    decided = make_scheduler(power=room).decide(
+        job_table(hungry, modest), machine(gpu(0), gpu(1)), NOW
+    )
 
     assert "W" in waits_of(decided)
     assert [one.job for one in decided.starts] == [OTHER]
@@ -127,7 +133,7 @@ def test_watts_reserved_for_a_running_job_are_not_reserved_again():
     spec = replace(SPEC, minimum_watts=400)
     records = (submitted(spec=spec), starting(gpus=("GPU-0",)), submitted(OTHER, spec=spec))
 
-    decided = scheduler(power=room).decide(job_table(*records), machine(gpu(0), gpu(1)), NOW)
+    decided = make_scheduler(power=room).decide(job_table(*records), machine(gpu(0), gpu(1)), NOW)
 
     assert decided.starts == ()
     assert "W" in waits_of(decided, OTHER)
@@ -141,7 +147,7 @@ PREEMPTING = (
 
 
 def preempting(why_not: str):
-    made = scheduler(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
+    made = make_scheduler(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
     return made.decide(job_table(*PREEMPTING), machine(gpu(0)), NOW)
 
 
@@ -174,7 +180,7 @@ def test_pause_reason_ending_in_off_is_not_taken_for_the_mode():
 
 
 def test_preempted_job_is_immune_and_capacity_goes_to_the_preemptor():
-    made = scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
+    made = make_scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     (room,) = made.decide(job_table(*PREEMPTING), machine(gpu(0)), NOW).preemptions
 
     made.made_room(room, NOW)
@@ -184,7 +190,7 @@ def test_preempted_job_is_immune_and_capacity_goes_to_the_preemptor():
 
 def test_job_waits_for_a_much_faster_node_until_its_patience_ends():
     patient = submitted(spec=replace(SPEC, gpu_count=1, load="compute", patience_seconds=600.0))
-    made = scheduler(pace_elsewhere=lambda _: NodeSpeed(work=1e6, node="cd", name="fast"))
+    made = make_scheduler(pace_elsewhere=lambda _: NodeSpeed(work=1e6, node="cd", name="fast"))
 
     def starts(at):
         return [one.job for one in made.decide(job_table(patient), machine(gpu(0)), at).starts]
@@ -198,7 +204,7 @@ def test_job_waits_for_a_much_faster_node_until_its_patience_ends():
 
 def test_only_a_job_with_a_reservation_skips_the_local_queue():
     """One that was promised that others make room is subject to the rules, which may refuse."""
-    made = scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
+    made = make_scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
     started = starting(OTHER, gpus=("GPU-0",), at=NOW - 5000)
     running = job_table(submitted(OTHER, spec=VICTIM, at=NOW - 5000), started)
@@ -219,7 +225,7 @@ def test_only_a_job_with_a_reservation_skips_the_local_queue():
 
 
 def test_preemption_reservation_is_dropped_when_its_job_leaves():
-    made = scheduler()
+    made = make_scheduler()
     coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
     made.keep_place(coming, job_table(), machine(gpu(0)), NOW)
     made.expect(JOB)
@@ -230,7 +236,9 @@ def test_preemption_reservation_is_dropped_when_its_job_leaves():
 
 
 def test_node_advertises_the_priority_needed_to_preempt():
-    made = scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy(preemptions_per_hour=1))
+    made = make_scheduler(
+        why_no_preemption=lambda: "", policy=PreemptionPolicy(preemptions_per_hour=1)
+    )
     aged = job_table(
         submitted(spec=VICTIM, at=NOW - 3600), starting(gpus=("GPU-0",), at=NOW - 1200)
     )
@@ -258,7 +266,7 @@ def test_a_job_gets_gpus_that_are_linked_to_each_other():
         return replace(gpu(number), detail=GpuDetail(uuid=f"GPU-{number}", neighbours=ways))
 
     pair = submitted(spec=replace(SPEC, gpu_count=2))
-    (start,) = scheduler().decide(job_table(pair), machine(*map(linked, range(4))), NOW).starts
+    (start,) = make_scheduler().decide(job_table(pair), machine(*map(linked, range(4))), NOW).starts
 
     assert start.given.gpus == ("GPU-0", "GPU-3")
 
@@ -280,7 +288,7 @@ def test_busy_cpus_are_not_allocated_whoever_uses_them(busy_ratio, wanted, is_st
     )
     job = submitted(spec=replace(SPEC, gpu_count=0, cpu_count=wanted))
 
-    decided = scheduler().decide(job_table(job), seen, NOW)
+    decided = make_scheduler().decide(job_table(job), seen, NOW)
 
     assert bool(decided.starts) == is_started
 
@@ -296,7 +304,7 @@ def test_recently_checkpointed_job_is_preempted_first():
     )
 
     def goes(**saved_at):
-        made = scheduler(
+        made = make_scheduler(
             why_no_preemption=lambda: "",
             policy=PreemptionPolicy(),
             saved_at=lambda job: saved_at.get("of_first") if job == JOB else None,
@@ -310,7 +318,7 @@ def test_recently_checkpointed_job_is_preempted_first():
 
 
 def test_preemption_capacity_is_reserved_for_one_remote_job_only():
-    made = scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
+    made = make_scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     running = job_table(
         submitted(spec=VICTIM, at=NOW - 5000), starting(gpus=("GPU-0",), at=NOW - 5000)
     )
@@ -325,14 +333,14 @@ def test_preemption_capacity_is_reserved_for_one_remote_job_only():
 
     assert refused == ("no job on the destination can be preempted now",)
     assert made.promise_room(second, running, machine(gpu(0)), NOW) == ()
-    paused = scheduler(why_no_preemption=lambda: "it is paused")
+    paused = make_scheduler(why_no_preemption=lambda: "it is paused")
     assert paused.promise_room(first, running, machine(gpu(0)), NOW) == ("it is paused",)
 
 
 def test_gpu_of_a_dead_job_is_free_despite_an_older_reading():
     process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1 << 30)
     busy = gpu(0, processes=(process,), memory_used_bytes=60 << 30, utilization_ratio=1.0)
-    made = scheduler()
+    made = make_scheduler()
     before = made.decide(job_table(submitted()), machine(busy), NOW)
 
     made.freed(("GPU-0",), NOW - 0.5)
@@ -345,7 +353,7 @@ def test_gpu_of_a_dead_job_is_free_despite_an_older_reading():
 def test_requeued_job_waits_before_retry():
     records = (submitted(), starting(), stopped(not_before_unix_seconds=NOW + 10))
 
-    decided = scheduler().decide(job_table(*records), machine(gpu(0)), NOW)
+    decided = make_scheduler().decide(job_table(*records), machine(gpu(0)), NOW)
 
     assert decided.starts == ()
     assert "retrying in 10 s" in waits_of(decided)
@@ -368,7 +376,7 @@ def test_explain_names_the_reservation_ahead_of_a_job():
     third = JobId("01jd0000000000000000000002")
     known = job_table(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),
                  submitted(third))  # fmt: skip
-    seen, here = machine(gpu(0), gpu(1)), scheduler()
+    seen, here = machine(gpu(0), gpu(1)), make_scheduler()
     here.decide(known, seen, NOW)
 
     def refusals(job):
@@ -385,6 +393,6 @@ def test_job_too_large_for_the_node_reports_its_size_as_the_reason():
     known = job_table(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),
                  submitted(third, spec=huge))  # fmt: skip
 
-    decided = scheduler().decide(known, machine(gpu(0), gpu(1)), NOW)
+    decided = make_scheduler().decide(known, machine(gpu(0), gpu(1)), NOW)
 
     assert decided.waits[third] == ("needs 3 GPUs on one node, but the node has 2",)
