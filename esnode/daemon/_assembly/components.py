@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
+from cluster.base.ids import NodeId
 from esnode import __version__
 from esnode.accounting import collector
 from esnode.api.publisher import AgentCounters
@@ -33,6 +34,7 @@ from esnode.policy.serving_reserves import ServingReserves
 from esnode.power._held_back import SiteLimitMonitor
 from esnode.power.curtailment._fallback_recorder import FallbackRecorder
 from esnode.power.curtailment.recorder import LimitRecorder
+from esnode.readings._features import Release
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.telemetry.registry import Hardware
 from esnode.telemetry.worker import Clock
@@ -85,6 +87,7 @@ class Components:
             self.emitter("power"),
             guard=self.supervisor.guard,
             environment=self.environment,
+            release_of=self._release_of,
         )
         self.freeze_monitor = FreezeMonitor(self.power)
         self.power.meters.configure(config.drivers)
@@ -97,7 +100,6 @@ class Components:
             agent_version=__version__,
             power=self.power,
         )
-        self.power.rack_state.release_of = self.cluster.release_of
         self.gate_reporter = GateReporter(self.cluster, self.power, config.cluster_bind.host)
         self.limit_recorder = LimitRecorder(self.power, self.emitter("power"))
         self.fallback_recorder = FallbackRecorder(self.power, self.emitter("power"))
@@ -255,6 +257,9 @@ class Components:
 
     def _freeze_pause(self) -> Pause | None:
         return self.freeze_monitor.pause()
+
+    def _release_of(self, node_id: NodeId) -> Release | None:
+        return self.cluster.release_of(node_id)
 
     def _risk_scores(self) -> Mapping[str, int]:
         return self.insights.risk_scores()

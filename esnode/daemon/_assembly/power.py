@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from cluster.base import system
+from cluster.base.ids import NodeId
 from esnode.config import Config
 from esnode.config._speed_curve import curve_points
 from esnode.drivers.base import DriverUnavailable
@@ -28,7 +29,9 @@ from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.power.rack.ledger_store import LedgerStore
 from esnode.power.rack.mounts import ephemeral_reason
+from esnode.power.rack.rack_state import RackStateCache
 from esnode.power.report.audit import PowerAudit
+from esnode.readings._features import Release
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.telemetry.registry import Hardware
 
@@ -43,6 +46,7 @@ def make_power_controller(
     *,
     guard: Callable[[str], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
     environment: Mapping[str, str] = os.environ,
+    release_of: Callable[[NodeId], Release | None] = lambda node_id: None,
 ) -> PowerController:
     """Build the power controller, without opening a device."""
     audit = PowerAudit(state_folder / FOLDER, unix_seconds)
@@ -69,6 +73,7 @@ def make_power_controller(
         guard=guard,
         is_released=lambda: hardware.access.refusal is not None,
         demand_estimator=NodeDemandEstimator(priority=config.power_priority),
+        rack_state=RackStateCache(release_of=release_of),
         budget_marker=_make_marker(hardware, state_folder, environment),
     )
     return PowerController(deps, _make_hardware(config, hardware, state_folder, deps))

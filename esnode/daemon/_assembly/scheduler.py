@@ -77,7 +77,7 @@ def make_scheduler(
     )
     power.demand_estimator.attach_scheduler(service)
     inventory = migration.outbound.work.inventory
-    inventory.scheduled = partial(status.scheduled_workloads, scheduler=service)
+    inventory.attach_scheduler(partial(status.scheduled_workloads, scheduler=service))
     migration.listing.attach_scheduler(
         partial(status.listed_jobs, service), lambda: "" if service.error else config.scheduler
     )

@@ -19,8 +19,7 @@ class Inventory:
     def __init__(
         self, running: Callable[[], Sequence[Job]], pids_of: Callable[[JobId], Iterable[int]]
     ) -> None:
-        self.scheduled: Callable[[Snapshot], Sequence[Workload]] = lambda snapshot: ()
-        """Returns the jobs of the configured scheduler."""
+        self._scheduler_jobs: Callable[[Snapshot], Sequence[Workload]] = lambda snapshot: ()
         self.paces: Mapping[tuple[str, str], Pace] = {}
         """By `Workload.key`."""
         self.unused = UnusedGpus()
@@ -32,10 +31,14 @@ class Inventory:
         self._job_of_pid: dict[int, str] = {}
         self._workloads: Sequence[Workload] = ()
 
+    def attach_scheduler(self, jobs: Callable[[Snapshot], Sequence[Workload]]) -> None:
+        """Also list the jobs of Slurm or Kubernetes."""
+        self._scheduler_jobs = jobs
+
     def workloads(self, snapshot: Snapshot) -> Sequence[Workload]:
         """Return every holder of a GPU."""
         running = self._running()
-        scheduled = self.scheduled(snapshot)
+        scheduled = self._scheduler_jobs(snapshot)
         if snapshot is not self._snapshot or (running, scheduled) != self._jobs:
             self._update_pids(snapshot, running)
             self._workloads = list_workloads(snapshot, running, scheduled, self._job_of_pid)
