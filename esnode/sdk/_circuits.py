@@ -103,7 +103,7 @@ def steps_for_layout(
     steps: list[WiringStep] = []
     for plan in plan_circuits(rack):
         if plan.steps:
-            check_fits(rack, plan, plan.kept.budget_watts if plan.kept else plan.budget[0])
+            check_fits(rack, plan, plan.existing.budget_watts if plan.existing else plan.budget[0])
         steps += plan.steps
     steps, _ = possible_steps(context, steps)
     for step in steps:

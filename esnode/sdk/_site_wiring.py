@@ -92,7 +92,7 @@ def _plan_rack(
     plans = plan_circuits(rack)
     for plan in plans:
         wanted = Budget(*plan.budget)
-        allowed = state.within_cut(plan.kept, wanted) if plan.kept else wanted
+        allowed = state.within_cut(plan.existing, wanted) if plan.existing else wanted
         check_fits(rack, plan, allowed.watts)
     steps, warnings = possible_steps(context, ordered_steps(rack, plans, signed))
     _try_steps(session, context, steps, undo_cuts=state.undo_cuts)
@@ -110,13 +110,13 @@ def _plan_rack(
         warnings += older_agent_warnings(context.machines, name)
     result.warnings += (f"{table.name}: {line}" for line in warnings)
     needs_raise = any(
-        plan.kept is not None and plan.layout.lowest_budget_watts > plan.kept.budget_watts
+        plan.existing is not None and plan.layout.lowest_budget_watts > plan.existing.budget_watts
         for plan in plans
     )
     result.changes += (_site_change(step, is_late=needs_raise) for step in steps)
     for plan in plans:
         if plan.has_nodes:
-            domains = result.kept if plan.kept else result.created
+            domains = result.kept if plan.existing else result.created
             domains[plan.domain_id] = SiteDomain(
                 name=plan.domain_id,
                 domain_id=plan.domain_id,

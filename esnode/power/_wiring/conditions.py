@@ -63,44 +63,53 @@ def _condition(
 
 
 def _unstated_phases(facts: WiringFacts) -> Iterator[UnmetCondition]:
-    """Assume an even wiring, and that the rack's watts move to the largest third of its nodes."""
+    """Warn if a three-phase rack without stated phases could overload one of them.
+
+    This assumes an even wiring, and that the rack's watts move to the largest third of its nodes.
+    """
     wiring = facts.signed.wiring
     if wiring.breaker is None or wiring.breaker.phases != 3 or wiring.states_phases:
         return
     layout = facts.layout
     slots = [slot for slot in layout.slots if slot.node_id is not None and not slot.is_static]
     nodes = [facts.nodes.get(slot.node_id) for slot in slots if slot.node_id is not None]
-    count = math.ceil(len(slots) / 3)
+    phase_count = math.ceil(len(slots) / 3)
     highest = sorted((node and node.highest_watts) or math.inf for node in nodes)
     floors = sorted(slot.floor_watts for slot in slots)
     # The other nodes keep their floors. Under a peak, the budget still bounds the mean.
     shared_watts = layout.shared_watts(facts.peak_watts or facts.budget_watts)
-    most_watts = min(sum(highest[-count:]), sum(floors[-count:]) + shared_watts, facts.budget_watts)
+    phase_watts = min(
+        sum(highest[-phase_count:]), sum(floors[-phase_count:]) + shared_watts, facts.budget_watts
+    )
     rating_watts = phase_rating(wiring.breaker).continuous_watts
-    if slots and most_watts > rating_watts:
+    if slots and phase_watts > rating_watts:
         detail = (
             f"one phase carries {watts_text(rating_watts)} continuously, but a third of the nodes "
-            f"({count} of {len(slots)}) could draw {watts_text(round(most_watts))}"
+            f"({phase_count} of {len(slots)}) could draw {watts_text(round(phase_watts))}"
         )
         names = [node.name for node in nodes if node is not None]
         yield _condition(facts, UnmetKind.PHASES_UNSTATED, names, [detail])
 
 
 def _budgets_above_rating(facts: WiringFacts) -> Iterator[UnmetCondition]:
-    """`esnode power budget set` may raise a budget without naming the breaker."""
+    """Report budgets above their breakers: `esnode power budget set` need not name the breaker."""
     wiring = facts.signed.wiring
     details = list[str]()
     if wiring.breaker is not None:
         rating = rating_of(wiring.breaker)
-        details += _excess(facts.rack, facts.budget_watts, facts.peak_watts, rating)
+        details += _describe_excess(facts.rack, facts.budget_watts, facts.peak_watts, rating)
     for circuit, config in facts.signed.configs.items():
         if (own_rating := wiring.rating(circuit)) is not None:
-            details += _excess(config.domain_id, config.budget_watts, config.peak_watts, own_rating)
+            details += _describe_excess(
+                config.domain_id, config.budget_watts, config.peak_watts, own_rating
+            )
     if details:
         yield _condition(facts, UnmetKind.ABOVE_RATING, [], details)
 
 
-def _excess(name: str, budget_watts: int, peak_watts: int | None, rating: Rating) -> Iterator[str]:
+def _describe_excess(
+    name: str, budget_watts: int, peak_watts: int | None, rating: Rating
+) -> Iterator[str]:
     if budget_watts > rating.continuous_watts:
         yield (
             f"{name} has {watts_text(budget_watts)}, and its breaker carries "
@@ -114,12 +123,15 @@ def _excess(name: str, budget_watts: int, peak_watts: int | None, rating: Rating
 
 
 def _nodes_outside(facts: WiringFacts) -> Iterator[UnmetCondition]:
+    """Report enforcing nodes that are not members of a circuit that counts them."""
     signed = facts.signed
     names = list[str]()
     details = list[str]()
     members = {circuit: set(config.holders) for circuit, config in signed.configs.items()}
     for node_id, node in facts.nodes.items():
-        for circuit in signed.wiring.circuits_counting([node.name]) if node.is_enforcing else ():
+        if not node.is_enforcing:
+            continue
+        for circuit in signed.wiring.circuits_counting([node.name]):
             if node_id not in members.get(circuit, ()):
                 names.append(node.name)
                 details.append(f"{node.name} on {circuit.label}")

@@ -35,7 +35,8 @@ def _abbreviated(name: str, characters_max: int) -> str:
     if len(name) <= characters_max:
         return name
     digest = hashlib.sha256(name.encode()).hexdigest()[:_HASH_CHARACTERS]
-    return f"{digest}-{name[_HASH_CHARACTERS + 1 - characters_max :]}"
+    tail_characters = characters_max - _HASH_CHARACTERS - 1
+    return f"{digest}-{name[-tail_characters:]}"
 
 
 def rack_tag(rack: str) -> str:
@@ -51,15 +52,22 @@ def rack_tag_in(domain_id: str) -> str:
 
 def newest_domain_id(text: str, domain_ids: Iterable[str]) -> str:
     """Return a circuit's newest domain for any of its names, so that scripts keep working."""
-    first, _ = _split_number(text)
-    numbered = (domain_id for domain_id in domain_ids if _split_number(domain_id)[0] == first)
+    base, _ = _split_number(text)
+    numbered = (domain_id for domain_id in domain_ids if _split_number(domain_id).base == base)
     return max(numbered, key=_split_number, default=text)
 
 
-def _split_number(domain_id: str) -> tuple[str, int]:
-    first, _, number = domain_id.rpartition(".")
-    is_numbered = rack_tag_in(domain_id) and number.isdecimal() and rack_tag_in(first)
-    return (first, int(number)) if is_numbered else (domain_id, 1)
+class _NumberedId(NamedTuple):
+    base: str
+    number: int
+
+
+def _split_number(domain_id: str) -> _NumberedId:
+    """Split a circuit's ID. Its first domain has no suffix, and counts as number 1."""
+    base, _, number = domain_id.rpartition(".")
+    if rack_tag_in(domain_id) and number.isdecimal() and rack_tag_in(base):
+        return _NumberedId(base, int(number))
+    return _NumberedId(domain_id, 1)
 
 
 def slot_name_of(load: str) -> str:
@@ -71,6 +79,7 @@ def slot_name_of(load: str) -> str:
 
 
 def _domain_ids(rack: str, circuit: Circuit) -> Iterator[PowerDomainId]:
+    """Yield the IDs that a circuit's domains have, one after another."""
     parts = filter(None, (rack_tag(rack), circuit.feed, circuit.name))
     first = f"{circuit.kind}:{'.'.join(parts)}"
     yield PowerDomainId(first)

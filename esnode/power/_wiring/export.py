@@ -11,18 +11,19 @@ from esnode.power.admin.breakers import Breaker
 def wiring_keys(wiring: Wiring) -> Iterator[tuple[str, str]]:
     """Yield TOML keys and values that `table.read_stated_wiring` reads as this wiring."""
     if wiring.breaker is not None:
-        yield "breaker", _breaker(wiring.breaker)
+        yield "breaker", _breaker_toml(wiring.breaker)
     if wiring.is_spread:
         yield "phases", '"spread"'
     for circuit in wiring.circuits_of(CircuitKind.PHASE):
         feed = f"{circuit.feed}." if circuit.feed else ""
-        yield f"phases.{feed}{circuit.name.upper()}", _circuit(circuit)
+        yield f"phases.{feed}{circuit.name.upper()}", _circuit_toml(circuit)
     for circuit in wiring.circuits_of(CircuitKind.BANK):
-        yield f"banks.{circuit.name}", _circuit(circuit)
+        yield f"banks.{circuit.name}", _circuit_toml(circuit)
 
 
-def _breaker(breaker: Breaker) -> str:
+def _breaker_toml(breaker: Breaker) -> str:
     reference = "LN" if breaker.is_line_to_neutral else "LL"
+    # The suffix is omitted only where a bare voltage is unambiguous.
     is_plain = breaker.phases == 1 and not breaker.is_line_to_neutral and breaker.volts <= 350
     values = {
         "amps": f"{breaker.amps:f}",
@@ -36,11 +37,11 @@ def _breaker(breaker: Breaker) -> str:
     return _inline_table(values)
 
 
-def _circuit(circuit: Circuit) -> str:
+def _circuit_toml(circuit: Circuit) -> str:
     values = {"nodes": json.dumps(circuit.loads, ensure_ascii=False)}
     budget_watts, peak_watts = circuit.allowance
     if circuit.breaker is not None:
-        values["breaker"] = _breaker(circuit.breaker)
+        values["breaker"] = _breaker_toml(circuit.breaker)
     if budget_watts is not None:
         values["budget"] = f'"{budget_watts} W"'
     if peak_watts is not None:
@@ -49,4 +50,5 @@ def _circuit(circuit: Circuit) -> str:
 
 
 def _inline_table(values: dict[str, str]) -> str:
-    return f"{{ {', '.join(f'{key} = {value}' for key, value in values.items())} }}"
+    pairs = ", ".join(f"{key} = {value}" for key, value in values.items())
+    return "{ " + pairs + " }"

@@ -108,5 +108,6 @@ class Wiring:
         ]
 
     def _listing(self, names: Collection[str]) -> list[Circuit]:
+        """Return the circuits that list a load under any of its names."""
         folded = {name.casefold() for name in names}
         return [circuit for circuit in self.circuits if not folded.isdisjoint(circuit.loads)]

@@ -1,4 +1,4 @@
-"""Derives a budget and a peak from a breaker's rating and from what the site states besides."""
+"""Derives a budget and a peak from a breaker's rating and from the values that the site states."""
 
 from typing import Final, NamedTuple
 

@@ -131,6 +131,7 @@ def _number_text(value: Value) -> str:
 def _updated(
     wirings: Mapping[str, Wiring], records: Iterable[SignedRecord]
 ) -> Mapping[str, Wiring]:
+    """Return the wirings by rack after these records."""
     changes: dict[str, Wiring] = {}
     for signed in records:
         statement = signed.record.statement

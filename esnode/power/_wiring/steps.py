@@ -91,14 +91,14 @@ class CircuitPlan:
     domain_id: PowerDomainId
     budget: tuple[int, int | None]
     layout: Layout
-    kept: DomainConfig | None
+    existing: DomainConfig | None
     """The present domain, unless it is missing or must be replaced."""
     steps: tuple[WiringStep, ...]
 
     @property
     def has_nodes(self) -> bool:
         """Whether the circuit will have a domain."""
-        return self.kept is not None or any(map(_has_node, self.layout.slots))
+        return self.existing is not None or any(map(_has_node, self.layout.slots))
 
 
 def plan_circuits(rack: PlannedRack) -> list[CircuitPlan]:
@@ -205,6 +205,7 @@ def _loads(rack: PlannedRack) -> Iterator[tuple[Slot, list[str]]]:
 
 
 def _without_slot(rack: PlannedRack, listed: Sequence[str]) -> list[str]:
+    """Return those of the listed names that no load of the rack has."""
     present = {name.casefold() for _, names in _loads(rack) for name in names}
     return [name for name in listed if name not in present]
 
@@ -216,6 +217,7 @@ def _absent_loads(rack: PlannedRack) -> list[str]:
 
 
 def _wanted_layout(rack: PlannedRack, circuit: Circuit) -> Layout:
+    """Return the slots that a circuit should have: one for each load that it counts."""
     slots = [
         replace(slot, name=slot_name_of(names[0]))
         for slot, names in _loads(rack)
@@ -227,10 +229,11 @@ def _wanted_layout(rack: PlannedRack, circuit: Circuit) -> Layout:
         for name in _without_slot(rack, circuit.loads)
     )
     names = [slot.name for slot in slots]
-    if twice := sorted({name for name in names if names.count(name) > 1}):
+    if duplicates := sorted({name for name in names if names.count(name) > 1}):
         raise PowerCommandError(
-            f"two loads on {circuit.label} of {rack.rack} are named {twice[0]}. Rename the static "
-            f"load or, if the node was reimaged, run `esnode cluster recover {twice[0]} "
+            f"two loads on {circuit.label} of {rack.rack} are named {duplicates[0]}. Rename the "
+            "static "
+            f"load or, if the node was reimaged, run `esnode cluster recover {duplicates[0]} "
             "--powered-off`"
         )
     # A circuit may have a peak although its rack has none, and a peak needs the default margin.
@@ -251,6 +254,7 @@ def _reserved_floor_watts(rack: PlannedRack, name: str) -> int:
 
 
 def _plan_circuit(rack: PlannedRack, circuit: Circuit) -> CircuitPlan:
+    """Plan a circuit's domain: change the present one if possible, or else create a new one."""
     budget = resolve_budget(
         circuit.allowance, rack.wiring.rating(circuit), is_strict=rack.is_strict
     )
@@ -269,7 +273,7 @@ def _plan_circuit(rack: PlannedRack, circuit: Circuit) -> CircuitPlan:
                 domain_id=domain_id,
                 budget=budget,
                 layout=layout,
-                kept=config,
+                existing=config,
                 steps=tuple(_membership_steps(rack, config, layout)),
             )
         steps.append(removal_step(rack.rack, domain_id, reason))
@@ -298,7 +302,7 @@ def _plan_circuit(rack: PlannedRack, circuit: Circuit) -> CircuitPlan:
         domain_id=domain_id,
         budget=budget,
         layout=layout,
-        kept=None,
+        existing=None,
         steps=tuple(steps),
     )
 
@@ -328,6 +332,7 @@ def _why_replaced(rack: PlannedRack, config: DomainConfig, wanted: Layout) -> st
 def _membership_steps(
     rack: PlannedRack, config: DomainConfig, wanted: Layout
 ) -> Iterator[WiringStep]:
+    """Yield the steps that give an existing domain the wanted slots and members."""
     domain_id = config.domain_id
 
     def step(kind: StepKind, line: str, slots: Sequence[Slot]) -> WiringStep:

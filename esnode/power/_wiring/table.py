@@ -53,23 +53,27 @@ class StatedWiring:
     banks: tuple[Circuit, ...] | None = None
 
     def over(self, signed: Wiring) -> tuple[Wiring, list[str]]:
-        """Fill in the omitted keys from the signed wiring; also return the keys that are kept."""
-        kept = []
+        """Fill in the omitted keys from the signed wiring; also return the keys that were filled
+        in.
+        """
+        inherited = []
         breaker = self.breaker
         if breaker is None and signed.breaker is not None:
             breaker = signed.breaker
-            kept.append("breaker")
+            inherited.append("breaker")
         phases = self.phases
         is_spread = self.is_spread
         if phases is None and signed.states_phases:
             phases = signed.circuits_of(CircuitKind.PHASE)
             is_spread = signed.is_spread
-            kept.append("phases")
+            inherited.append("phases")
         banks = self.banks
-        if banks is None and (banks := signed.circuits_of(CircuitKind.BANK)):
-            kept.append("banks")
+        if banks is None:
+            banks = signed.circuits_of(CircuitKind.BANK)
+            if banks:
+                inherited.append("banks")
         circuits = (*(phases or ()), *(banks or ()))
-        return Wiring(breaker=breaker, is_spread=is_spread, circuits=circuits), kept
+        return Wiring(breaker=breaker, is_spread=is_spread, circuits=circuits), inherited
 
 
 def read_stated_wiring(values: Mapping[str, object]) -> StatedWiring:
@@ -79,14 +83,15 @@ def read_stated_wiring(values: Mapping[str, object]) -> StatedWiring:
     if "phases" in values:
         written = values["phases"]
         is_spread = isinstance(written, str) and fold_name(written) in ("spread", "all")
-        phases = () if is_spread else _sorted(_read_phases(written))
+        phases = () if is_spread else _sorted_circuits(_read_phases(written))
     stated = StatedWiring(
         breaker=_read_breaker(values["breaker"]) if "breaker" in values else None,
         is_spread=is_spread,
         phases=phases,
-        banks=_sorted(_read_banks(values["banks"])) if "banks" in values else None,
+        banks=_sorted_circuits(_read_banks(values["banks"])) if "banks" in values else None,
     )
-    check_wiring(stated.over(Wiring())[0])
+    wiring, _ = stated.over(Wiring())
+    check_wiring(wiring)
     return stated
 
 
@@ -97,7 +102,7 @@ def check_wiring(wiring: Wiring) -> None:
     if len(wiring.circuits) > CIRCUITS_MAX:
         raise BadValue(f"has {len(wiring.circuits)} phases and banks; the limit is {CIRCUITS_MAX}")
     for circuit in wiring.circuits:
-        with _naming(circuit.label):
+        with _errors_prefixed(circuit.label):
             resolve_budget(circuit.allowance, wiring.rating(circuit))
     longest_rack = "r" * 32
     if len(encode_wiring(longest_rack, wiring).body) > BODY_BYTES_MAX:
@@ -106,7 +111,9 @@ def check_wiring(wiring: Wiring) -> None:
 
 def read_allowance(values: Mapping[str, object], *, has_breaker: bool) -> Allowance:
     """Parse the optional `budget` and `peak` of a table, or raise `BadValue`."""
-    budget_watts = read_budget("budget", values["budget"], None)[0] if "budget" in values else None
+    budget_watts = None
+    if "budget" in values:
+        budget_watts, _ = read_budget("budget", values["budget"], None)
     peak = values.get("peak")
     word = fold_name(peak) if isinstance(peak, str) else ""
     if word == "breaker" and not has_breaker:
@@ -117,21 +124,25 @@ def read_allowance(values: Mapping[str, object], *, has_breaker: bool) -> Allowa
         return Allowance(budget_watts, None)
     if word == "none":
         return Allowance(budget_watts, NO_PEAK)
-    peak_watts = read_budget("peak", peak, None)[0]
+    peak_watts, _ = read_budget("peak", peak, None)
     if not peak_watts:
         raise BadValue('peak must be above budget; write peak = "none" for a strict budget')
     return Allowance(budget_watts, peak_watts)
 
 
 @contextmanager
-def _naming(label: str) -> Iterator[None]:
+def _errors_prefixed(label: str) -> Iterator[None]:
+    """Prefix a `BadValue` from the block with this label."""
     try:
         yield
     except BadValue as error:
         raise BadValue(f"{label}: {error}") from None
 
 
-def _keyed(table: Mapping[object, object], keys: tuple[str, ...], what: str) -> dict[str, object]:
+def _normalize_keys(
+    table: Mapping[object, object], keys: tuple[str, ...], what: str
+) -> dict[str, object]:
+    """Normalize a table's keys, and refuse unknown or repeated ones."""
     values: dict[str, object] = {}
     for written, value in table.items():
         key = fold_name(str(written)).replace("-", "_")
@@ -149,7 +160,7 @@ def _read_breaker(table: object) -> Breaker:
     if not isinstance(table, Mapping):
         raise BadValue(f"breaker must be a table, such as {_BREAKER_EXAMPLE}")
     texts: dict[str, str] = {}
-    for key, value in _keyed(table, _BREAKER_KEYS, "breaker").items():
+    for key, value in _normalize_keys(table, _BREAKER_KEYS, "breaker").items():
         text = None if isinstance(value, bool) else scalar_text(value)
         if text is None:
             raise BadValue(f"breaker.{key} must be a number, as in {_BREAKER_EXAMPLE}")
@@ -168,11 +179,12 @@ def _read_breaker(table: object) -> Breaker:
             texts.get("breaker_factor"),
         )
     except PowerCommandError as error:
+        # The error names a command's option; name the file's key instead.
         option, _, problem = str(error).partition(" ")
         raise BadValue(f"{_KEYS_OF_OPTIONS[option]} {problem}") from None
 
 
-def _sorted(circuits: Iterator[Circuit]) -> tuple[Circuit, ...]:
+def _sorted_circuits(circuits: Iterator[Circuit]) -> tuple[Circuit, ...]:
     """Sort circuits, so that reordering a file changes nothing."""
     by_name: dict[tuple[str, str], Circuit] = {}
     for circuit in circuits:
@@ -216,11 +228,13 @@ def _read_feed(feed: str, table: Mapping[object, object]) -> Iterator[Circuit]:
 
 
 def _phase_name(written: object) -> str:
+    """Return the standard name of a phase (``l1``) or of a pair of phases (``l1-l2``)."""
     match = _PHASE.fullmatch(fold_name(str(written)))
-    if match is not None and match[2] is None:
-        return f"l{_LINE_NUMBERS[match[1]]}"
     if match is not None:
-        low, high = sorted((_LINE_NUMBERS[match[1]], _LINE_NUMBERS[match[2]]))
+        first, second = match.groups()
+        if second is None:
+            return f"l{_LINE_NUMBERS[first]}"
+        low, high = sorted((_LINE_NUMBERS[first], _LINE_NUMBERS[second]))
         if low != high:
             return _PAIRS[low, high]
     raise BadValue(
@@ -254,8 +268,8 @@ def _read_circuit(named: Circuit, value: object) -> Circuit:
     """Read a list of loads, or a table that has that list as `nodes`."""
     values = {"nodes": value}
     if isinstance(value, Mapping):
-        values = _keyed(value, _CIRCUIT_KEYS, named.label)
-    with _naming(named.label):
+        values = _normalize_keys(value, _CIRCUIT_KEYS, named.label)
+    with _errors_prefixed(named.label):
         breaker = _read_breaker(values["breaker"]) if "breaker" in values else None
         is_phase = named.kind is CircuitKind.PHASE
         if is_phase and breaker is not None and breaker.phases != 1:
@@ -271,6 +285,7 @@ def _read_circuit(named: Circuit, value: object) -> Circuit:
 
 
 def _read_loads(value: object) -> tuple[str, ...]:
+    """Expand a name, a range or a list of them into sorted names in lower case."""
     items = [value] if isinstance(value, str) else value
     texts = [scalar_text(item) for item in items] if isinstance(items, list) else [None]
     if None in texts:

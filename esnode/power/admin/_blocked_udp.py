@@ -1,4 +1,4 @@
-"""Advice about members that were declared failed, but answer on TCP."""
+"""Advice about members that were declared failed, but answer on TCP, and so still draw power."""
 
 from collections.abc import Collection, Iterable
 

@@ -1,4 +1,7 @@
-"""Validates a fallback, and says what a lost feed would mean under a budget."""
+"""Validates a fallback, and says what a lost feed would mean under a budget.
+
+A *fallback* is the lower budget that applies while one of a domain's redundant feeds is lost.
+"""
 
 from collections.abc import Iterator, Mapping
 
@@ -30,19 +33,24 @@ def read_fallback(watts: object, feeds: object, limit_watts: int) -> Fallback | 
         raise BadValue(f"fallback {error}") from None
     if value >= limit_watts:
         raise BadValue(f"fallback must be below the budget or its peak ({limit_watts:,} W)")
+    return Fallback(value, _read_feeds(feeds))
+
+
+def _read_feeds(feeds: object) -> tuple[str, ...]:
+    """Parse a list of meter IDs, or a text with commas between them, or raise `BadValue`."""
     items = feeds.split(",") if isinstance(feeds, str) else feeds
-    texts = [scalar_text(one) for one in items] if isinstance(items, list | tuple) else []
+    texts = [scalar_text(item) for item in items] if isinstance(items, list | tuple) else []
     names = sorted(text.strip() for text in texts if text and text.strip())
-    if (
-        None in texts
-        or not 2 <= len(names) == len(set(names)) <= RACK_METERS_MAX
-        or not all(n.isprintable() and len(n.encode()) <= METER_ID_CHARACTERS_MAX for n in names)
-    ):
+    are_distinct = len(names) == len(set(names))
+    are_valid = None not in texts and all(
+        name.isprintable() and len(name.encode()) <= METER_ID_CHARACTERS_MAX for name in names
+    )
+    if not (are_distinct and are_valid and 2 <= len(names) <= RACK_METERS_MAX):
         raise BadValue(
             f"feeds must list 2 to {RACK_METERS_MAX} different IDs of [[drivers]] tables, each of "
             f"at most {METER_ID_CHARACTERS_MAX} characters, e.g. pdu-a,pdu-b"
         )
-    return Fallback(value, tuple(names))
+    return tuple(names)
 
 
 def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
@@ -80,7 +88,7 @@ def fallback_notes(
 ) -> Iterator[str]:
     """Yield the warnings for caps that may total `limit_watts`. `meters` may be incomplete."""
     feeds = {name: meters[name] for name in fallback.feeds if name in meters}
-    intervals = (one["interval_seconds"] for one in feeds.values())
+    intervals = (meter["interval_seconds"] for meter in feeds.values())
     interval = max(filter(None, intervals), default=INTERVAL_SECONDS_MAX)
     if limit_watts > BREAKER_RATIO * fallback.watts > 0:
         yield (
@@ -91,10 +99,11 @@ def fallback_notes(
             "silent, plus the meter's own delay; without running agents, it lasts. Above 125%, "
             "breakers and UPSs depend on this reaction: check their overload curves"
         )
-    if feeds and (problem := feed_problem({name: one["watts"] for name, one in feeds.items()})):
+    if feeds and (problem := feed_problem({name: meter["watts"] for name, meter in feeds.items()})):
         yield f"the fallback applies at once: {problem}"
-    if lone := [name for name, one in feeds.items() if one["reader_count"] < 2]:
+    if single_reader := [name for name, meter in feeds.items() if meter["reader_count"] < 2]:
         yield (
-            f"only one node reads {', '.join(lone)}: a few lost polls or a restart of that agent "
+            f"only one node reads {', '.join(single_reader)}: a few lost polls or a restart of "
+            "that agent "
             "cause a fallback; add the table to a second node"
         )

@@ -41,31 +41,35 @@ def explain_floor(
     names: Sequence[str], parts: Document, slot: tuple[str, str, int] | None = None
 ) -> str:
     """Explain the `floor_parts` that these nodes share. `slot` is a rack, a slot and its floor."""
-    floor = parts["floor_watts"]
-    gpus = parts["gpus_watts"]
-    cpus = parts["cpus_watts"]
-    reserve = parts["reserve_watts"]
+    floor_watts = parts["floor_watts"]
+    gpus_watts = parts["gpus_watts"]
+    cpus_watts = parts["cpus_watts"]
+    reserve_watts = parts["reserve_watts"]
     source = _SOURCES.get(parts["reserve_source"], parts["reserve_source"])
     terms = (
-        f"{watts_text(gpus)} for GPUs at their lowest",
-        f"{watts_text(cpus)} for CPUs" if cpus else "",
-        f"a reserve of {watts_text(reserve)} ({source})",
-        f"{watts_text(max(0, floor - gpus - cpus - reserve))} of supply losses",
+        f"{watts_text(gpus_watts)} for GPUs at their lowest",
+        f"{watts_text(cpus_watts)} for CPUs" if cpus_watts else "",
+        f"a reserve of {watts_text(reserve_watts)} ({source})",
+        f"{watts_text(max(0, floor_watts - gpus_watts - cpus_watts - reserve_watts))} of supply "
+        "losses",
     )
     subject = (
         f"{names[0]} needs" if len(names) == 1 else f"{names[0]} and {len(names) - 1} more need"
     )
     text = (
-        f"{subject} a floor of {watts_text(floor)}: {' + '.join(filter(None, terms))}. "
+        f"{subject} a floor of {watts_text(floor_watts)}: {' + '.join(filter(None, terms))}. "
         "To change the reserve, set `power_rest_watts` on the node and restart its agent."
     )
-    if slot is None and (rounded := ROUND_WATTS * math.ceil(floor / ROUND_WATTS)) != floor:
-        text += f" A new slot rounds that floor up to {watts_text(rounded)}."
-    if slot and _is_floor_off(floor, slot[2]):
-        rack, name, slot_watts = slot
-        verb = "raise" if slot_watts < floor else "lower"
+    if slot is None:
+        rounded = ROUND_WATTS * math.ceil(floor_watts / ROUND_WATTS)
+        if rounded != floor_watts:
+            text += f" A new slot rounds that floor up to {watts_text(rounded)}."
+        return text
+    rack, name, slot_watts = slot
+    if _is_floor_off(floor_watts, slot_watts):
+        verb = "raise" if slot_watts < floor_watts else "lower"
         text += (
             f" Its slot keeps a floor of {watts_text(slot_watts)}; {verb} that with "
-            f"`esnode power slot set {rack} {name} --floor {floor}W`."
+            f"`esnode power slot set {rack} {name} --floor {floor_watts}W`."
         )
     return text

@@ -86,7 +86,10 @@ def read_breaker(
     suffix = _REFERENCE.search(volts.strip())
     number = volts.strip()[: suffix.start()] if suffix else volts
     voltage = _read("--volts", number, parse_volts, "90", "1000")
-    reference = (suffix[1] or suffix[2])[0].upper() if suffix else ""
+    reference = ""
+    if suffix:
+        letter, word = suffix.groups()
+        reference = (letter or word)[0].upper()  # L for line, or N for neutral
     if problem := _voltage_problem(voltage, reference, phases):
         raise PowerCommandError(f"--volts {voltage:f} {problem}", is_usage=True)
     return Breaker(
@@ -94,16 +97,17 @@ def read_breaker(
         volts=voltage,
         phases=phases,
         is_line_to_neutral=reference == "N",
-        power_factor=None
-        if power_factor is None
-        else _read("--power-factor", power_factor, parse_ratio, "0.5", "1"),
-        continuous_factor=None
-        if breaker_factor is None
-        else _read("--breaker-factor", breaker_factor, parse_ratio, "0.5", "1"),
+        power_factor=_read_factor("--power-factor", power_factor),
+        continuous_factor=_read_factor("--breaker-factor", breaker_factor),
     )
 
 
+def _read_factor(option: str, text: str | None) -> Decimal | None:
+    return None if text is None else _read(option, text, parse_ratio, "0.5", "1")
+
+
 def _voltage_problem(volts: Decimal, reference: str, phases: int) -> str:
+    """Return why a voltage is implausible or ambiguous; empty if it is neither."""
     is_high = volts > _LINE_TO_NEUTRAL_VOLTS_MAX
     if is_high and reference == "N":
         return f"is too high for line to neutral; for line to line, write {volts:f}LL"
@@ -122,6 +126,7 @@ def _voltage_problem(volts: Decimal, reference: str, phases: int) -> str:
 
 
 def _read(option: str, text: str, parse: Callable[[str], Decimal], low: str, high: str) -> Decimal:
+    """Parse an option's value, and check that it is from `low` to `high`."""
     try:
         value = parse(text)
         if not Decimal(low) <= value <= Decimal(high):

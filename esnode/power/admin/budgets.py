@@ -93,22 +93,23 @@ def lowest_budget_watts(config: DomainConfig) -> int:
 def oversized_notes(
     watts: int, slots: Sequence[Slot], machines: Sequence[InventoryNode], noun: str = "rack"
 ) -> list[str]:
-    """A warning if a budget is far above the most that the rack can draw.
+    """Return a warning if a budget is far above the most that the rack can draw.
 
     An empty slot, or a node that reports no maximum, is assumed to match the largest node.
     """
     highest = {node.node_id: node.highest_watts or 0.0 for node in machines}
     known = {slot.name: highest.get(slot.node_id, 0.0) for slot in slots if slot.node_id}
     largest = max(known.values(), default=0.0)
-    most = sum(
-        max(slot.floor_watts, 0 if slot.is_static else known.get(slot.name) or largest)
-        for slot in slots
-    )
-    if not largest or watts <= OVERSIZED_RATIO * most:
+    total_watts: float = 0
+    for slot in slots:
+        node_watts = 0 if slot.is_static else known.get(slot.name) or largest
+        total_watts += max(slot.floor_watts, node_watts)
+    if not largest or watts <= OVERSIZED_RATIO * total_watts:
         return []
     return [
-        f"{watts_text(watts)} is {watts / most:.1f} times the {noun}'s maximum draw of "
-        f"{watts_text(round(most))}, so no node would ever be capped. Check the number and the unit"
+        f"{watts_text(watts)} is {watts / total_watts:.1f} times the {noun}'s maximum draw of "
+        f"{watts_text(round(total_watts))}, so no node would ever be capped. Check the number and "
+        "the unit"
     ]
 
 
@@ -126,24 +127,8 @@ def plan_budget(
     Raises:
         PowerCommandError: the budget is out of range, or an agent is too old to apply it.
     """
-    lowest = lowest_budget_watts(config)
-    floors = config.layout.charged_watts
-    if watts < lowest:
-        margin = percent_text(config.layout.charged_margin_ppm / MILLION)
-        advice = ""
-        if replace(config.layout, pending={}).lowest_budget_watts < lowest:
-            cancel = f"esnode power slot cancel {domain_argument(config.domain_id)}"
-            advice = f". That includes a pending change; `{cancel}` drops it"
-        raised = ChangePrepared(domain_id=config.domain_id, slots=needed_floors(config, machines))
-        needed = config.layout.applying(raised)
-        more_watts = needed.charged_watts - floors
-        more = f", and its nodes need {watts_text(more_watts)} more" if more_watts else ""
-        raise _FloorsDoNotFit(
-            f"a budget of {watts_text(watts)} is too low: floors and static loads of "
-            f"{config.domain_id} total {watts_text(floors)}{more}; with {margin} margin the "
-            f"minimum is {watts_text(needed.lowest_budget_watts)}{advice}",
-            node_ids=config.holders,
-        )
+    if watts < lowest_budget_watts(config):
+        raise _budget_too_low(config, watts, machines)
     support = {} if known is None else known.layout_support or {}
     outdated = [
         node.name
@@ -165,7 +150,7 @@ def plan_budget(
         ),
         old_watts=config.budget_watts,
         new_watts=watts,
-        floors_watts=floors,
+        floors_watts=config.layout.charged_watts,
         old_shared_watts=config.version.watts,
         new_shared_watts=shared,
         changes=changes,
@@ -175,14 +160,36 @@ def plan_budget(
     )
 
 
+def _budget_too_low(
+    config: DomainConfig, watts: int, machines: Sequence[InventoryNode]
+) -> PowerCommandError:
+    """Return the error for a budget below the floors, with the lowest budget that would work."""
+    layout = config.layout
+    margin = percent_text(layout.charged_margin_ppm / MILLION)
+    advice = ""
+    if replace(layout, pending={}).lowest_budget_watts < layout.lowest_budget_watts:
+        cancel = f"esnode power slot cancel {domain_argument(config.domain_id)}"
+        advice = f". That includes a pending change; `{cancel}` drops it"
+    raised = ChangePrepared(domain_id=config.domain_id, slots=needed_floors(config, machines))
+    needed = layout.applying(raised)
+    more_watts = needed.charged_watts - layout.charged_watts
+    more = f", and its nodes need {watts_text(more_watts)} more" if more_watts else ""
+    return _FloorsDoNotFit(
+        f"a budget of {watts_text(watts)} is too low: floors and static loads of "
+        f"{config.domain_id} total {watts_text(layout.charged_watts)}{more}; with {margin} margin "
+        f"the minimum is {watts_text(needed.lowest_budget_watts)}{advice}",
+        node_ids=config.holders,
+    )
+
+
 def cap_changes(
     config: DomainConfig, shared_watts: int, known: InventoryDomain | None
 ) -> tuple[CapChange, ...]:
     """Return each node's cap now and with a shared pool of `shared_watts`."""
-    gone = config.retired_nodes
+    retired = config.retired_nodes
     changes = []
     for slot in config.slots:
-        if slot.is_static or slot.node_id is None or slot.node_id in gone:
+        if slot.is_static or slot.node_id is None or slot.node_id in retired:
             continue
         reported = None if known is None else known.slot_of(slot.node_id)
         before = None if reported is None else reported.share_watts
@@ -212,19 +219,19 @@ def parked_slots(
     changes: Sequence[CapChange], shared_watts: int, known: InventoryDomain | None
 ) -> tuple[str, ...]:
     """Predict which slots park, using the nodes' rule: lowest priority first, then by ID."""
-    wants = {}
+    demands = {}
     for change in changes:
         reported = None if known is None else known.slot_of(change.node_id)
         if change.minimum_watts is None or reported is None:
             continue
-        above = max(0, change.minimum_watts - change.floor_watts)
-        wants[change.node_id] = PowerDemand(
-            demand_watts=above,
-            minimum_watts=above,
-            maximum_watts=above,
+        above_floor_watts = max(0, change.minimum_watts - change.floor_watts)
+        demands[change.node_id] = PowerDemand(
+            demand_watts=above_floor_watts,
+            minimum_watts=above_floor_watts,
+            maximum_watts=above_floor_watts,
             priority=1 if reported.priority is None else reported.priority,
         )
-    stopped = parked(SHARES_TOTAL, wants, shared_watts)
+    stopped = parked(SHARES_TOTAL, demands, shared_watts)
     return tuple(change.slot for change in changes if change.node_id in stopped)
 
 
@@ -236,6 +243,7 @@ def _notes(
     settles: Sequence[bytes],
     peak_watts: int | None,
 ) -> list[str]:
+    """Return the warnings for a budget's preview."""
     notes = oversized_notes(watts, config.slots, machines, domain_kind(config.domain_id))
     if not config.version.is_unanimous and settles:
         notes.append(
@@ -258,9 +266,9 @@ def _notes(
     notes += _floor_notes(config, machines)
     if config.is_removed:
         return notes + _outsider_notes(config, machines)
-    untold = [change.slot for change in changes if change.before_watts is None]
-    if untold:
-        notes.append(f"current allocation unknown for {', '.join(untold)}")
+    unreported = [change.slot for change in changes if change.before_watts is None]
+    if unreported:
+        notes.append(f"current allocation unknown for {', '.join(unreported)}")
     if changes and all(change.minimum_watts is None for change in changes):
         notes.append("the minimum cap that each node's jobs need is unknown")
     return notes

@@ -1,7 +1,13 @@
-"""Keeps automation from raising a budget that someone has lowered."""
+"""Keeps automation from raising a budget that someone has lowered.
+
+A *cut* is a budget that was lowered by hand. Each budget record has an origin: `Origin.HAND`, or
+`Origin.FILE` if automation wrote it. `Origin.UNDO` marks the end of a cut. While a cut is in force,
+its value is a *ceiling* for automation.
+"""
 
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping
+from typing import NamedTuple
 
 from cluster.identity.chains import OperatorIdentity
 from cluster.identity.operator_log import OperatorLog, cached_per_log
@@ -14,8 +20,28 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 
 _Declared = dict[PowerDomainId, tuple[int, int | None]]
-_Cuts = tuple[_Declared, dict[PowerDomainId, tuple[int, int]]]
-"""The unused declarations, and each domain's last budget with the one before its cut."""
+"""The budget and peak that were declared for each domain, and that no record has set yet."""
+
+
+class _Record(NamedTuple):
+    budget_watts: int
+    limit_watts: int
+    """The bound on the caps: the peak, or else the budget."""
+    origin: Origin
+
+
+class _Cut(NamedTuple):
+    """The state of one value after its history."""
+
+    ceiling_watts: int = WATTS_MAX
+    before_watts: int = 0
+    """The value before the cut; 0 if none is in force."""
+    last_watts: int = 0
+
+
+class _Cuts(NamedTuple):
+    declared: _Declared
+    by_domain: dict[PowerDomainId, _Cut]
 
 
 def within_cut(
@@ -28,20 +54,21 @@ def within_cut(
 ) -> tuple[int, int | None]:
     """Return the budget and peak, lowered to those of a cut that is still in force.
 
-    A cut lasts until someone restores the earlier value, or applies a site file with
-    `--undo-cuts`. The signer's own records are no cuts if
-    its key is restricted; an admin key may be shared with a person. Nor is a budget that was
-    declared just before, as `esnode power site apply` does.
+    A cut lasts until someone restores the earlier value, or applies a site file with `--undo-cuts`.
+    The signer's own records are no cuts if its key is restricted; an admin key may be shared with a
+    person. Nor is a budget that was declared just before, as `esnode power site apply` does.
     """
-    own = {
+    own_key_ids = {
         operator_id
         for operator_id, operator in log.operators.items()
         if signer is not None and operator.name == signer.name  # also the keys that it replaced
         if operator.permissions.is_restricted
     }
-    history = _histories(log.records, own, {})[config.domain_id]
-    budget = min(watts, _cut((budget, origin) for budget, _, origin in history)[0])
-    limit = min(peak_watts or watts, _cut((limit, origin) for _, limit, origin in history)[0])
+    history = _histories(log.records, own_key_ids, {})[config.domain_id]
+    budget_cut = _cut((record.budget_watts, record.origin) for record in history)
+    limit_cut = _cut((record.limit_watts, record.origin) for record in history)
+    budget = min(watts, budget_cut.ceiling_watts)
+    limit = min(peak_watts or watts, limit_cut.ceiling_watts)
     if not config.version.is_unanimous:  # the order of the branches says nothing
         budget = min(budget, config.budget_watts)
         limit = min(limit, config.limit_watts)
@@ -50,27 +77,29 @@ def within_cut(
 
 def budgets_before_cuts(log: OperatorLog) -> Mapping[PowerDomainId, int]:
     """Return the earlier budget of each domain whose cut is still in force."""
-    return {domain_id: watts for domain_id, (_, watts) in _cuts_of(log)[1].items() if watts}
+    cuts = _cuts_of(log).by_domain
+    return {domain_id: cut.before_watts for domain_id, cut in cuts.items() if cut.before_watts}
 
 
 def _read_cuts(state: _Cuts, records: Iterable[SignedRecord]) -> _Cuts:
-    declared = dict(state[0])
-    cuts = dict(state[1])
-    for key, history in _histories(records, (), declared).items():
-        budgets = ((budget, origin) for budget, _, origin in history)
-        _, before_cut, last = _cut(budgets, *cuts.get(key, (0, 0)))
-        cuts[key] = last, before_cut
-    return declared, cuts
+    """Return the state after further records."""
+    declared = dict(state.declared)
+    cuts = dict(state.by_domain)
+    for domain_id, history in _histories(records, (), declared).items():
+        earlier = cuts.get(domain_id, _Cut())
+        budgets = ((record.budget_watts, record.origin) for record in history)
+        cuts[domain_id] = _cut(budgets, earlier.last_watts, earlier.before_watts)
+    return _Cuts(declared, cuts)
 
 
 _cuts_of = cached_per_log(
-    lambda log: _read_cuts(({}, {}), log.records),
+    lambda log: _read_cuts(_Cuts({}, {}), log.records),
     lambda state, log: _read_cuts(state, log.records[-1:]),
 )
 
 
 def cut_advice(config: DomainConfig, watts: int, peak_watts: int | None) -> str:
-    """Say that a cut was kept, and how to end it."""
+    """Say that a cut stays in force, and how to end it."""
     peak = "" if peak_watts is None else f" --peak {peak_watts}"
     return (
         f"the budget or peak of {config.domain_id} was lowered, and is not raised automatically. "
@@ -86,16 +115,14 @@ def _fallback_ceiling(config: DomainConfig, log: OperatorLog) -> int:
         if origin is Origin.UNDO:
             history.append((watts, Origin.FILE))
         history.append((watts, origin))
-    ceiling, _, last = _cut(history)
-    if config.fallback and config.fallback.watts != last:  # lowered on another branch
+    cut = _cut(history)
+    if config.fallback and config.fallback.watts != cut.last_watts:  # lowered on another branch
         return config.fallback.watts
-    return ceiling
+    return cut.ceiling_watts
 
 
-def _cut(
-    history: Iterable[tuple[int, Origin]], previous: int = 0, before_cut: int = 0
-) -> tuple[int, int, int]:
-    """Return the ceiling that a cut sets, the value before it (0 without one), and the last."""
+def _cut(history: Iterable[tuple[int, Origin]], previous: int = 0, before_cut: int = 0) -> _Cut:
+    """Follow a value's history. `previous` and `before_cut` continue an earlier result."""
     ceiling = WATTS_MAX
     for watts, origin in history:
         if origin is Origin.UNDO:
@@ -105,20 +132,24 @@ def _cut(
             continue
         if origin is Origin.HAND:
             before_cut = max(before_cut, previous)
-            ceiling, before_cut = (watts, before_cut) if watts < before_cut else (WATTS_MAX, 0)
+            if watts < before_cut:
+                ceiling = watts
+            else:  # restored to the value before the cut, or above
+                ceiling = WATTS_MAX
+                before_cut = 0
         previous = watts
-    return ceiling, before_cut, previous
+    return _Cut(ceiling, before_cut, previous)
 
 
 def _histories(
-    records: Iterable[SignedRecord], own: Container[bytes], declared: _Declared
-) -> dict[PowerDomainId, list[tuple[int, int, Origin]]]:
-    """List each budget, the limit on its caps, and its origin. The signer counts as a file."""
-    histories: dict[PowerDomainId, list[tuple[int, int, Origin]]] = defaultdict(list)
+    records: Iterable[SignedRecord], own_key_ids: Container[bytes], declared: _Declared
+) -> dict[PowerDomainId, list[_Record]]:
+    """List each domain's budgets, and update `declared`. The signer's keys count as a file."""
+    histories: dict[PowerDomainId, list[_Record]] = defaultdict(list)
     for signed in records:
         declaration = declaration_of(signed)
         if declaration and declaration.ends_cut:
-            ending = declaration.budget_watts, declaration.limit_watts, Origin.UNDO
+            ending = _Record(declaration.budget_watts, declaration.limit_watts, Origin.UNDO)
             histories[declaration.domain_id].append(ending)
         elif declaration:
             declared[declaration.domain_id] = declaration.budget_watts, declaration.peak_watts
@@ -127,7 +158,7 @@ def _histories(
             watts = command.budget_watts
             peak = command.peak_watts if isinstance(command, BudgetSet) else None
             is_planned = declared.pop(command.domain_id, None) == (watts, peak)
-            is_own = is_planned or signed.record.signed_by in own
+            is_own = is_planned or signed.record.signed_by in own_key_ids
             origin = Origin.FILE if is_own else Origin.HAND
-            histories[command.domain_id].append((watts, peak or watts, origin))
+            histories[command.domain_id].append(_Record(watts, peak or watts, origin))
     return histories

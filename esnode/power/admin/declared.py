@@ -49,8 +49,9 @@ def read_declared_racks(document: Mapping[str, object]) -> tuple[DeclaredRack, .
     for name, table in document.items():
         try:
             rack = _read_rack(parse_name(name, parse_rack), table)
-            if racks.setdefault(rack.rack, rack) is not rack:
+            if rack.rack in racks:
                 raise BadValue("is listed twice")
+            racks[rack.rack] = rack
         except BadValue as error:
             errors.append(f"rack {shortened(str(name))}: {error}")
     raise_if_any(first_errors(errors), is_usage=True)
@@ -71,13 +72,14 @@ def _read_rack(name: str, table: object) -> DeclaredRack:
         nodes=nodes,
         peak_watts=peak,
         static_watts=loads,
-        floor_watts=_watts("floor", table["floor"]) if "floor" in table else None,
+        floor_watts=_read_named_watts("floor", table["floor"]) if "floor" in table else None,
         fallback=read_fallback(table.get("fallback"), table.get("feeds"), peak or budget),
     )
 
 
 def read_node_count(value: object) -> int:
     """Parse a rack's number of nodes, or raise `BadValue`."""
+    # Looking the text up accepts 3 and 3.0, but no boolean, sign or exponent.
     counts = {str(count): count for count in range(1, SLOTS_MAX + 1)}
     if (nodes := counts.get(str(value).strip().removesuffix(".0"))) is None:
         raise BadValue(f"nodes must be a whole number from 1 to {SLOTS_MAX}")
@@ -94,19 +96,22 @@ def read_static_loads(value: object) -> dict[str, int]:
             f"static maps names of up to {NAME_CHARACTERS_MAX} characters to watts, e.g. "
             "{switch: 400W}"
         )
-    return {str(load).strip(): _watts(f"static.{load}", watts) for load, watts in static.items()}
+    return {
+        str(load).strip(): _read_named_watts(f"static.{load}", watts)
+        for load, watts in static.items()
+    }
 
 
 def read_budget(key: str, budget: object, peak: object) -> tuple[int, int | None]:
     """Parse a budget, which `key` names, and its optional peak, or raise `BadValue`."""
-    watts = _watts(key, budget)
-    peak_watts = None if peak is None else _watts("peak", peak)
+    watts = _read_named_watts(key, budget)
+    peak_watts = None if peak is None else _read_named_watts("peak", peak)
     if peak_watts is not None and peak_watts <= watts:
         raise BadValue(f"peak must be above {key}")
     return watts, peak_watts
 
 
-def _watts(key: str, value: object) -> int:
+def _read_named_watts(key: str, value: object) -> int:
     try:
         watts = read_watts(value)
     except BadQuantity as error:

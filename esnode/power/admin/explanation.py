@@ -11,6 +11,7 @@ from esnode.power.admin.quantities import percent_text, watts_text
 
 PREFIX_DIGITS_MIN = 6
 _PAUSED_RATIO = 0.8
+"""A device that draws less than this part of its limit is pausing."""
 _RESERVE_MET_RATIO = 0.95
 """Smaller differences are not worth a transfer."""
 CLASS_WORDS = ("first", "second", "third", "last")
@@ -63,34 +64,34 @@ def explain(document: Document, text: str) -> list[str]:
     Raises:
         PowerCommandError: the node is unknown.
     """
-    own = str(document["node"])
+    queried_node = str(document["node"])
     rack = str(document["rack"])
-    is_own = text == own
+    is_own = text == queried_node
     is_frozen = bool(document.get("freeze"))
     sentences: list[str] = []
-    for entry in document["currencies"]:
-        slot = _find_slot(entry, text)
+    for domain in document["currencies"]:
+        slot = _find_slot(domain, text)
         if slot is not None:
-            is_own = is_own or slot.get("node") == own
+            is_own = is_own or slot.get("node") == queried_node
             name = slot.get("node") or text
             is_paused = _is_paused(document.get("devices") or ()) if is_own else None
-            sentences += _explain_domain(entry, slot, name, is_frozen, is_paused=is_paused)
+            sentences += _explain_domain(domain, slot, name, is_frozen, is_paused=is_paused)
     if not sentences and not is_own:
-        known = sorted(
-            {str(slot["node"]) for entry in document["currencies"] for slot in entry["slots"]
-             if slot.get("node")}
-        )  # fmt: skip
+        slots = [slot for domain in document["currencies"] for slot in domain["slots"]]
+        known = sorted({str(slot["node"]) for slot in slots if slot.get("node")})
         hint = f"known nodes: {', '.join(known)}" if known else "no node of this rack has a budget"
         raise PowerCommandError(f"{text} has no slot in rack {rack}; {hint}", is_usage=True)
     if not sentences:
-        words = OUT_OF_SLOTS if document["currencies"] else UNGOVERNED
-        sentences.append(words.format(node=own, rack=rack))
+        template = OUT_OF_SLOTS if document["currencies"] else UNGOVERNED
+        sentences.append(template.format(node=queried_node, rack=rack))
     elif is_frozen:
         sentences.append("The rack is frozen, and trades no power until `esnode cluster unfreeze`.")
-    return [*sentences, *(_explain_hardware(document, own) if is_own else _remote_hint(own))]
+    sentences += _explain_hardware(document, queried_node) if is_own else _remote_hint(queried_node)
+    return sentences
 
 
 def _find_slot(domain: Mapping[str, Any], text: str) -> Mapping[str, Any] | None:
+    """Find a slot by its name, or by its node's name or ID prefix."""
     written = text.lower()
     for slot in domain["slots"]:
         is_id = len(written) >= PREFIX_DIGITS_MIN and str(slot.get("node_id")).startswith(written)
@@ -125,8 +126,8 @@ def _explain_domain(
     shared = integer_of(domain, "shared_watts")
     sentences = [_explain_allocation(name, slot["slot"], str(domain_id), floor, share, shared)]
     if state in STATE_SENTENCES:
-        why = None if state == "silent" else slot.get("why")  # it would repeat the sentence
-        sentences.append(STATE_SENTENCES[state] + (f" ({why})" if why else ""))
+        reason = None if state == "silent" else slot.get("why")  # it would repeat the sentence
+        sentences.append(STATE_SENTENCES[state] + (f" ({reason})" if reason else ""))
     demand = integer_of(slot, "demand_watts")
     priority = integer_of(slot, "priority")
     if share is not None and demand is not None and state != "missing":
@@ -177,34 +178,49 @@ def _explain_allocation(
 def _explain_demand(share: int, demand: int, priority: int | None, *, is_peer: bool) -> str:
     """Compare the node's demand with its allocation."""
     is_known = priority is not None and 0 <= priority < len(CLASS_WORDS)
-    words = f"Power priority {priority} (0 is highest)" if is_known else "Power priority unknown"
+    priority_text = (
+        f"Power priority {priority} (0 is highest)" if is_known else "Power priority unknown"
+    )
     if demand > share and is_peer:
         return (
             f"Demand {watts_text(demand)}, allocation {watts_text(share)} "
-            f"({watts_text(demand - share)} short). {words}. The node is either power-capped, or "
+            f"({watts_text(demand - share)} short). {priority_text}. The node is either "
+            "power-capped, or "
             "keeps power ready for a paused job or a model server; `esnode gpus` shows which GPUs "
             "are capped."
         )
     if demand > share:
         return (
             f"Power-capped: demand {watts_text(demand)}, allocation {watts_text(share)} "
-            f"({watts_text(demand - share)} short). {words}."
+            f"({watts_text(demand - share)} short). {priority_text}."
         )
     return (
-        f"Demand of {watts_text(demand)} is met; unused power is available to other nodes. {words}."
+        f"Demand of {watts_text(demand)} is met; unused power is available to other nodes. "
+        f"{priority_text}."
     )
 
 
 def _explain_hardware(document: Document, name: str) -> list[str]:
     """Explain the queried node's hardware state."""
     cap = document.get("cap") or {}
-    state = str(document["state"])
-    in_force = integer_of(cap, "in_force_watts")
-    target_watts = integer_of(cap, "wanted_watts")
     sentences = []
     detail = document.get("detail")
     if detail and detail != cap.get("reason"):
-        sentences.append(f"{name} is {state}: {detail}.".replace("..", "."))
+        sentences.append(f"{name} is {document['state']}: {detail}.".replace("..", "."))
+    sentences += _explain_cap(document, cap)
+    sentences += _explain_devices(document)
+    sentences += _explain_draw(cap)
+    sentences += _explain_lowest_cap(document, cap, name)
+    if not document["gate"]["is_open"]:
+        sentences.append(f"No jobs can start on the node: {document['gate']['reason']}.")
+    return sentences
+
+
+def _explain_cap(document: Document, cap: Document) -> list[str]:
+    """Say which cap the hardware enforces, and what determines it."""
+    in_force = integer_of(cap, "in_force_watts")
+    target_watts = integer_of(cap, "wanted_watts")
+    sentences = []
     if in_force is not None:
         settled = "has settled" if cap.get("is_settled") is True else "has not settled yet"
         if cap.get("bound_source") == "measured":
@@ -214,14 +230,18 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
         sentences.append(f"The hardware enforces {watts_text(in_force)}; the cap {settled}.")
     if target_watts is not None and cap.get("reason"):
         holders = {device.get("held_by") or "budget" for device in document.get("devices") or ()}
-        subject = (
-            "Limiting factor"
-            if "budget" in holders or not holders
-            else "No device is limited by the node's cap"
-        )
+        subject = "Limiting factor"
+        if holders and "budget" not in holders:
+            subject = "No device is limited by the node's cap"
         sentences.append(f"{subject}: {cap['reason']} ({watts_text(target_watts)}).")
-    sentences += _explain_devices(document)
+    return sentences
+
+
+def _explain_draw(cap: Document) -> list[str]:
+    """Compare the draw with the cap, and name the watts that are withheld or borrowed."""
+    in_force = integer_of(cap, "in_force_watts")
     draw = number_of(cap, "draw_watts")
+    sentences = []
     if draw is not None and in_force:
         source = cap.get("draw_source") or "unknown source"
         bound = "at most " if source == "bound" else ""
@@ -229,13 +249,19 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
             f"The node draws {bound}{watts_text(round(draw))}, {percent_text(draw / in_force)} "
             f"of its cap (source: {source})."
         )
-    for key, words in (
+    for key, meaning in (
         ("cover_watts", "is withheld until all nodes confirm the lower budget"),
         ("throttle_watts", "is withheld by the rack's emergency throttle"),
         ("borrowed_watts", "above the node's allowance is on loan from nodes with paused work"),
     ):
         if watts := integer_of(cap, key):
-            sentences.append(f"{watts_text(watts)} {words}.")
+            sentences.append(f"{watts_text(watts)} {meaning}.")
+    return sentences
+
+
+def _explain_lowest_cap(document: Document, cap: Document, name: str) -> list[str]:
+    """Explain the node's floor, and why its cap cannot go lower."""
+    sentences = []
     if parts := cap.get("floor_parts"):
         sentences.append(explain_floor([name], parts, _own_slot(document)))
     if needed := integer_of(cap, "needed_floor_watts"):
@@ -244,6 +270,7 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
             f"power calibrate`, or raise the slot's floor to {watts_text(needed)}."
         )
     lowest = integer_of(cap, "lowest_watts")
+    target_watts = integer_of(cap, "wanted_watts")
     if lowest is not None and target_watts is not None and target_watts < lowest:
         sentences.append(
             f"The node cannot be capped below {watts_text(lowest)}: its slot's floor is too low, "
@@ -251,8 +278,6 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
         )
     elif cap.get("is_refusing") is True:
         sentences.append("The hardware rejects a lower cap; see `esnode power status --gpus`.")
-    if not document["gate"]["is_open"]:
-        sentences.append(f"No jobs can start on the node: {document['gate']['reason']}.")
     return sentences
 
 
@@ -267,6 +292,7 @@ def _own_slot(document: Document) -> tuple[str, str, int] | None:
 
 def _explain_devices(document: Document) -> list[str]:
     """Name each reserve, and what holds a device below its maximum unless that is the budget."""
+    # The indices of the devices, by their kind and by a fact that they share.
     groups: dict[tuple[str, str], list[str]] = {}
     is_raise_waiting = (document.get("cap") or {}).get("is_raise_waiting")
     has_reserves = any(device.get("serving_reserve") for device in document.get("devices") or ())
@@ -313,5 +339,7 @@ def _explain_reserve(reserve: Mapping[str, Any], limit_watts: int | None) -> str
     return text
 
 
-def _remote_hint(asked: str) -> list[str]:
-    return [f"Reported by {asked}. For hardware details, query the node itself with --agent URL."]
+def _remote_hint(queried_node: str) -> list[str]:
+    return [
+        f"Reported by {queried_node}. For hardware details, query the node itself with --agent URL."
+    ]

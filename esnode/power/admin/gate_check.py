@@ -14,9 +14,9 @@ def evaluate_gate(document: Mapping[str, Any]) -> tuple[bool, str]:
     from esnode.power.admin.inventory import is_outside
 
     state = str(document["state"])
-    wall = document["gate"]
-    if wall["is_open"] is not True:
-        return False, str(wall["reason"] or document.get("detail") or f"this node is {state}")
+    gate = document["gate"]
+    if gate["is_open"] is not True:
+        return False, str(gate["reason"] or document.get("detail") or f"this node is {state}")
     if is_outside(document):
         return False, (
             f"{document['node']} is not included in the rack's power budget; add it with `esnode "

@@ -1,4 +1,8 @@
-"""Validates a rack specification and builds its genesis record, which is irrevocable."""
+"""Validates a rack specification and builds its genesis record, which is irrevocable.
+
+The *genesis* is a power domain's first budget record. It lists the slots, and divides all shares
+among their nodes.
+"""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -87,14 +91,14 @@ def plan_genesis(
     domain_id = PowerDomainId(spec.domain_id)
     racks = tuple(dict.fromkeys(node.rack for node in machines))
     check_new(domain_id, configs, racks)
-    lines: list[str] = []
-    node_by_slot = _resolve_nodes(spec, machines, racks, lines)
+    errors: list[str] = []
+    node_by_slot = _resolve_nodes(spec, machines, racks, errors)
     holders = [slot for slot in spec.slots if slot.name in node_by_slot and not slot.is_static]
-    lines += _share_problems(spec.slots)
+    errors += _share_problems(spec.slots)
     if floor_problems := _floor_problems(spec):
         node_ids = (node_by_slot[slot.name].node_id for slot in holders)
-        raise _FloorsDoNotFit(*lines, *floor_problems, node_ids=node_ids)
-    raise_if_any(lines)
+        raise _FloorsDoNotFit(*errors, *floor_problems, node_ids=node_ids)
+    raise_if_any(errors)
     genesis = GenesisCommand(
         domain_id=domain_id,
         budget_watts=spec.budget_watts,
@@ -141,9 +145,9 @@ def check_new(
 
 
 def _resolve_nodes(
-    spec: RackSpec, machines: Sequence[InventoryNode], racks: Sequence[str], lines: list[str]
+    spec: RackSpec, machines: Sequence[InventoryNode], racks: Sequence[str], errors: list[str]
 ) -> dict[str, InventoryNode]:
-    """Resolve each slot's node, appending errors to `lines`."""
+    """Resolve each slot's node, appending errors to `errors`."""
     node_by_slot: dict[str, InventoryNode] = {}
     slot_of: dict[NodeId, str] = {}
     for slot in spec.slots:
@@ -151,17 +155,17 @@ def _resolve_nodes(
             continue
         try:
             machine = find_machine(machines, slot.node)
-        except PowerCommandError as refused:
-            lines += [f"slot {slot.name}: {line}" for line in refused.lines]
+        except PowerCommandError as error:
+            errors += [f"slot {slot.name}: {reason}" for reason in error.lines]
             continue
         wrong_rack = check_rack(machine, PowerDomainId(spec.domain_id), racks)
-        lines += [f"slot {slot.name}: {line}" for line in wrong_rack]
+        errors += [f"slot {slot.name}: {reason}" for reason in wrong_rack]
         if machine.state not in MEMBER_STATES:
-            lines.append(
+            errors.append(
                 f"slot {slot.name}: {machine.name} is no longer a cluster member ({machine.state})"
             )
         if machine.node_id in slot_of:
-            lines.append(
+            errors.append(
                 f"{machine.name} is assigned to two slots: {slot_of[machine.node_id]} and "
                 f"{slot.name}"
             )
@@ -171,30 +175,30 @@ def _resolve_nodes(
 
 
 def _share_problems(slots: Sequence[SlotSpec]) -> list[str]:
-    lines = []
+    errors = []
+    """Return the errors in the slots' weights and percentages."""
     for slot in slots:
-        if (slot.weight is not None or slot.share_ratio is not None) and (
-            slot.is_static or slot.node is None
-        ):
+        has_shares = slot.weight is not None or slot.share_ratio is not None
+        if has_shares and (slot.is_static or slot.node is None):
             what = "a static load" if slot.is_static else "an empty slot"
-            lines.append(f"slot {slot.name}: {what} holds no shares; remove weight and share")
+            errors.append(f"slot {slot.name}: {what} holds no shares; remove weight and share")
     holders = [slot for slot in slots if slot.node is not None and not slot.is_static]
     if not holders:
-        lines.append("no node holds shares: assign a node to at least one slot")
+        errors.append("no node holds shares: assign a node to at least one slot")
     with_share = [slot for slot in holders if slot.share_ratio is not None]
     if with_share and any(slot.weight is not None for slot in holders):
-        lines.append("use either weight or share, not both")
+        errors.append("use either weight or share, not both")
     elif with_share and len(with_share) < len(holders):
         names = ", ".join(slot.name for slot in holders if slot.share_ratio is None)
-        lines.append(f"share must be set for every node or for none; missing in {names}")
+        errors.append(f"share must be set for every node or for none; missing in {names}")
     elif with_share:
         total = sum((slot.share_ratio or Fraction(0) for slot in holders), Fraction(0))
         if total != 1:
-            lines.append(
+            errors.append(
                 f"shares add up to {float(total) * 100:.10g}%, not to 100%; correct them or use "
                 "weights"
             )
-    return lines
+    return errors
 
 
 def _floor_problems(spec: RackSpec) -> list[str]:
@@ -202,7 +206,7 @@ def _floor_problems(spec: RackSpec) -> list[str]:
     usable = spec.budget_watts * (MILLION - spec.margin_ppm) // MILLION
     if floors <= usable:
         return []
-    minimum = -(-floors * MILLION // (MILLION - spec.margin_ppm))
+    minimum = -(-floors * MILLION // (MILLION - spec.margin_ppm))  # rounded up
     return [
         f"floors and static loads add up to {watts_text(floors)}; the budget of "
         f"{watts_text(spec.budget_watts)}, less {percent_text(spec.margin_ppm / MILLION)} margin, "
@@ -216,13 +220,13 @@ def _allocate_shares(
     """Divide exactly `SHARES_TOTAL` among the nodes."""
     if any(slot.share_ratio is not None for slot in holders):
         ratios = [slot.share_ratio or Fraction(0) for slot in holders]
-        whole = math.lcm(*(ratio.denominator for ratio in ratios))
-        counted = split(SHARES_TOTAL, [int(ratio * whole) for ratio in ratios])
+        denominator = math.lcm(*(ratio.denominator for ratio in ratios))
+        counts = split(SHARES_TOTAL, [int(ratio * denominator) for ratio in ratios])
     else:
-        counted = split(SHARES_TOTAL, [slot.weight or 1 for slot in holders])
+        counts = split(SHARES_TOTAL, [slot.weight or 1 for slot in holders])
     return tuple(
         (node_by_slot[slot.name].node_id, shares)
-        for slot, shares in zip(holders, counted, strict=True)
+        for slot, shares in zip(holders, counts, strict=True)
     )
 
 
@@ -246,16 +250,18 @@ def _slots(
     shared = dynamic_watts(genesis, genesis.budget_watts)
     slots = []
     for slot in genesis.slots:
-        held = None if slot.is_static or slot.node_id is None else shares.get(slot.node_id)
+        slot_shares = None if slot.is_static or slot.node_id is None else shares.get(slot.node_id)
         slots.append(
             GenesisSlot(
                 slot=slot.name,
                 machine=node_by_slot.get(slot.name),
                 floor_watts=slot.floor_watts,
                 is_static=slot.is_static,
-                share_ratio=None if held is None else held / SHARES_TOTAL,
+                share_ratio=None if slot_shares is None else slot_shares / SHARES_TOTAL,
                 first_cap_watts=(
-                    None if held is None else slot.floor_watts + watts_of(held, shared)
+                    None
+                    if slot_shares is None
+                    else slot.floor_watts + watts_of(slot_shares, shared)
                 ),
             )
         )
@@ -263,28 +269,29 @@ def _slots(
 
 
 def _notes(
-    genesis: GenesisCommand, slots: Sequence[GenesisSlot], of_rack: Sequence[InventoryNode]
+    genesis: GenesisCommand, slots: Sequence[GenesisSlot], rack_nodes: Sequence[InventoryNode]
 ) -> list[str]:
+    """Return the warnings for a new budget's preview."""
     notes = []
     named = {slot.node_id for slot in genesis.slots}
     left_out = [
-        node.name for node in of_rack if node.node_id not in named and node.state in MEMBER_STATES
+        node.name
+        for node in rack_nodes
+        if node.node_id not in named and node.state in MEMBER_STATES
     ]
     if left_out:
         notes.append(
             f"{', '.join(left_out)}: in this rack but assigned no slot; parked at the lowest cap "
             "until `esnode power join`"
         )
-    silent = [slot for slot in slots if slot.machine is not None and not slot.machine.is_reporting]
     notes += [
         f"{slot.machine.name} is not reporting: the rack is unprotected until the node enforces "
         "its cap"
-        for slot in silent
-        if slot.machine is not None
+        for slot in slots
+        if slot.machine is not None and not slot.machine.is_reporting
     ]
     for slot in slots:
-        draw = None if slot.machine is None else slot.machine.draw_watts
-        if draw is None or slot.machine is None:
+        if slot.machine is None or (draw := slot.machine.draw_watts) is None:
             continue
         if slot.first_cap_watts is not None and draw > slot.first_cap_watts:
             notes.append(

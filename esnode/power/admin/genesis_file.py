@@ -50,60 +50,62 @@ def read_rack_spec(document: Mapping[str, object]) -> RackSpec:
     Raises:
         PowerCommandError: with one line per error.
     """
-    reading = _SpecParser()
-    reading.check_keys("the file", document, RACK_KEYS)
-    domain_id = reading.domain_id(document)
-    budget = reading.watts("budget", document.get("budget"))
-    margin = reading.margin(document.get("margin"))
-    slots = reading.slots(document.get("slots"))
-    raise_if_any(first_errors(reading.lines), is_usage=True)
+    parser = _SpecParser()
+    parser.check_keys("the file", document, RACK_KEYS)
+    domain_id = parser.domain_id(document)
+    budget = parser.watts("budget", document.get("budget"))
+    margin = parser.margin(document.get("margin"))
+    slots = parser.slots(document.get("slots"))
+    raise_if_any(first_errors(parser.errors), is_usage=True)
     return RackSpec(domain_id=domain_id, budget_watts=budget, margin_ppm=margin, slots=slots)
 
 
 class _SpecParser:
-    """Parses fields and collects all errors."""
+    """Parses fields and collects all errors. An invalid field gives a placeholder value."""
 
     def __init__(self) -> None:
-        self.lines: list[str] = []
+        self.errors: list[str] = []
 
     def check_keys(self, where: str, found: Mapping[str, object], known: tuple[str, ...]) -> None:
         """Report unknown keys, with spelling suggestions."""
         for key in found:
-            if key not in known and len(self.lines) <= ERRORS_MAX:
-                near = difflib.get_close_matches(str(key).lower(), known, n=1)
-                hint = f"did you mean {near[0]}?" if near else f"valid keys: {', '.join(known)}"
-                self.lines.append(f"{where}: unknown key {shortened(str(key))!r}; {hint}")
+            if key not in known and len(self.errors) <= ERRORS_MAX:
+                similar = difflib.get_close_matches(str(key).lower(), known, n=1)
+                hint = (
+                    f"did you mean {similar[0]}?" if similar else f"valid keys: {', '.join(known)}"
+                )
+                self.errors.append(f"{where}: unknown key {shortened(str(key))!r}; {hint}")
 
     def domain_id(self, document: Mapping[str, object]) -> str:
         rack = document.get("rack")
         domain_id = document.get("domain", document.get("currency"))
         if document.keys() >= {"domain", "currency"}:
-            self.lines.append("currency is the older name of domain; remove it")
+            self.errors.append("currency is the older name of domain; remove it")
         if isinstance(domain_id, str) and domain_id.partition(":")[2]:
             return fold_currency(domain_id)
         if domain_id is not None:
-            self.lines.append('domain: expected KIND:NAME, e.g. "feed-a:r01"')
+            self.errors.append('domain: expected KIND:NAME, e.g. "feed-a:r01"')
         elif rack not in (None, ""):
             return rack_domain_id(self.name("rack", rack, parse_rack))
         else:
-            self.lines.append('rack: required, e.g. rack = "r01"')
+            self.errors.append('rack: required, e.g. rack = "r01"')
         return ""
 
     def name(self, where: str, value: object, validate: Callable[[str], str]) -> str:
         try:
             return parse_name(value, validate)
-        except BadValue as bad:
-            self.lines.append(f"{where} {bad}")
+        except BadValue as error:
+            self.errors.append(f"{where} {error}")
             return ""
 
     def watts(self, where: str, value: object) -> int:
         if value is None:
-            self.lines.append(f"{where}: a value in watts is required")
+            self.errors.append(f"{where}: a value in watts is required")
             return 0
         try:
             return read_watts(value)
-        except BadQuantity as bad:
-            self.lines.append(f"{where} {bad}")
+        except BadQuantity as error:
+            self.errors.append(f"{where} {error}")
             return 0
 
     def margin(self, value: object) -> int:
@@ -111,84 +113,84 @@ class _SpecParser:
             return MARGIN_PPM_DEFAULT
         try:
             part = read_part(value)
-        except BadQuantity as bad:
-            self.lines.append(f"margin {bad}")
+        except BadQuantity as error:
+            self.errors.append(f"margin {error}")
             return 0
         if part > Fraction(1, 2):
-            self.lines.append(f"margin is {value!r}; the maximum is 50%")
+            self.errors.append(f"margin is {value!r}; the maximum is 50%")
         return int(part * MILLION)
 
     def slots(self, value: object) -> tuple[SlotSpec, ...]:
         if not isinstance(value, list) or not value:
-            self.lines.append("slots: required; add a [[slots]] table for each rack position")
+            self.errors.append("slots: required; add a [[slots]] table for each rack position")
             return ()
-        read = []
+        slots = []
         for number, entry in enumerate(value, start=1):
             if isinstance(entry, Mapping):
-                read.append(self.slot(number, entry))
+                slots.append(self.slot(number, entry))
             else:
-                self.lines.append(
+                self.errors.append(
                     f"slot {number}: expected a table with keys {', '.join(SLOT_KEYS)}"
                 )
-        return tuple(read)
+        return tuple(slots)
 
-    def slot(self, number: int, one: Mapping[str, object]) -> SlotSpec:
-        name = one.get("slot")
+    def slot(self, number: int, table: Mapping[str, object]) -> SlotSpec:
+        name = table.get("slot")
         is_named = isinstance(name, str | int) and not isinstance(name, bool)
         name = str(name).strip()
         is_named = is_named and name.isprintable()
         where = f"slot {shortened(name)}" if is_named else f"slot number {number}"
         if not is_named or not 0 < len(name) <= NAME_CHARACTERS_MAX:
             requirement = f"of at most {NAME_CHARACTERS_MAX} characters"
-            self.lines.append(f'{where}: needs a name {requirement}, e.g. slot = "u07"')
-        self.check_keys(where, one, SLOT_KEYS)
-        node = one.get("node")
-        is_static = one.get("static", False)
+            self.errors.append(f'{where}: needs a name {requirement}, e.g. slot = "u07"')
+        self.check_keys(where, table, SLOT_KEYS)
+        node = table.get("node")
+        is_static = table.get("static", False)
         if not isinstance(is_static, bool):
-            self.lines.append(f"{where}: static must be true or false")
+            self.errors.append(f"{where}: static must be true or false")
         return SlotSpec(
             name=name,
             node=None if node in (None, "") else self.name(f"{where}: node", node, parse_node_name),
-            floor_watts=self.charge(where, one, is_static=is_static is True),
+            floor_watts=self.charge(where, table, is_static=is_static is True),
             is_static=is_static is True,
-            weight=self.weight(where, one),
-            share_ratio=self.share(where, one),
+            weight=self.weight(where, table),
+            share_ratio=self.share(where, table),
         )
 
-    def charge(self, where: str, one: Mapping[str, object], *, is_static: bool) -> int:
+    def charge(self, where: str, table: Mapping[str, object], *, is_static: bool) -> int:
         """Return the slot's floor or static load."""
-        floor = one.get("floor")
-        watts = one.get("watts")
+        floor = table.get("floor")
+        watts = table.get("watts")
         if is_static:
             if watts is None:
-                self.lines.append(
+                self.errors.append(
                     f"{where}: a static load needs watts, its maximum draw"
                     + (" (not a floor)" if floor is not None else "")
                 )
                 return 0
             if floor is not None:
-                self.lines.append(f"{where}: a static load cannot have a floor; set only watts")
+                self.errors.append(f"{where}: a static load cannot have a floor; set only watts")
             return self.watts(f"{where}: watts", watts)
         if watts is not None:
-            self.lines.append(f"{where}: watts requires static = true; for a node, set floor")
+            self.errors.append(f"{where}: watts requires static = true; for a node, set floor")
         elif floor is None:
-            self.lines.append(
+            self.errors.append(
                 f"{where}: needs a floor, the node's idle draw at its lowest power limits"
             )
         return 0 if floor is None else self.watts(f"{where}: floor", floor)
 
-    def weight(self, where: str, one: Mapping[str, object]) -> int | None:
-        value = one.get("weight")
+    def weight(self, where: str, table: Mapping[str, object]) -> int | None:
+        value = table.get("weight")
         try:
             return None if value is None else read_weight(value)
-        except BadQuantity as bad:
-            self.lines.append(f"{where}: weight {bad}")
+        except BadQuantity as error:
+            self.errors.append(f"{where}: weight {error}")
             return None
 
-    def share(self, where: str, one: Mapping[str, object]) -> Fraction | None:
-        value = one.get("share")
+    def share(self, where: str, table: Mapping[str, object]) -> Fraction | None:
+        value = table.get("share")
         try:
             return None if value is None else read_part(value)
-        except BadQuantity as bad:
-            self.lines.append(f"{where}: share {bad}")
+        except BadQuantity as error:
+            self.errors.append(f"{where}: share {error}")
             return None

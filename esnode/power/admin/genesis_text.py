@@ -32,7 +32,7 @@ SPARE = """\
 def write_proposal(proposal: RackProposal) -> str:
     """Return the TOML text."""
     spec = proposal.spec
-    rack = spec.domain_id.partition(":")[2]
+    _, _, rack = spec.domain_id.partition(":")
     margin = percent_text(Fraction(spec.margin_ppm, MILLION))
     blocks = [
         HEAD,
@@ -40,14 +40,17 @@ def write_proposal(proposal: RackProposal) -> str:
         f"budget = {spec.budget_watts}  # watts; {proposal.budget_reason}\n"
         f'margin = "{margin}"  # unallocated reserve for meter error\n',
     ]
-    for slot in proposal.slots:
-        maximum = "" if slot.maximum_watts is None else f"; maximum draw {slot.maximum_watts} W"
+    for proposed in proposal.slots:
+        slot = proposed.slot
+        maximum = ""
+        if proposed.maximum_watts is not None:
+            maximum = f"; maximum draw {proposed.maximum_watts} W"
         blocks.append(
             "[[slots]]\n"
-            f'slot = "{slot.slot.name}"\n'
-            f'node = "{slot.slot.node}"\n'
-            f"floor = {slot.slot.floor_watts}  # {slot.reason}{maximum}\n"
+            f'slot = "{slot.name}"\n'
+            f'node = "{slot.node}"\n'
+            f"floor = {slot.floor_watts}  # {proposed.reason}{maximum}\n"
         )
-    floor_watts = max(slot.slot.floor_watts for slot in proposal.slots)
+    floor_watts = max(proposed.slot.floor_watts for proposed in proposal.slots)
     spare = SPARE.format(name=f"u{len(proposal.slots) + 1:02}", floor_watts=floor_watts)
     return "\n".join([*blocks, spare, TAIL])

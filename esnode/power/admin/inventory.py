@@ -29,6 +29,7 @@ class InventoryNode:
     state: str
     last_contact_seconds: float | None = None
     is_asked: bool = False
+    """Whether this is the node whose agent was queried."""
     draw_watts: float | None = None
     is_draw_estimated: bool = False
     gpu_draw_watts: float | None = None
@@ -134,12 +135,12 @@ def read_domains(power: Document) -> tuple[InventoryDomain, ...]:
     return tuple(
         InventoryDomain(
             domain_id=PowerDomainId(str(domain["currency"])),
-            epoch=_epoch(domain.get("epoch")),
+            epoch=_read_epoch(domain.get("epoch")),
             version=integer_of(domain, "version"),
-            slots=tuple(_slot(slot) for slot in domain["slots"]),
+            slots=tuple(_read_slot(slot) for slot in domain["slots"]),
             absent=tuple(str(name) for name in find(domain, "closing", "absent") or ()),
-            layout_support=_layout_support(domain.get("layout_support")),
-            nesting_support=_layout_support(domain.get("nesting_support")),
+            layout_support=_read_support(domain.get("layout_support")),
+            nesting_support=_read_support(domain.get("nesting_support")),
         )
         for domain in power["currencies"]
     )
@@ -161,16 +162,16 @@ def is_outside(power: Document) -> bool:
     )
 
 
-def _layout_support(value: Document | None) -> dict[NodeId, bool] | None:
-    return (
-        None if value is None else {NodeId.parse(key): flag is True for key, flag in value.items()}
-    )
+def _read_support(value: Document | None) -> dict[NodeId, bool] | None:
+    if value is None:
+        return None
+    return {NodeId.parse(node_id): flag is True for node_id, flag in value.items()}
 
 
-def _slot(document: Document) -> InventorySlot:
+def _read_slot(document: Document) -> InventorySlot:
     return InventorySlot(
         slot=str(document["slot"]),
-        node_id=_node_id(document.get("node_id")),
+        node_id=_read_node_id(document.get("node_id")),
         state=str(document["state"]),
         floor_watts=integer_of(document, "floor_watts"),
         share_watts=integer_of(document, "share_watts"),
@@ -178,7 +179,7 @@ def _slot(document: Document) -> InventorySlot:
         minimum_watts=integer_of(document, "minimum_watts"),
         priority=integer_of(document, "priority"),
         version=integer_of(document, "version"),
-        epoch=_epoch(document.get("epoch")),
+        epoch=_read_epoch(document.get("epoch")),
         age_seconds=number_of(document, "age_seconds"),
         is_behind=document.get("is_behind") is True,
     )
@@ -207,7 +208,7 @@ def integer_of(document: object, *path: str) -> int | None:
     return value if isinstance(value, int) and not isinstance(value, bool) else None
 
 
-def _epoch(value: object) -> Epoch | None:
+def _read_epoch(value: object) -> Epoch | None:
     match value:
         case [int() as number, int() as rank]:
             return Epoch(number, rank)
@@ -215,7 +216,7 @@ def _epoch(value: object) -> Epoch | None:
             return None
 
 
-def _node_id(value: object) -> NodeId | None:
+def _read_node_id(value: object) -> NodeId | None:
     try:
         return NodeId.parse(value) if isinstance(value, str) else None
     except Malformed:

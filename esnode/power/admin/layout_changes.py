@@ -1,4 +1,8 @@
-"""Validates changes to the slots and margin of a rack, and previews their effect on caps."""
+"""Validates changes to the slots and margin of a rack, and previews their effect on caps.
+
+A change is first *prepared*, and takes effect once every node that holds shares has acknowledged
+it. Until then it is *pending*.
+"""
 
 import math
 from collections.abc import Collection, Sequence
@@ -69,9 +73,11 @@ def plan_change(
     raise_if_any(_node_problems(config, known, machines, covered))
     before = replace(config.layout, pending={})
     after = before.applying(change)
-    if len(after.slots) > (most := slots_max(config.domain_id)):
+    if len(after.slots) > (slot_count_max := slots_max(config.domain_id)):
         kind = domain_kind(config.domain_id)
-        raise PowerCommandError(f"a {kind} has at most {most} slots; remove an unused slot first")
+        raise PowerCommandError(
+            f"a {kind} has at most {slot_count_max} slots; remove an unused slot first"
+        )
     if config.peak_watts is not None and change.margin_ppm is not None:
         check_peak_margin(rack_argument(config), change.margin_ppm)
     check_room(config, change)
@@ -105,7 +111,7 @@ def plan_change(
 def _coverable(
     config: DomainConfig,
     change: ChangePrepared,
-    known: InventoryDomain,
+    domain: InventoryDomain,
     machines: Sequence[InventoryNode],
 ) -> dict[NodeId, str]:
     """Return the names of the holders that are down, if the change is safe without them.
@@ -113,17 +119,21 @@ def _coverable(
     The others acknowledge only once they cover for such a node's shares, but not for its floor.
     """
     by_id = {node.node_id: node for node in machines}
-    support = known.nesting_support or {}
-    up = {node_id for node_id in config.holders if node_id in by_id and by_id[node_id].is_reporting}
-    if not up or not all(map(support.get, up)):
+    support = domain.nesting_support or {}
+    reporting = {
+        node_id for node_id in config.holders if node_id in by_id and by_id[node_id].is_reporting
+    }
+    if not reporting or not all(map(support.get, reporting)):
         return {}
     changed = {slot.name for slot in change.slots}
-    return {
-        node_id: by_id[node_id].name if node_id in by_id else node_id.short
-        for slot in config.slots
-        if (node_id := slot.node_id) is not None and slot.name not in changed
-        if node_id in config.holders and node_id not in up
-    }
+    names = {}
+    for slot in config.slots:
+        node_id = slot.node_id
+        if node_id is None or slot.name in changed:
+            continue
+        if node_id in config.holders and node_id not in reporting:
+            names[node_id] = by_id[node_id].name if node_id in by_id else node_id.short
+    return names
 
 
 def check_no_pending_change(config: DomainConfig) -> None:
@@ -139,11 +149,7 @@ def check_no_pending_change(config: DomainConfig) -> None:
 
 def check_room(config: DomainConfig, change: ChangePrepared) -> None:
     """Refuse a change that the budget does not cover, and name the missing watts."""
-    others = {
-        key: change_prepared
-        for key, change_prepared in config.layout.pending.items()
-        if change_prepared != change
-    }
+    others = {key: pending for key, pending in config.layout.pending.items() if pending != change}
     before = replace(config.layout, pending=others)
     after = before.applying(change)
     needed = after.lowest_budget_watts
@@ -162,9 +168,9 @@ def check_room(config: DomainConfig, change: ChangePrepared) -> None:
 
 
 def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str]:
-    """Why a node cannot take part in a change to slots or margin; empty if it can."""
+    """Return why a node cannot take part in a change to slots or margin; empty if it can."""
     if known.layout_support is None and not machine.is_asked:
-        return []  # the local agent is too old to tell, and is reported itself
+        return []  # the local agent is too old to know, and gets its own error
     is_supported = known.layout_support is not None and known.layout_support.get(machine.node_id)
     if not machine.is_reporting:
         return [_not_reporting(machine.name, udp_advice([machine], [machine.node_id]))]
@@ -182,7 +188,7 @@ def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str
 
 
 def find_slot(config: DomainConfig, name: str) -> Slot:
-    """The slot with this name, with its current node."""
+    """Return the slot with this name, with its current node."""
     slot = next((slot for slot in config.slots if slot.name == slot_name(config, name)), None)
     if slot is None:
         names = ", ".join(slot.name for slot in config.slots)
@@ -193,7 +199,7 @@ def find_slot(config: DomainConfig, name: str) -> Slot:
 
 
 def slot_name(config: DomainConfig, text: str) -> str:
-    """The name of the existing slot that differs from `text` only in case, or a new name."""
+    """Return the name of the existing slot that differs from `text` only in case, or a new name."""
     names = [slot.name for slot in config.slots]
     if text in names:
         return text
@@ -202,7 +208,7 @@ def slot_name(config: DomainConfig, text: str) -> str:
 
 
 def floor_for(machine: InventoryNode, watts: int | None) -> int:
-    """The floor for a node: `watts` if given, otherwise the lowest cap that its agent reports."""
+    """Return a node's floor: `watts` if given, otherwise the lowest cap that its agent reports."""
     lowest = None if machine.lowest_watts is None else math.ceil(machine.lowest_watts)
     if watts is not None:
         if lowest is not None and watts < lowest:
@@ -240,26 +246,27 @@ def check_removable(config: DomainConfig, slot: Slot, machines: Sequence[Invento
 
 
 def rack_argument(config: DomainConfig) -> str:
-    """The RACK argument that selects this budget on the command line."""
+    """Return the RACK argument that selects this budget on the command line."""
     return domain_argument(config.domain_id)
 
 
 def _node_problems(
     config: DomainConfig,
-    known: InventoryDomain,
+    domain: InventoryDomain,
     machines: Sequence[InventoryNode],
     covered: Collection[NodeId],
 ) -> list[str]:
+    """Return why any node that must acknowledge a change, or apply it later, cannot."""
     holders = [node_id for node_id in config.holders if node_id not in covered]
     listed = {node.node_id for node in machines}
-    lines = [_not_reporting(node_id.short) for node_id in holders if node_id not in listed]
+    problems = [_not_reporting(node_id.short) for node_id in holders if node_id not in listed]
     for machine in machines:
         is_in_rack = machine.rack == rack_of(config.domain_id) and machine.is_reporting
-        is_old = (known.layout_support or {}).get(machine.node_id) is False
-        is_old_local = machine.is_asked and known.layout_support is None
+        is_old = (domain.layout_support or {}).get(machine.node_id) is False
+        is_old_local = machine.is_asked and domain.layout_support is None
         if machine.node_id in holders or is_old_local or (is_in_rack and is_old):
-            lines += support_problems(machine, known)
-    return lines
+            problems += support_problems(machine, domain)
+    return problems
 
 
 def _not_reporting(name: str, advice: str = "") -> str:
@@ -274,6 +281,7 @@ def _not_reporting(name: str, advice: str = "") -> str:
 
 
 def _with_floor(cap: CapChange, floor_watts: int) -> CapChange:
+    """Return a cap's preview with another floor."""
     after = None if cap.after_watts is None else cap.after_watts + floor_watts - cap.floor_watts
     # A node that needs nothing above its floor reports the floor as its minimum.
     minimum = floor_watts if cap.minimum_watts == cap.floor_watts else cap.minimum_watts

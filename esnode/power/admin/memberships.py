@@ -1,7 +1,8 @@
 """Validates adding nodes to a rack's power budget and retiring them.
 
-Retirement redistributes a node's allocation. The budget would be exceeded if that node still drew
-power, so retirement is rejected while the node is reporting.
+An *epoch* is a period with one set of members. A retirement ends it: every remaining node signs a
+closing statement, and the retired node's allocation is redistributed. The budget would be exceeded
+if that node still drew power, so retirement is rejected while the node is reporting.
 """
 
 from collections.abc import Sequence
@@ -112,22 +113,22 @@ def plan_retire(
         _check_layout(config, newcomer, known)
     command = _next_retirement(config, epoch, machine.node_id, newcomer, evidence)
     names = {node.node_id: node.name for node in machines}
-    absent = _absent(command, known, machines)
+    absent = _absent_signers(command, known, machines)
     if absent and not is_insisting:
         raise PowerCommandError(
             "retirement requires an acknowledgement from every remaining node, and these have "
             f"not reported within {SILENT_SECONDS:.0f} s: {', '.join(absent)}. Pass --insist to "
             "proceed; power trading then pauses until they return or are retired"
         )
-    before = config.closings_of(epoch)
+    notes = []
+    if pending := config.closings_of(epoch):
+        notes.append(f"supersedes the pending retirement of rank {pending[-1].rank}")
     return RetirePlan(
         command=command,
         gone=tuple(names.get(node_id, node_id.short) for node_id in command.out),
         signers=tuple(names.get(node_id, node_id.short) for node_id in command.signers),
         absent=absent,
-        notes=tuple(
-            [f"supersedes the pending retirement of rank {before[-1].rank}"] if before else []
-        ),
+        notes=tuple(notes),
     )
 
 
@@ -152,7 +153,7 @@ def plan_release(
         out=tuple(leaving),
         evidence=RELEASE_EVIDENCE,
     )
-    if absent := _absent(command, known, machines):
+    if absent := _absent_signers(command, known, machines):
         advice = udp_advice(machines, command.signers) or (
             "Start their agents, or run `esnode cluster recover NODE --powered-off`"
         )
@@ -169,44 +170,44 @@ def is_member(config: DomainConfig, node_id: NodeId, known: InventoryDomain | No
     return epoch is not None and node_id in config.members_of(epoch)
 
 
-def _check_layout(config: DomainConfig, newcomer: SlotAssignment, known: InventoryDomain) -> None:
+def _check_layout(config: DomainConfig, newcomer: SlotAssignment, domain: InventoryDomain) -> None:
     """Refuse an agent that would ignore earlier changes, and a slot that is being removed."""
     if config.changed_layout is not None:
-        raise_if_any(support_problems(newcomer.machine, known))
+        raise_if_any(support_problems(newcomer.machine, domain))
     if newcomer.slot in config.layout.pending_removals:
         check_no_pending_change(config)
 
 
-def _epoch_of(config: DomainConfig, known: InventoryDomain) -> Epoch:
+def _epoch_of(config: DomainConfig, domain: InventoryDomain) -> Epoch:
     """Return the current epoch. Raises `PowerCommandError` if it is unknown or disputed."""
-    if known.epoch is None:
+    if domain.epoch is None:
         raise PowerCommandError(
             f"the local agent is not a member of {config.domain_id} and does not know its ledger; "
             "run the command on a member. If none has a ledger, see `esnode power reset --help`"
         )
-    members = config.members_of(known.epoch)
+    members = config.members_of(domain.epoch)
     others = {
-        epoch.slot: epoch.epoch
-        for epoch in known.slots
-        if epoch.epoch is not None
-        and epoch.epoch != known.epoch
-        and epoch.node_id in members
-        and epoch.age_seconds is not None
-        and epoch.age_seconds <= FRESH_SECONDS  # silent nodes may lag behind
+        slot.slot: slot.epoch
+        for slot in domain.slots
+        if slot.epoch is not None
+        and slot.epoch != domain.epoch
+        and slot.node_id in members
+        and slot.age_seconds is not None
+        and slot.age_seconds <= FRESH_SECONDS  # silent nodes may lag behind
     }
-    later = [record for record in config.retired if record.epoch > known.epoch]
+    later = [record for record in config.retired if record.epoch > domain.epoch]
     if others:
         details = ", ".join(f"{slot} is in {_epoch_text(epoch)}" for slot, epoch in others.items())
         raise PowerCommandError(
-            f"ledgers differ: the local agent is in {_epoch_text(known.epoch)}, and {details}; a "
+            f"ledgers differ: the local agent is in {_epoch_text(domain.epoch)}, and {details}; a "
             "membership change is in progress, retry in a few seconds"
         )
     if later:
         raise PowerCommandError(
-            f"ledgers differ: the local agent is in {_epoch_text(known.epoch)}, but an operator "
+            f"ledgers differ: the local agent is in {_epoch_text(domain.epoch)}, but an operator "
             f"already ended {_epoch_text(later[-1].epoch)}; run the command on another member"
         )
-    return known.epoch
+    return domain.epoch
 
 
 def _epoch_text(epoch: Epoch) -> str:
@@ -214,6 +215,7 @@ def _epoch_text(epoch: Epoch) -> str:
 
 
 def _check_retirable(config: DomainConfig, machine: InventoryNode, epoch: Epoch) -> None:
+    """Refuse a node that is no member, or that may still draw power."""
     node_id = machine.node_id
     newcomers = {node_id for record in config.closings_of(epoch) for node_id, _ in record.added}
     if node_id in config.retired_nodes:
@@ -225,12 +227,9 @@ def _check_retirable(config: DomainConfig, machine: InventoryNode, epoch: Epoch)
     if advice := udp_advice([machine], [node_id]):
         raise PowerCommandError(f"a node that draws power cannot be retired: {advice}")
     if machine.is_reporting:
-        report_age_seconds = machine.last_contact_seconds
-        ago = (
-            ""
-            if report_age_seconds is None or machine.is_asked
-            else f", last seen {report_age_seconds:.0f} s ago"
-        )
+        ago = ""
+        if machine.last_contact_seconds is not None and not machine.is_asked:
+            ago = f", last seen {machine.last_contact_seconds:.0f} s ago"
         raise PowerCommandError(
             f"{machine.name} is {machine.state}{ago}: it may still draw power, so its allocation "
             "cannot be redistributed; power the node off first"
@@ -240,23 +239,29 @@ def _check_retirable(config: DomainConfig, machine: InventoryNode, epoch: Epoch)
 def _next_retirement(
     config: DomainConfig,
     epoch: Epoch,
-    gone: NodeId,
+    retiring: NodeId,
     newcomer: SlotAssignment | None,
     evidence: str,
 ) -> RetireCommand:
     """Build a retirement that includes any pending one: only a superset may replace it."""
     added = () if newcomer is None else ((newcomer.machine.node_id, newcomer.slot),)
-    before = config.closings_of(epoch)
-    last = before[-1] if before else None
-    members = config.members_of(epoch) if last is None else last.members
-    out = (gone,) if last is None else (*last.out, gone)
-    retained = () if last is None else tuple(added for added in last.added if added[0] != gone)
+    if pending := config.closings_of(epoch):
+        last = pending[-1]
+        rank = last.rank + 1
+        members = last.members
+        out = (*last.out, retiring)
+        retained = tuple((node_id, slot) for node_id, slot in last.added if node_id != retiring)
+    else:
+        rank = 0
+        members = config.members_of(epoch)
+        out = (retiring,)
+        retained = ()
     command = RetireCommand(
         domain_id=config.domain_id,
         epoch=epoch,
-        rank=0 if last is None else last.rank + 1,
+        rank=rank,
         members=members,
-        out=tuple(added for added in dict.fromkeys(out) if added in members),
+        out=tuple(node_id for node_id in dict.fromkeys(out) if node_id in members),
         added=(*retained, *added),
         evidence=evidence,
     )
@@ -267,14 +272,15 @@ def _next_retirement(
     return command
 
 
-def _absent(
-    command: RetireCommand, known: InventoryDomain, machines: Sequence[InventoryNode]
+def _absent_signers(
+    command: RetireCommand, domain: InventoryDomain, machines: Sequence[InventoryNode]
 ) -> tuple[str, ...]:
+    """Describe the required signers that are not reporting."""
     by_id = {node.node_id: node for node in machines}
     absent = []
     for node_id in command.signers:
         machine = by_id.get(node_id)
-        slot = known.slot_of(node_id)
+        slot = domain.slot_of(node_id)
         if machine is not None and machine.is_asked:
             continue
         name = node_id.short if machine is None else machine.name
@@ -304,45 +310,45 @@ def _newcomer_problems(
     machine = newcomer.machine
     node_id = newcomer.machine.node_id
     racks = tuple(dict.fromkeys(node.rack for node in machines))
-    lines = check_rack(machine, config.domain_id, racks)
-    gone = config.retired_nodes
-    coming = {node_id for record in config.closings_of(epoch) for node_id, _ in record.added}
-    if node_id in config.members_of(epoch) or node_id in coming:
-        lines.append(f"{machine.name} is already a member of {config.domain_id}")
-    elif node_id in gone and (leaving or node_id not in config.released):
-        lines.append(
+    problems = check_rack(machine, config.domain_id, racks)
+    retired = config.retired_nodes
+    joining = {node_id for record in config.closings_of(epoch) for node_id, _ in record.added}
+    if node_id in config.members_of(epoch) or node_id in joining:
+        problems.append(f"{machine.name} is already a member of {config.domain_id}")
+    elif node_id in retired and (leaving or node_id not in config.released):
+        problems.append(
             f"{machine.name} was retired under this identity and needs a new one: run `esnode "
             "cluster leave`, move its identity directory aside and rejoin"
         )
     elif any(slot.is_static and slot.node_id == node_id for slot in config.slots):
-        lines.append(f"{machine.name} is counted as a static load; remove that slot first")
+        problems.append(f"{machine.name} is counted as a static load; remove that slot first")
     if not machine.is_reporting:
-        lines.append(
+        problems.append(
             udp_advice([machine], [node_id])
             or f"{machine.name} is not reporting ({machine.state}); start its agent first"
         )
     slots = {slot.name: slot for slot in config.slots}
     slot = slots.get(newcomer.slot)
     if slot is None and creates_slot:
-        return lines
+        return problems
     if slot is None:
         free = [slot.name for slot in slots.values() if slot.node_id is None and not slot.is_static]
-        rest = f"free slots: {', '.join(free)}"
+        hint = f"free slots: {', '.join(free)}"
         if not free:
-            rest = "add it with `esnode power slot add`"
-        lines.append(f"{config.domain_id} has no slot {newcomer.slot}; {rest}")
+            hint = "add it with `esnode power slot add`"
+        problems.append(f"{config.domain_id} has no slot {newcomer.slot}; {hint}")
     elif slot.is_static:
-        lines.append(
+        problems.append(
             f"slot {slot.name} is a static load and cannot trade power; choose another slot"
         )
-    elif slot.node_id not in (None, node_id, *leaving, *gone):
+    elif slot.node_id not in (None, node_id, *leaving, *retired):
         holder = next((node.name for node in machines if node.node_id == slot.node_id), None)
-        who = holder or (slot.node_id.short if slot.node_id is not None else "somebody")
+        occupant = holder or (slot.node_id.short if slot.node_id is not None else "somebody")
         advice = udp_advice(machines, [slot.node_id]) or (
-            f"if that node is off for good, run `esnode cluster recover {who} --powered-off "
+            f"if that node is off for good, run `esnode cluster recover {occupant} --powered-off "
             f"--replace-with {machine.name}`"
         )
         if any(node.is_reporting for node in machines if node.node_id == slot.node_id):
             advice = "that node is running, so choose another slot"
-        lines.append(f"slot {slot.name} is occupied by {who}; {advice}")
-    return lines
+        problems.append(f"slot {slot.name} is occupied by {occupant}; {advice}")
+    return problems

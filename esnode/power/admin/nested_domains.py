@@ -1,4 +1,8 @@
-"""Derives the slots of a row, feed or site from those of its racks."""
+"""Derives the slots of a row, feed or site from those of its racks.
+
+A rack normally appears in such a domain with all of its slots. A *fixed* rack, whose agents cannot
+share power across racks, appears as one static load.
+"""
 
 import re
 from collections.abc import Collection, Iterable, Sequence
@@ -35,10 +39,10 @@ def slots_by_rack(config: DomainConfig, machines: Iterable[InventoryNode]) -> di
     """Return the names of each rack's slots in a domain, also while the rack joins or leaves."""
     racks = {node.node_id: node.rack for node in machines}
     slots = dict[str, list[str]]()
-    whole = contained_racks(config, racks)
+    contained = contained_racks(config, racks)
     for slot in config.slots:
-        own = racks.get(slot.node_id) if slot.node_id else None
-        if rack := rack_of_slot(slot.name) or (own if own in whole else ""):
+        node_rack = racks.get(slot.node_id) if slot.node_id else None
+        if rack := rack_of_slot(slot.name) or (node_rack if node_rack in contained else ""):
             slots.setdefault(rack, []).append(slot.name)
     return slots
 
@@ -72,8 +76,10 @@ def nested_spec(
     """Return a domain with every slot and static load of these racks, and their largest margin."""
     slots = [slot for config in racks for slot in nested_slots(config)]
     slots += [
-        SlotSpec(name=one.domain_id, node=None, floor_watts=one.limit_watts, is_static=True)
-        for one in fixed
+        SlotSpec(
+            name=fixed_rack.domain_id, node=None, floor_watts=fixed_rack.limit_watts, is_static=True
+        )
+        for fixed_rack in fixed
     ]
     if not fits_genesis(domain_id, [slot.name for slot in slots]):
         raise PowerCommandError(
@@ -92,17 +98,20 @@ def nested_spec(
 def nested_slots(rack: DomainConfig) -> list[SlotSpec]:
     """Return a rack's slots as a domain above it has them. A retired node's slot is empty."""
     check_no_pending_change(rack)
-    return [
-        SlotSpec(
-            name=slot_name_above(domain_argument(rack.domain_id), slot.name),
-            node=slot.node_id.hex()
-            if slot.node_id and (slot.is_static or slot.node_id in rack.holders)
-            else None,
-            floor_watts=slot.floor_watts,
-            is_static=slot.is_static,
+    slots = []
+    for slot in rack.slots:
+        node = None
+        if slot.node_id and (slot.is_static or slot.node_id in rack.holders):
+            node = slot.node_id.hex()
+        slots.append(
+            SlotSpec(
+                name=slot_name_above(domain_argument(rack.domain_id), slot.name),
+                node=node,
+                floor_watts=slot.floor_watts,
+                is_static=slot.is_static,
+            )
         )
-        for slot in rack.slots
-    ]
+    return slots
 
 
 def slot_name_above(rack: str, slot: str) -> str:

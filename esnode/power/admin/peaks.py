@@ -1,4 +1,7 @@
-"""Validates a peak for a power domain's budget."""
+"""Validates a peak for a power domain's budget.
+
+With a *peak*, the caps may add up to that figure, and the budget bounds each minute's mean draw.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -9,6 +12,7 @@ from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.quantities import watts_text
 
 _USUAL_RATIO_MAX = 1.5
+"""A peak above this multiple of the budget gets a note in the preview."""
 _MARGIN_PPM_MIN = 30_000
 """Covers the debt that a node may run up before it reports that it exceeds its allowance."""
 

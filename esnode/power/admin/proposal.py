@@ -86,25 +86,25 @@ def propose(
     Raises:
         PowerCommandError: the rack has no node.
     """
-    here = sorted(
-        (device for device in machines if device.rack == rack and device.state in MEMBER_STATES),
-        key=lambda device: device.name,
+    members = sorted(
+        (node for node in machines if node.rack == rack and node.state in MEMBER_STATES),
+        key=lambda node: node.name,
     )
-    if not here:
-        racks = sorted({device.rack for device in machines if device.state in MEMBER_STATES})
+    if not members:
+        racks = sorted({node.rack for node in machines if node.state in MEMBER_STATES})
         choices = ", ".join(racks) or "none"
         raise PowerCommandError(
             f"no node is in rack {rack}; racks with nodes are {choices}", is_usage=True
         )
     slots = tuple(
-        _propose_slot(number, machine, machines, own) for number, machine in enumerate(here, 1)
+        _propose_slot(number, machine, machines, own) for number, machine in enumerate(members, 1)
     )
     budget, reason = _budget(slots, budget_watts)
     spec = RackSpec(
         domain_id=rack_domain_id(rack),
         budget_watts=budget,
         margin_ppm=MARGIN_PPM_DEFAULT,
-        slots=tuple(device.slot for device in slots),
+        slots=tuple(slot.slot for slot in slots),
     )
     return RackProposal(spec=spec, slots=slots, budget_reason=reason)
 
@@ -112,11 +112,12 @@ def propose(
 def _propose_slot(
     number: int, machine: InventoryNode, machines: Sequence[InventoryNode], own: LocalPowerBounds
 ) -> ProposedSlot:
-    asked = next((device for device in machines if device.is_asked), None)
+    queried = next((node for node in machines if node.is_asked), None)
     is_alike = (
-        asked is not None
+        queried is not None
         and own.gpu_count > 0
-        and (machine.gpu_count, machine.gpu_limit_watts) == (asked.gpu_count, asked.gpu_limit_watts)
+        and (machine.gpu_count, machine.gpu_limit_watts)
+        == (queried.gpu_count, queried.gpu_limit_watts)
     )
     rest = _rest_watts(machine)
     highest = round_up(machine.gpu_limit_watts)
@@ -126,7 +127,9 @@ def _propose_slot(
     reported_watts = own.highest_watts if machine.is_asked else round_up(machine.highest_watts)
     if reported_watts is not None:
         maximum = reported_watts
-    floor, reason = _floor(machine, own, asked=asked, rest=rest, is_alike=is_alike, highest=highest)
+    floor, reason = _floor(
+        machine, own, asked=queried, rest=rest, is_alike=is_alike, highest=highest
+    )
     slot = SlotSpec(name=f"u{number:02}", node=machine.name, floor_watts=floor)
     return ProposedSlot(slot=slot, machine=machine, maximum_watts=maximum, reason=reason)
 
@@ -143,26 +146,29 @@ def _floor(
     """Return a proposed floor and the reason for it."""
     reported_watts = own.lowest_watts if machine.is_asked else machine.lowest_watts
     if reported_watts is not None:
-        return _round_up(
-            reported_watts
-        ), "reported by the node: minimum device limits plus uncapped load"
+        reason = "reported by the node: minimum device limits plus uncapped load"
+        return _round_up(reported_watts), reason
+
+    # The node reports no floor. Use the best evidence that there is.
     if is_alike and own.lowest_watts is not None and asked is not None:
-        beside = _non_gpu_watts(machine)
-        of_asked = _non_gpu_watts(asked)
-        if beside is not None and of_asked is not None and beside <= of_asked * ALIKE_RATIO:
+        node_watts = _non_gpu_watts(machine)
+        queried_watts = _non_gpu_watts(asked)
+        if (
+            node_watts is not None
+            and queried_watts is not None
+            and node_watts <= queried_watts * ALIKE_RATIO
+        ):
             return _round_up(own.lowest_watts), f"copied from {asked.name}, which has the same GPUs"
     lowest = own.gpu_minimum_watts if machine.is_asked or is_alike else None
-    more = f"{rest} W non-GPU load (estimate)"
+    rest_text = f"{rest} W non-GPU load (estimate)"
     if lowest is not None:
-        whose = (
-            "reported by the node"
-            if machine.is_asked
-            else "from the queried node, which has the same GPUs"
-        )
-        return _round_up(rest + lowest), f"GPUs at {lowest} W ({whose}), {more}"
+        source = "from the queried node, which has the same GPUs"
+        if machine.is_asked:
+            source = "reported by the node"
+        return _round_up(rest + lowest), f"GPUs at {lowest} W ({source}), {rest_text}"
     if highest is not None:
         guessed = math.ceil(highest * LOWEST_LIMIT_RATIO)
-        return _round_up(rest + guessed), f"GPUs at {guessed} W (estimate), {more}"
+        return _round_up(rest + guessed), f"GPUs at {guessed} W (estimate), {rest_text}"
     if machine.draw_watts is not None:
         return _round_up(rest), f"draws {machine.draw_watts:.0f} W now; no GPUs reported (estimate)"
     return REST_WATTS_MIN, "no data; measure this node"
@@ -170,8 +176,12 @@ def _floor(
 
 def _rest_watts(machine: InventoryNode) -> int:
     """Estimate the maximum non-GPU draw."""
-    beside = _non_gpu_watts(machine)
-    return REST_WATTS_MIN if beside is None else max(REST_WATTS_MIN, math.ceil(beside * REST_RATIO))
+    present_watts = _non_gpu_watts(machine)
+    return (
+        REST_WATTS_MIN
+        if present_watts is None
+        else max(REST_WATTS_MIN, math.ceil(present_watts * REST_RATIO))
+    )
 
 
 def _non_gpu_watts(machine: InventoryNode) -> float | None:
@@ -182,15 +192,15 @@ def _non_gpu_watts(machine: InventoryNode) -> float | None:
 
 
 def _budget(slots: Sequence[ProposedSlot], given: int | None) -> tuple[int, str]:
+    """Return the budget to propose, and the reason for it."""
     if given is not None:
         return given, "as given"
-    floors = sum(device.slot.floor_watts for device in slots)
-    highest = [device.maximum_watts for device in slots]
+    floors = sum(slot.slot.floor_watts for slot in slots)
+    highest = [slot.maximum_watts for slot in slots]
     total = sum_if_complete(highest)
     if total is None:
-        return _round_up(
-            floors * 2
-        ), "placeholder (twice the floors); set it to the rack's feed capacity"
+        reason = "placeholder (twice the floors); set it to the rack's feed capacity"
+        return _round_up(floors * 2), reason
     return _round_up(total), "combined maximum draw; lower it to the rack's feed capacity"
 
 

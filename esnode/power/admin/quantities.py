@@ -18,7 +18,7 @@ class BadQuantity(ValueError):
 
 def read_watts(value: object) -> int:
     """Parse whole watts: 52000, "52 kW", "1,200 W". Raises `BadQuantity`."""
-    with _reporting(value):
+    with _quoting_errors(value):
         watts = parse_watts(value)
         if watts != int(watts):
             raise BadValue("has a fraction of a watt; only whole watts are allowed (missing kW?)")
@@ -29,7 +29,7 @@ def read_watts(value: object) -> int:
 
 def read_part(value: object) -> Fraction:
     """Parse a ratio from 0 to 1: "3 %", 0.03. Raises `BadQuantity`."""
-    with _reporting(value):
+    with _quoting_errors(value):
         ratio = parse_ratio(value)
         if ratio > 1:
             hint = "" if "%" in str(value) else f'; did you mean "{ratio}%"?'
@@ -39,7 +39,7 @@ def read_part(value: object) -> Fraction:
 
 def read_weight(value: object) -> int:
     """Parse a slot's relative weight. Raises `BadQuantity`."""
-    with _reporting(value):
+    with _quoting_errors(value):
         weight = parse_count(value)
         if not 1 <= weight <= WEIGHT_MAX:
             raise BadValue(f"is out of range; a weight is a whole number from 1 to {WEIGHT_MAX}")
@@ -47,7 +47,7 @@ def read_weight(value: object) -> int:
 
 
 @contextmanager
-def _reporting(value: object) -> Iterator[None]:
+def _quoting_errors(value: object) -> Iterator[None]:
     """Convert `BadValue` to a `BadQuantity` that quotes the value."""
     text = scalar_text(value)
     if value is None:
@@ -67,5 +67,5 @@ def watts_text(watts: int) -> str:
 
 def percent_text(part: Fraction | float) -> str:
     """Format a ratio as a percentage with at most one decimal."""
-    hundred = float(part) * 100
-    return f"{hundred:.0f}%" if abs(hundred - round(hundred)) < 0.05 else f"{hundred:.1f}%"
+    percent = float(part) * 100
+    return f"{percent:.0f}%" if abs(percent - round(percent)) < 0.05 else f"{percent:.1f}%"

@@ -22,7 +22,7 @@ def plan_removal(
     settles: tuple[bytes, ...],
     documents: Mapping[NodeId, Mapping[str, Any]] | None = None,
 ) -> tuple[BudgetSet, list[str]]:
-    """Return the command and its warnings. `support` tells by node ID which agents are current.
+    """Return the command and its warnings. `support` says by node ID which agents are current.
 
     `documents` are the nodes' power documents. A node without one counts at its maximum.
 
@@ -43,10 +43,14 @@ def plan_removal(
         if node.highest_watts
     ]
     is_known = len(highest) == len(config.holders)
-    most = f": its nodes can draw {watts_text(round(sum(highest)))}" if is_known else ""
-    notes = [f"this budget and its temporary limits no longer protect {config.domain_id}{most}"]
-    limited = {key: _has_site_limits(document) for key, document in documents.items()}
-    if names := [node.name for node in nodes if limited.get(node.node_id) is False]:
+    draw_text = f": its nodes can draw {watts_text(round(sum(highest)))}" if is_known else ""
+    notes = [
+        f"this budget and its temporary limits no longer protect {config.domain_id}{draw_text}"
+    ]
+    has_site_limits = {
+        node_id: _has_site_limits(document) for node_id, document in documents.items()
+    }
+    if names := [node.name for node in nodes if has_site_limits.get(node.node_id) is False]:
         notes.append(
             f"no site limit to restore on {shortened_list(names)}: GPUs return to the vendor's "
             "default. If static caps must protect the rack, set them there first"
@@ -72,10 +76,12 @@ def _withheld_watts(document: Mapping[str, Any]) -> float:
 
 def _has_site_limits(document: Mapping[str, Any]) -> bool:
     """Whether every GPU's original limit is below the vendor's default."""
-    return all(
-        0
-        < (device.get("original_watts") or 0)
-        < (device.get("default_watts") or device["maximum_watts"])
-        for device in document.get("devices", ())
-        if device["kind"] == "gpu"
-    )
+    for device in document.get("devices", ()):
+        if device["kind"] != "gpu":
+            continue
+        original_watts = device.get("original_watts") or 0
+        if original_watts <= 0:
+            return False
+        if original_watts >= (device.get("default_watts") or device["maximum_watts"]):
+            return False
+    return True

@@ -1,7 +1,10 @@
 """Chooses the next record that moves a rack's slots towards a `DeclaredRack`.
 
-Each step follows from the log and one member's report, so any signer can resume after a crash.
-No step retires a node or lowers a static load: only a person can know that equipment is off.
+A *reserved* slot has a floor but no node. A node takes one in three records: a *claim* of the slot,
+which the other nodes acknowledge, then its join, and then the commit of the claim.
+
+Each step follows from the log and one member's report, so any signer can resume after a crash. No
+step retires a node or lowers a static load: only a person can know that equipment is off.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -42,12 +45,12 @@ def plan_first_budget(declared: DeclaredRack, machines: Sequence[InventoryNode])
     Raises:
         PowerCommandError: no node is ready, or the floors do not fit the budget.
     """
-    here = [node for node in machines if node.rack == declared.rack]
-    if failed := [node.name for node in here if node.state == "failed"]:
+    rack_nodes = [node for node in machines if node.rack == declared.rack]
+    if failed := [node.name for node in rack_nodes if node.state == "failed"]:
         raise PowerCommandError(
             f"waiting for {', '.join(failed)}: an unreachable node may know an earlier budget"
         )
-    nodes = _measured(here)[: declared.nodes]
+    nodes = _nodes_with_floor(rack_nodes)[: declared.nodes]
     if not nodes:
         raise PowerCommandError("waiting for a node of this rack to join and report its limits")
     largest = max(floor_for(node, None) for node in nodes)
@@ -89,27 +92,34 @@ def next_slot_command(
     Raises:
         PowerCommandError: what the rack is waiting for.
     """
-    if waiting_for.keys() != config.layout.pending.keys() or {
-        slot.slot: slot.node_id for slot in known.slots
-    } != {slot.name: slot.node_id for slot in config.slots}:
+    reported_slots = {slot.slot: slot.node_id for slot in known.slots}
+    signed_slots = {slot.name: slot.node_id for slot in config.slots}
+    if waiting_for.keys() != config.layout.pending.keys() or reported_slots != signed_slots:
         raise PowerCommandError("waiting for the operator log to reach every node")
     outside = _without_slot(config, declared.rack, machines)
+    # A node with the name of a member is a reimaged machine, whose predecessor must go first.
     predecessors = {node.name for node in machines if node.node_id in config.holders}
-    newcomers = [node for node in _measured(outside) if node.name not in predecessors]
+    newcomers = [node for node in _nodes_with_floor(outside) if node.name not in predecessors]
     if config.layout.pending:
         wanted = _layout_change(declared, config, newcomers)
-        return _finish(config, wanted, known, waiting_for, machines)
-    for node in newcomers if len(config.holders) < declared.nodes else ():
-        slots = [slot for slot in _free(config) if slot.floor_watts >= floor_for(node, None)]
-        if slots and not support_problems(node, known):
-            assignment = SlotAssignment(machine=node, slot=slots[0].name)
-            plan_join(config, assignment, known=known, machines=machines)
-            claim = claim_slot(config.domain_id, slots[0], node.node_id)
-            return plan_change(config, claim, known=known, machines=machines).change
+        return _continue_pending(config, wanted, known, waiting_for, machines)
+
+    if len(config.holders) < declared.nodes:
+        for node in newcomers:
+            slots = [
+                slot for slot in _free_slots(config) if slot.floor_watts >= floor_for(node, None)
+            ]
+            if slots and not support_problems(node, known):
+                assignment = SlotAssignment(machine=node, slot=slots[0].name)
+                plan_join(config, assignment, known=known, machines=machines)  # only validates
+                claim = claim_slot(config.domain_id, slots[0], node.node_id)
+                return plan_change(config, claim, known=known, machines=machines).change
     if change := _layout_change(declared, config, newcomers):
         return plan_change(config, change, known=known, machines=machines).change
+
+    # No record can help, so say what each waiting node needs.
     problems = [
-        udp_advice((one for one in machines if one.name == node.name), config.holders)
+        udp_advice((machine for machine in machines if machine.name == node.name), config.holders)
         or _why_waiting(declared, node, known, predecessors)
         for node in outside
     ]
@@ -124,10 +134,10 @@ def next_slot_command(
     return None
 
 
-def _finish(
+def _continue_pending(
     config: DomainConfig,
     wanted: ChangePrepared | None,
-    known: InventoryDomain,
+    domain: InventoryDomain,
     waiting_for: Mapping[str, Sequence[str]],
     machines: Sequence[InventoryNode],
 ) -> ChangeFinished | JoinCommand:
@@ -152,16 +162,17 @@ def _finish(
     if claimant is None:
         check_room(config, change)
         return commit
-    return _join(config, claimant, change, known, machines)
+    return _join_claimant(config, claimant, change, domain, machines)
 
 
-def _join(
+def _join_claimant(
     config: DomainConfig,
     claimant: NodeId,
     claim: ChangePrepared,
-    known: InventoryDomain,
+    domain: InventoryDomain,
     machines: Sequence[InventoryNode],
 ) -> JoinCommand:
+    """Return the join of the node for which a slot is claimed."""
     unlisted = InventoryNode(node_id=claimant, name=claimant.short, rack="", state="failed")
     node = next((node for node in machines if node.node_id == claimant), unlisted)
     if not node.is_reporting:
@@ -170,7 +181,7 @@ def _join(
             f"is gone, run `esnode power slot cancel {domain_argument(config.domain_id)}`"
         )
     assignment = SlotAssignment(machine=node, slot=claim.slots[0].name)
-    return plan_join(config, assignment, known=known, machines=machines)
+    return plan_join(config, assignment, known=domain, machines=machines)
 
 
 def _layout_change(
@@ -179,7 +190,7 @@ def _layout_change(
     """Return the change that reserves the declared slots, at a floor that fits the next node."""
     floors = [slot.floor_watts for slot in config.slots if not slot.is_static]
     missing = declared.nodes - len(floors)
-    free = _free(config)
+    free = _free_slots(config)
     names = _unused_names([*(slot.name for slot in config.slots), *declared.static_watts])
     slots = [Slot(name=next(names), floor_watts=max(floors)) for _ in range(missing)]
     removed = tuple(slot.name for slot in free[missing:]) if missing < 0 else ()
@@ -199,8 +210,9 @@ def _layout_change(
 
 
 def _why_waiting(
-    declared: DeclaredRack, node: InventoryNode, known: InventoryDomain, predecessors: set[str]
+    declared: DeclaredRack, node: InventoryNode, domain: InventoryDomain, predecessors: set[str]
 ) -> str:
+    """Explain why a node has no slot."""
     if node.name in predecessors:
         return (
             f"{node.name} was reimaged, and its predecessor still holds the slot. If that machine "
@@ -208,15 +220,15 @@ def _why_waiting(
         )
     if node.lowest_watts is None:
         return f"{node.name} reports no power limits; check its driver"
-    return next(
-        iter(support_problems(node, known)),
-        f"{node.name} waits for a slot: all {declared.nodes} are taken. Raise nodes",
-    )
+    if problems := support_problems(node, domain):
+        return problems[0]
+    return f"{node.name} waits for a slot: all {declared.nodes} are taken. Raise nodes"
 
 
 def _without_slot(
     config: DomainConfig, rack: str, machines: Sequence[InventoryNode]
 ) -> list[InventoryNode]:
+    """Return the rack's reporting nodes that have no slot and were not retired."""
     former = config.retired_nodes
     return [
         node
@@ -226,13 +238,13 @@ def _without_slot(
     ]
 
 
-def _measured(machines: Sequence[InventoryNode]) -> list[InventoryNode]:
+def _nodes_with_floor(machines: Sequence[InventoryNode]) -> list[InventoryNode]:
     """Return the nodes whose floor is known, in the order in which they get slots."""
     nodes = (node for node in machines if node.is_reporting and node.lowest_watts is not None)
     return sorted(nodes, key=lambda node: (node.name, node.node_id))
 
 
-def _free(config: DomainConfig) -> list[Slot]:
+def _free_slots(config: DomainConfig) -> list[Slot]:
     return [
         slot for slot in config.slots if not slot.is_static and slot.node_id not in config.holders
     ]

@@ -44,7 +44,9 @@ def plan_reset(
             )
     raise_if_any(problems)
     added = () if set(config.holders) - set(off) else _successors(config, machines)
-    closed = max(((one.epoch.number + 1, one.rank) for one in config.retired), default=FIRST_EPOCH)
+    # The present epoch is the one after the latest that a record has ended.
+    epochs = ((record.epoch.number + 1, record.rank) for record in config.retired)
+    closed = max(epochs, default=FIRST_EPOCH)
     return RetireCommand(
         domain_id=config.domain_id,
         epoch=Epoch(*closed),
@@ -59,6 +61,7 @@ def plan_reset(
 def _successors(
     config: DomainConfig, machines: Sequence[InventoryNode]
 ) -> tuple[tuple[NodeId, str], ...]:
+    """Give the members' slots to reporting nodes that have none, where the floor fits."""
     retired = config.retired_nodes
     free = [slot for slot in config.slots if not slot.is_static]
     added = []

@@ -36,9 +36,9 @@ def rack_part(
     busy = [node for node in at_full_load(lifted(demands)).values() if node.gpus]
     if not busy:
         return rack
-    known = thinned(lifted(demands))
+    sampled = thinned(lifted(demands))
     nodes = {
-        slot.node_id: known.get(slot.node_id, busy[0])
+        slot.node_id: sampled.get(slot.node_id, busy[0])
         for slot in node_slots(domain.layout)
         if slot.node_id is not None
     }
@@ -51,6 +51,7 @@ def rack_part(
 
 
 def _caps_watts(setting: Setting) -> int:
+    """Return what the caps may total: the peak, or else the budget."""
     return setting.peak_watts or setting.budget_watts
 
 
@@ -59,20 +60,23 @@ def _part_watts(
 ) -> int:
     """Return the first rack's part of the domain's caps or, with `is_mean`, of its metered draw."""
     domain_pool = _Pool(domain, demands, is_mean=is_mean)
-    own, *others = (_Pool(rack, demands, is_mean=is_mean) for rack in racks)
-    taken = []
+    own = _Pool(racks[0], demands, is_mean=is_mean)
+    others = [_Pool(rack, demands, is_mean=is_mean) for rack in racks[1:]]
+    others_watts = []
     weights = []
     for step in range(max(len(gpu.steps) for node in demands.values() for gpu in node.gpus)):
         own_needs = own.needs(step)
         other_needs = [need for pool in others for need in pool.needs(step)]
         level = _water_level([*own_needs, *other_needs], domain_pool.watts)
-        taken.append(sum(min(need, level) for need in other_needs))
+        others_watts.append(sum(min(need, level) for need in other_needs))
         weights.append(1 + sum(own_needs))  # the part matters while the rack has work
-    spare_watts = max(0.0, domain_pool.watts - fmean(taken, weights) - own.unused_floor_watts)
-    layout = racks[0].layout
-    return ceil(
-        (layout.charged_watts + spare_watts) * MILLION / (MILLION - layout.charged_margin_ppm)
+    spare_watts = max(
+        0.0, domain_pool.watts - fmean(others_watts, weights) - own.unused_floor_watts
     )
+    layout = racks[0].layout
+    # Convert the shared watts back into a budget, with the floors and the margin.
+    usable_ppm = MILLION - layout.charged_margin_ppm
+    return ceil((layout.charged_watts + spare_watts) * MILLION / usable_ppm)
 
 
 class _Pool:
@@ -94,6 +98,7 @@ class _Pool:
         return [min(need, level) for need in needs]
 
     def _node_needs(self, node: NodeDemand, step: int) -> list[float]:
+        """Return the inlet watts that each GPU of a node draws, or needs above the floor."""
         demands = [gpu.steps[step % len(gpu.steps)] for gpu in node.gpus]
         if self._is_mean:
             return [node.feedback_line.slope * demand.watts for demand in demands]

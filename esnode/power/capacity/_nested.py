@@ -51,6 +51,7 @@ class JointPrediction:
             for node_id, node in demands.items()
         }
         self._columns: dict[NodeId, range] = {}
+        """The positions of each node's GPUs in a step's list of limits."""
         first = 0
         for node_id, node in self._nodes.items():
             self._columns[node_id] = range(first, first + len(node.gpus))

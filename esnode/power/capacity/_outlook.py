@@ -22,6 +22,7 @@ GROWTH_SPEED_RATIO = 0.98
 _PEAK_RATIOS = (1.05, 1.1, 1.15, 1.2, 1.25)
 """A North American breaker is rated for 1.25 times its continuous load."""
 _ENOUGH_RATIO = 0.003
+"""A lower peak is proposed if it costs at most this much speed."""
 
 
 class Gain(NamedTuple):
@@ -44,15 +45,9 @@ class Outlook(Comparison):
     ) -> None:
         compare = partial(Comparison, layout, budget_watts, on_predict=on_predict)
         if peak_watts is None:
-            *lower, peak_watts = (round(ratio * budget_watts) for ratio in _PEAK_RATIOS)
-
-            def speed(watts: int) -> float:
-                return compare(watts, demands).predict("peak", 0).speed_ratio or 0.0
-
-            enough = speed(peak_watts) - _ENOUGH_RATIO
-            is_needed = speed(budget_watts) < enough - 0.01 * GAIN_POINTS_MIN
-            while is_needed and lower and speed(lower[-1]) >= enough:
-                peak_watts = lower.pop()
+            peak_watts = _propose_peak(
+                budget_watts, lambda watts: compare(watts, demands).predict("peak", 0)
+            )
         super().__init__(layout, budget_watts, peak_watts, demands, on_predict)
         self.layout = layout
         self.demands = demands
@@ -63,8 +58,9 @@ class Outlook(Comparison):
         """Predict `added` more nodes. Tuning never does worse than the static caps it replaces."""
         if method != "tuned_static":
             return super().predict(method, added)
-        both = self._tuned.predict(method, added), super().predict("static", added)
-        return max(both, key=lambda one: one.speed_ratio or 0.0)
+        tuned = self._tuned.predict(method, added)
+        static = super().predict("static", added)
+        return max(tuned, static, key=lambda prediction: prediction.speed_ratio or 0.0)
 
     def _applies(self, method: Method) -> bool:
         return True
@@ -77,7 +73,9 @@ class Outlook(Comparison):
             return None
         pairs = zip(first.curve_speed_ratios, second.curve_speed_ratios, strict=True)
         points = 100 * (first.speed_ratio - second.speed_ratio)
-        return Gain(points, tuple(100 * (a - b) for a, b in pairs))
+        return Gain(
+            points, tuple(100 * (our_speed - their_speed) for our_speed, their_speed in pairs)
+        )
 
     def added_nodes(self, method: Method) -> int:
         """Return how many more nodes fit at `GROWTH_SPEED_RATIO`."""
@@ -105,15 +103,35 @@ class Outlook(Comparison):
             return self.added_nodes(method) > self.added_nodes("tuned_static")
 
         methods: tuple[Method, ...] = ("peak", "strict")
-        winners = (method for wins in (is_faster, fits_more) for method in methods if wins(method))
-        return next(winners, None)
+        for wins in (is_faster, fits_more):
+            for method in methods:
+                if wins(method):
+                    return method
+        return None
+
+
+def _propose_peak(budget_watts: int, predict: Callable[[int], Prediction]) -> int:
+    """Return the lowest usual peak that is about as fast as the highest.
+
+    If the present load gains nothing from a peak, the highest is returned.
+    """
+
+    def speed(watts: int) -> float:
+        return predict(watts).speed_ratio or 0.0
+
+    *lower_peaks, peak_watts = (round(ratio * budget_watts) for ratio in _PEAK_RATIOS)
+    enough = speed(peak_watts) - _ENOUGH_RATIO
+    is_needed = speed(budget_watts) < enough - 0.01 * GAIN_POINTS_MIN
+    while is_needed and lower_peaks and speed(lower_peaks[-1]) >= enough:
+        peak_watts = lower_peaks.pop()
+    return peak_watts
 
 
 def lifted(demands: Demands) -> Demands:
     """Return the same nodes without the limits that the site has set."""
     return {
-        key: replace(node, gpus=tuple(replace(gpu, ceiling_watts=inf) for gpu in node.gpus))
-        for key, node in demands.items()
+        node_id: replace(node, gpus=tuple(replace(gpu, ceiling_watts=inf) for gpu in node.gpus))
+        for node_id, node in demands.items()
     }
 
 
@@ -132,10 +150,11 @@ def calibrated(layout: Layout, demands: Demands, uncalibrated: Demands) -> tuple
     """Return the rack after its `uncalibrated` nodes have given up their unused reserve."""
     nodes = dict(demands)
     slots = list(layout.slots)
-    for at, slot in enumerate(slots):
+    for index, slot in enumerate(slots):
         if slot.node_id is not None and slot.node_id in uncalibrated:
-            watts = unused_reserve_watts(node := nodes[slot.node_id])
-            slots[at] = replace(slot, floor_watts=slot.floor_watts - watts)
+            node = nodes[slot.node_id]
+            watts = unused_reserve_watts(node)
+            slots[index] = replace(slot, floor_watts=slot.floor_watts - watts)
             nodes[slot.node_id] = replace(
                 node,
                 lowest_watts=node.lowest_watts - watts,
@@ -148,8 +167,8 @@ def calibrated(layout: Layout, demands: Demands, uncalibrated: Demands) -> tuple
 def with_meters(demands: Demands) -> Demands:
     """Return the same nodes with a typical meter where they have none."""
     return {
-        key: replace(node, meter=node.meter or _typical_within_reserve(node))
-        for key, node in demands.items()
+        node_id: replace(node, meter=node.meter or _typical_within_reserve(node))
+        for node_id, node in demands.items()
     }
 
 

@@ -1,4 +1,8 @@
-"""The draw of a whole period in bounded memory. Sampled windows could miss an overload."""
+"""Holds the draw of a whole period in bounded memory. Sampled windows could miss an overload.
+
+A *track* is one series, averaged over fixed *steps* of time. A *window* is a short stretch of the
+original samples, which the model replays.
+"""
 
 from array import array
 from collections import defaultdict
@@ -37,42 +41,46 @@ class Track:
     def __init__(self, step_ms: int = _STEP_MS_MIN) -> None:
         self.step_ms = step_ms
         self._chunks: dict[int, array[float]] = {}
-        """The sum and the count of each step."""
+        """By chunk number: the sum and the count of each of its steps, interleaved."""
 
     def __bool__(self) -> bool:
         return bool(self._chunks)
 
     def add(self, at_ms: int, watts: float, count: float = 1) -> None:
         """Add a positive reading, or the sum of several."""
-        number, at = divmod(at_ms // self.step_ms, _CHUNK_STEPS)
-        if (chunk := self._chunks.get(number)) is None:
-            chunk = self._chunks[number] = _zeros(2 * _CHUNK_STEPS)
-        chunk[2 * at] += watts
-        chunk[2 * at + 1] += count
+        number, index = divmod(at_ms // self.step_ms, _CHUNK_STEPS)
+        chunk = self._chunks.get(number)
+        if chunk is None:
+            chunk = _zeros(2 * _CHUNK_STEPS)
+            self._chunks[number] = chunk
+        chunk[2 * index] += watts
+        chunk[2 * index + 1] += count
         if len(self._chunks) * _CHUNK_STEPS > 1.05 * STEPS_MAX:
             coarser = Track(2 * self.step_ms)
             for step in self._steps(sorted(self._chunks)):
                 coarser.add(*step)
-            self.step_ms, self._chunks = coarser.step_ms, coarser._chunks
+            self.step_ms = coarser.step_ms
+            self._chunks = coarser._chunks
 
     def _steps(self, numbers: Iterable[int]) -> Iterator[tuple[int, float, float]]:
+        """Yield the start, the sum and the count of each step with readings in these chunks."""
         for number in numbers:
             chunk = self._chunks[number]
-            for at, count in enumerate(chunk[1::2]):
+            for index, count in enumerate(chunk[1::2]):
                 if count:
-                    yield (number * _CHUNK_STEPS + at) * self.step_ms, chunk[2 * at], count
+                    yield (number * _CHUNK_STEPS + index) * self.step_ms, chunk[2 * index], count
 
     @property
     def period_ms(self) -> tuple[int, int]:
         """The starts of the first and the last step."""
-        times = [at for at, _, _ in self._steps((min(self._chunks), max(self._chunks)))]
+        times = [start_ms for start_ms, _, _ in self._steps((min(self._chunks), max(self._chunks)))]
         return times[0], times[-1]
 
     def means(self, step_ms: int) -> Iterator[tuple[int, float]]:
         """Yield the number and the mean of each step of this length that has readings."""
         steps = self._steps(sorted(self._chunks))
         if step_ms == self.step_ms:
-            yield from ((at // step_ms, total / count) for at, total, count in steps)
+            yield from ((start_ms // step_ms, total / count) for start_ms, total, count in steps)
             return
         for number, group in groupby(steps, lambda step: step[0] // step_ms):
             _, totals, counts = zip(*group, strict=True)
@@ -92,11 +100,14 @@ def windows_of(tracks: Sequence[Track], gpu_count: int, window_ms: int) -> list[
             totals[number * step_ms] += watts
     starts = choose_windows(totals, len(totals), window_ms)
     if len(starts) > count:
-        inner = sorted(starts[1:-1], key=lambda at: round(totals[at]))
-        ranks = (int((n + 0.5) * len(inner) / (count - 2)) for n in range(count - 2))
+        inner = sorted(starts[1:-1], key=lambda start_ms: round(totals[start_ms]))
+        # Besides the first and the last window, take evenly spaced ranks by draw.
+        ranks = (int((index + 0.5) * len(inner) / (count - 2)) for index in range(count - 2))
         starts = [starts[0], starts[-1], *(inner[rank] for rank in ranks)]
-    for first, last in sorted(track.period_ms for track in tracks):  # a node with a short record
-        if len(starts) < 1.25 * count and not any(first - window_ms < at <= last for at in starts):
+    # Give a node with a short record a window of its own.
+    for first, last in sorted(track.period_ms for track in tracks):
+        is_covered = any(first - window_ms < start_ms <= last for start_ms in starts)
+        if len(starts) < 1.25 * count and not is_covered:
             starts.append(first)
     return sorted(starts)
 
@@ -132,7 +143,7 @@ def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw
     ]
     if not tracks:
         return None
-    times = [at for track in tracks for at in track.period_ms]
+    times = [time_ms for track in tracks for time_ms in track.period_ms]
     shortest_ms = max(interval_ms, *(track.step_ms for track in tracks))
     step_ms = step_ms_for(max(shortest_ms, (max(times) - min(times)) / STEPS_MAX))
     steps = range(min(times) // step_ms, max(times) // step_ms + 1)
@@ -143,13 +154,13 @@ def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw
         meter = _merged(node.meters, steps, step_ms)
         read_count = 0.0
         parts = [_merged(part, steps, step_ms) for part in node.parts]
-        for at, (metered, *draws) in enumerate(zip(meter, *parts, strict=True)):
+        for index, (metered, *draws) in enumerate(zip(meter, *parts, strict=True)):
             if metered:
-                total[at] += metered
-                metered_count = metered_count + 1
-                read_count = read_count + 1
+                total[index] += metered
+                metered_count += 1
+                read_count += 1
             elif watts := sum(draws):
-                total[at] += node.line.base_watts + node.line.slope * watts
+                total[index] += node.line.base_watts + node.line.slope * watts
                 read_count += 1 - draws.count(0) / len(draws)
         coverage[name] = read_count / len(steps)
     metered_ratio = metered_count / len(steps) / sum(coverage.values())
@@ -162,9 +173,9 @@ def _merged(tracks: Iterable[Track], steps: range, step_ms: int) -> Sequence[flo
     for track in tracks:
         for number, mean in track.means(step_ms):
             watts[number - steps.start] = max(mean, watts[number - steps.start])
-    for at in range(1, len(watts) - 1):
-        if not watts[at] and watts[at + 1]:
-            watts[at] = watts[at - 1]
+    for index in range(1, len(watts) - 1):
+        if not watts[index] and watts[index + 1]:
+            watts[index] = watts[index - 1]
     return watts
 
 

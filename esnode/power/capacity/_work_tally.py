@@ -14,7 +14,11 @@ _BINS = 500
 
 
 class WorkTally:
-    """Work is in watts of demand above idle. `served` is the part of a demand that is met."""
+    """The work of all steps of one prediction.
+
+    Work is in watts of demand above idle, and `served` is the part of a demand that is met. Work is
+    collected in bins of that part, so that any speed curve can be applied afterwards.
+    """
 
     def __init__(self, curve: Points) -> None:
         self._curve = curve
@@ -29,14 +33,15 @@ class WorkTally:
 
     def add_step(self, jobs: Mapping[str | int, tuple[float, float]]) -> None:
         """Add the work and the served part of each job, at one instant."""
-        step_work = step_done = 0.0
+        step_work = 0.0
+        step_done = 0.0
         for job, (work, served) in jobs.items():
-            number = int(_BINS * served)
-            self._work_by_bin[number] += work
-            self._served_by_bin[number] += work * served
-            if number not in self._speeds:
-                self._speeds[number] = interpolate(self._curve, served)
-            done = work * self._speeds[number]
+            bin_number = int(_BINS * served)
+            self._work_by_bin[bin_number] += work
+            self._served_by_bin[bin_number] += work * served
+            if bin_number not in self._speeds:
+                self._speeds[bin_number] = interpolate(self._curve, served)
+            done = work * self._speeds[bin_number]
             self._work_by_job[job] += work
             self._done_by_job[job] += done
             step_work += work

@@ -42,8 +42,8 @@ class Comparison:
         self._peak_watts = peak_watts
         self._on_predict = on_predict
         self._rough_demands = thinned(demands, _ROUGH_GPU_STEPS)
-        self._nodes = len(node_slots(layout))
-        self._known: dict[tuple[Method, int], Prediction] = {}
+        self._node_count = len(node_slots(layout))
+        self._cache: dict[tuple[Method, int], Prediction] = {}
         self.has_peak = peak_watts is not None
 
     def predict(self, method: Method, added: int) -> Prediction:
@@ -51,9 +51,9 @@ class Comparison:
         needs_peak = method in ("tuned_static", "peak")
         if spare_watts(self._layout, self._budget_watts, added) < 0 or not self._applies(method):
             return Prediction(speed_ratio=None, gpu_watts=None)
-        if (method, added) not in self._known:
-            self._on_predict(self._nodes + added)
-            self._known[method, added] = predict_rack(
+        if (method, added) not in self._cache:
+            self._on_predict(self._node_count + added)
+            self._cache[method, added] = predict_rack(
                 self._layout,
                 self._budget_watts,
                 self._rough_demands if added else self._demands,
@@ -61,7 +61,7 @@ class Comparison:
                 self._peak_watts if needs_peak else None,
                 is_static=method in ("static", "tuned_static"),
             )
-        return self._known[method, added]
+        return self._cache[method, added]
 
     def _applies(self, method: Method) -> bool:
         if method == "tuned_static":
@@ -74,6 +74,8 @@ class Comparison:
             return None
 
         def is_too_slow(nodes: int) -> bool:
-            return (self.predict(method, nodes - self._nodes).speed_ratio or 0) < FULL_SPEED_RATIO
+            return (
+                self.predict(method, nodes - self._node_count).speed_ratio or 0
+            ) < FULL_SPEED_RATIO
 
         return bisect_left(range(1, SLOTS_MAX + 1), True, key=is_too_slow)

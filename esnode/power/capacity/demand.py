@@ -14,6 +14,7 @@ BUSY_RATIO = 0.9
 FOLLOWED_RATIO = 0.3
 """For samples 5 s apart and an agent that needs 3.5 s to raise a limit."""
 _AT_LIMIT_RATIO = 0.97
+"""A draw of this part of the limit counts as capped, even without a throttle flag."""
 _ASSUMPTION_WEIGHT = 3
 """How many uncapped samples the assumption counts as."""
 _SLOPE_DEFAULT = 1.25
@@ -23,6 +24,7 @@ _SLOPE_MAX = 1.6
 _BASE_WATTS_PER_GPU = 1450 / 8
 """The intercept of the same fit."""
 _SPREAD_RATIO_MIN = 0.1
+"""The slope is fitted only if the GPUs' draw varies by more than this part of its mean."""
 
 
 class GpuSample(NamedTuple):
@@ -51,11 +53,12 @@ def estimate_demand(
     demand = [sample.draw_watts for sample in samples]
     mean = min(highest_watts, assumed_watts or BUSY_RATIO * highest_watts)
     count = _ASSUMPTION_WEIGHT
-    for at in sorted(range(len(samples)), key=lambda at: -samples[at].draw_watts):
-        if samples[at].is_capped(highest_watts):
-            demand[at] = max(mean, demand[at])
+    # From the highest draw down, so that `mean` covers the samples above the present one.
+    for index in sorted(range(len(samples)), key=lambda index: -samples[index].draw_watts):
+        if samples[index].is_capped(highest_watts):
+            demand[index] = max(mean, demand[index])
         count += 1
-        mean += (demand[at] - mean) / count
+        mean += (demand[index] - mean) / count
     return demand
 
 

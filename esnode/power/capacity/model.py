@@ -1,4 +1,10 @@
-"""Replays per-GPU demand against a rack's slots and budget."""
+"""Replays per-GPU demand against a rack's slots and budget.
+
+At each *step* of the recorded demand, every GPU starts from its *base*, the limit that its node's
+floor pays for. The *pool*, the shared watts converted to GPU watts, is then divided by max-min
+fairness, as the agents would. A speed curve turns the part of each job's demand that is met into
+its speed.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -38,7 +44,7 @@ class GpuDemand:
     reserve_watts: float = 0.0
     """The serving reserve: the least demand that the agent plans for."""
     peak_reserve_watts: float = 0.0
-    """The same under a peak, where neighbours borrow the unused energy."""
+    """The same under a peak, where peers borrow the unused energy."""
     ceiling_watts: float = inf
     """A limit that the site has set, and that a budget does not raise."""
 
@@ -87,7 +93,9 @@ class NodeDemand:
         if self.meter is not None:
             return self.meter
         span_watts = self.gpu_range_watts
-        slope = max(1.0, (self.highest_watts - self.lowest_watts) / span_watts if span_watts else 0)
+        slope = 1.0
+        if span_watts:
+            slope = max(1.0, (self.highest_watts - self.lowest_watts) / span_watts)
         lowest_watts = sum(gpu.lowest_watts for gpu in self.gpus)
         return MeterLine(self.lowest_watts - slope * lowest_watts, slope)
 
@@ -131,6 +139,7 @@ def predict(
 
 
 def _is_stuck(nodes: Sequence[NodeDemand]) -> bool:
+    """Whether no node's cap has any room to move."""
     return all(node.highest_watts <= node.lowest_watts for node in nodes if node.gpus)
 
 
@@ -147,15 +156,16 @@ class _Budget:
         nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
         self.columns = columns
         """The positions of this budget's GPUs among all GPUs."""
-        self._gpus = gpus = [gpu for node in nodes for gpu in node.gpus]
+        gpus = [gpu for node in nodes for gpu in node.gpus]
+        self._gpus = gpus
         self._bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
         self._pool = 0.0 if _is_stuck(nodes) else shared_watts * _gpu_watts_ratio(nodes)
-        if shared_watts >= sum(
-            node.unthrottled_watts - node.floor_watts for node in nodes if node.gpus
-        ):
+        needed_watts = sum(node.unthrottled_watts - node.floor_watts for node in nodes if node.gpus)
+        if shared_watts >= needed_watts:  # the modules' own limits bind first
             self._pool = sum(gpu.highest_watts for gpu in gpus)
         self._metered_pool = _metered_pool(nodes, metered_watts)
         self._tuned = None
+        """Under a peak, the equal limits at which a fully busy rack meters its budget."""
         if metered_watts < inf:
             equal = _equal_limits(gpus, self._bases, self._pool)
             ceiling = _water_level(equal, self._metered_pool)
@@ -224,25 +234,30 @@ def _score(nodes: Sequence[NodeDemand], limits_by_step: Iterable[Sequence[float]
     """Return the speed of the nodes' work under these limits."""
     gpus = [gpu for node in nodes for gpu in node.gpus]
     curves = {node.speed_curve for node in nodes if node.gpus}
-    site = curves.pop() if len(curves) == 1 else ()
-    tally = WorkTally(site or SPEED_CURVE)
+    site_curve = curves.pop() if len(curves) == 1 else ()
+    tally = WorkTally(site_curve or SPEED_CURVE)
     drawn = 0.0
     all_steps = zip(*(gpu.steps for gpu in gpus), strict=True)
     for steps, limits in zip(all_steps, limits_by_step, strict=True):
         jobs: dict[str | int, tuple[float, float]] = {}
-        for at, (gpu, step) in enumerate(zip(gpus, steps, strict=True)):
-            if (work := step.watts - _IDLE_RATIO * gpu.highest_watts) > 0:
-                draw = min(step.watts, limits[at])
-                total, served = jobs.get(step.job or at, (0.0, 1.0))
-                jobs[step.job or at] = total + work, min(served, draw / step.watts)
+        for index, (gpu, step) in enumerate(zip(gpus, steps, strict=True)):
+            work = step.watts - _IDLE_RATIO * gpu.highest_watts
+            if work > 0:
+                draw = min(step.watts, limits[index])
+                # A job runs at the pace of its slowest GPU. A GPU without a job stands alone.
+                job = step.job or index
+                total, served = jobs.get(job, (0.0, 1.0))
+                jobs[job] = total + work, min(served, draw / step.watts)
                 drawn += work * draw
         tally.add_step(jobs)
     if not tally.work:
         return Prediction(speed_ratio=None, gpu_watts=None)
     return Prediction(
-        speed_ratio=tally.speed_ratio(site or SPEED_CURVE),
+        speed_ratio=tally.speed_ratio(site_curve or SPEED_CURVE),
         gpu_watts=drawn / tally.work,
-        curve_speed_ratios=tuple(tally.speed_ratio(site or one) for one in MEASURED.values()),
+        curve_speed_ratios=tuple(
+            tally.speed_ratio(site_curve or curve) for curve in MEASURED.values()
+        ),
         busiest_speed_ratio=tally.busiest_speed_ratio,
         worst_job_speed_ratio=tally.worst_job_speed_ratio,
     )
@@ -268,6 +283,7 @@ def predict_caps(
         ceiling = _water_level(equal, _metered_pool(nodes, metered_watts))
         tuned = [min(limit, ceiling) for limit in equal]
     limits = _allocate(gpus, bases, [gpu.steps[-1] for gpu in gpus], pool, tuned)
+    # Each node takes the raises of its own GPUs from this iterator.
     raises = (limit - base for limit, base in zip(limits, bases, strict=True))
     return [node.floor_watts + sum(islice(raises, len(node.gpus))) / ratio for node in nodes]
 
@@ -320,13 +336,15 @@ def _allocate(
     limits = list(bases)
     ceilings = ceilings or [gpu.ceiling_watts for gpu in gpus]
     if tuned is None:
-        least = [gpu.reserve_watts for gpu in gpus]
+        minimums = [gpu.reserve_watts for gpu in gpus]
     else:
-        least = [
+        minimums = [
             max(gpu.peak_reserve_watts, watts if step.has_process else 0.0)
             for gpu, step, watts in zip(gpus, steps, tuned, strict=True)
         ]
-    expected = [max(step.expected_watts, watts) for step, watts in zip(steps, least, strict=True)]
+    expected = [
+        max(step.expected_watts, watts) for step, watts in zip(steps, minimums, strict=True)
+    ]
     for targets in (expected, [gpu.highest_watts for gpu in gpus]):
         needs = [
             max(0.0, min(target, ceiling) - limit)
@@ -334,12 +352,14 @@ def _allocate(
         ]
         level = _water_level(needs, pool)
         limits = [limit + min(need, level) for limit, need in zip(limits, needs, strict=True)]
-        if (pool := pool - sum(needs)) <= 0:
+        pool -= sum(needs)
+        if pool <= 0:
             break
     return limits
 
 
 def _limit_at_floor(node: NodeDemand, gpu: GpuDemand) -> float:
+    """Return a GPU's limit while its node's cap is at the slot's floor."""
     span = node.highest_watts - node.lowest_watts
     ratio = min(1.0, max(0.0, node.floor_watts - node.lowest_watts) / span) if span > 0 else 0.0
     return min(gpu.ceiling_watts, gpu.lowest_watts + ratio * (gpu.highest_watts - gpu.lowest_watts))

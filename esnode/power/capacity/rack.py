@@ -86,7 +86,8 @@ def uncapped_watts(layout: Layout, demands: Demands) -> list[float]:
     for node in demands.values():
         meter = node.meter or typical_meter(len(node.gpus))
         steps = zip(*(gpu.steps for gpu in node.gpus), strict=True)
-        draws.append([meter.base_watts + meter.slope * sum(s.watts for s in one) for one in steps])
+        gpu_watts = (sum(step.watts for step in instant) for instant in steps)
+        draws.append([meter.base_watts + meter.slope * watts for watts in gpu_watts])
     static = sum(slot.floor_watts for slot in layout.slots if slot.is_static)
     scale = len(node_slots(layout)) / len(demands)
     return [static + scale * sum(step) for step in zip(*filter(None, draws), strict=True)]
@@ -129,20 +130,24 @@ def _predict_scaled(
     is_static: bool,
 ) -> Prediction:
     """Predict `count` nodes. Fewer nodes have fewer peers to trade with, so groups are averaged."""
-    part = len(known) / count
-    if part != 1:
-        known = [_with_scaled_parts(node, part) for node in known]
-    if part <= 1:
-        return predict(known, part * shared_watts, part * metered_watts, is_static=is_static)
-    groups = min(len(known), max(_GROUPS_MIN, ceil(part)))
+    known_ratio = len(known) / count
+    if known_ratio != 1:
+        known = [_with_scaled_parts(node, known_ratio) for node in known]
+    if known_ratio <= 1:
+        return predict(
+            known, known_ratio * shared_watts, known_ratio * metered_watts, is_static=is_static
+        )
+    groups = min(len(known), max(_GROUPS_MIN, ceil(known_ratio)))
     rows = []
     weights = []
     for number in range(groups):
-        nodes = [*known, *known][number * len(known) // groups :][:count]
-        one = predict(nodes, shared_watts, metered_watts, is_static=is_static)
-        if one.speed_ratio is not None and one.gpu_watts is not None:
-            rows.append((one.speed_ratio, one.gpu_watts, *one.curve_speed_ratios))
-            weights.append(sum(_work_watts(g, s) for n in nodes for g in n.gpus for s in g.steps))
+        start = number * len(known) // groups
+        nodes = [*known, *known][start : start + count]  # wraps around
+        group = predict(nodes, shared_watts, metered_watts, is_static=is_static)
+        if group.speed_ratio is not None and group.gpu_watts is not None:
+            rows.append((group.speed_ratio, group.gpu_watts, *group.curve_speed_ratios))
+            gpus = (gpu for node in nodes for gpu in node.gpus)
+            weights.append(sum(_work_watts(gpu, step) for gpu in gpus for step in gpu.steps))
     if not rows:
         return Prediction(speed_ratio=None, gpu_watts=None)
     speed, watts, *curves = (fmean(column, weights) for column in zip(*rows, strict=True))
@@ -150,7 +155,7 @@ def _predict_scaled(
 
 
 def _with_scaled_parts(node: NodeDemand, ratio: float) -> NodeDemand:
-    """The other budgets stay as they are, so a node's part of each shrinks as nodes are added."""
+    """Scale a node's parts of the other budgets, which stay as they are when nodes are added."""
     parts = tuple(
         part._replace(caps_watts=ratio * part.caps_watts, mean_watts=ratio * part.mean_watts)
         for part in node.budget_parts
@@ -164,18 +169,19 @@ def predict_rack_caps(
     """Return the cap of each known node, by slot."""
     known = _known_nodes(layout, demands)
     bound_watts = peak_watts or budget_watts
-    part = len(known) / len(node_slots(layout))
+    known_ratio = len(known) / len(node_slots(layout))
     floors = sum(node.floor_watts for node in known.values())
     caps = predict_caps(
         list(known.values()),
-        part * max(0, layout.spare_watts(bound_watts)),
+        known_ratio * max(0, layout.spare_watts(bound_watts)),
         has_peak=bound_watts != budget_watts,
-        metered_watts=floors + part * layout.spare_watts(budget_watts),
+        metered_watts=floors + known_ratio * layout.spare_watts(budget_watts),
     )
     return {name: int(cap) for name, cap in zip(known, caps, strict=True)}
 
 
 def _known_nodes(layout: Layout, demands: Demands) -> dict[str, NodeDemand]:
+    """Return the nodes with a known demand, by slot, each with its slot's floor."""
     return {
         slot.name: replace(demands[slot.node_id], floor_watts=slot.floor_watts)
         for slot in node_slots(layout)

@@ -22,7 +22,7 @@ def spread(values: Sequence[T], count: int) -> list[T]:
     """Return at most `count` evenly spaced values, including the first and the last."""
     if len(values) <= count:
         return list(values)
-    return [values[at * (len(values) - 1) // (count - 1)] for at in range(count)]
+    return [values[index * (len(values) - 1) // (count - 1)] for index in range(count)]
 
 
 def window_ms_for(interval_ms: int) -> int:
@@ -41,23 +41,27 @@ def choose_windows(
     if len(starts) <= count:
         return starts
     stride = (len(starts) - 1) / (count - 1)
-    inner = (round(stride * (at + at * _GOLDEN_RATIO % 1 - 0.5)) for at in range(1, count - 1))
-    return [starts[at] for at in sorted({0, *inner, len(starts) - 1})]
+    # Multiples of the golden ratio shift each window by an offset that never repeats.
+    inner = (
+        round(stride * (index + index * _GOLDEN_RATIO % 1 - 0.5)) for index in range(1, count - 1)
+    )
+    return [starts[index] for index in sorted({0, *inner, len(starts) - 1})]
 
 
 def choose_instants(
     recordings: Iterable[Mapping[str, Iterable[int]]], interval_ms: int = 0
 ) -> list[int]:
     """Return recorded times, about 5 s or one recording interval apart at the closest."""
-    times = (at for node in recordings for gpu in node.values() for at in gpu)
+    times = (at_ms for node in recordings for gpu in node.values() for at_ms in gpu)
     return _spaced(times, max(STEP_MS_MIN, interval_ms * 19 // 20))
 
 
 def _spaced(times: Iterable[int], gap: int) -> list[int]:
+    """Return the earliest times that are at least `gap` apart."""
     selected: list[int] = []
-    for at in sorted(set(times)):
-        if not selected or at >= selected[-1] + gap:
-            selected.append(at)
+    for time in sorted(set(times)):
+        if not selected or time >= selected[-1] + gap:
+            selected.append(time)
     return selected
 
 
@@ -71,14 +75,14 @@ def resample(
     times = sorted(samples)
     resampled = []
     for step, instant in enumerate(instants):
-        at = nearest(times, instant)
-        if abs(at - instant) > max(_MATCH_MS, interval_ms):
-            at = times[step * len(times) // len(instants)]
-        resampled.append(samples[at])
+        at_ms = nearest(times, instant)
+        if abs(at_ms - instant) > max(_MATCH_MS, interval_ms):
+            at_ms = times[step * len(times) // len(instants)]
+        resampled.append(samples[at_ms])
     return resampled
 
 
 def nearest(times: Sequence[int], instant: int) -> int:
     """Return the closest of the ascending times."""
     after = bisect_left(times, instant)
-    return min(times[max(0, after - 1) : after + 1], key=lambda at: abs(at - instant))
+    return min(times[max(0, after - 1) : after + 1], key=lambda time: abs(time - instant))

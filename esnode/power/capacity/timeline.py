@@ -1,4 +1,4 @@
-"""Adds the demand records of a rack's nodes up to the rack's draw over time."""
+"""Sums the demand records of a rack's nodes into the rack's draw over time."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -28,8 +28,9 @@ def rack_timeline(
     records: Sequence[Mapping[str, Any]], node_count: int, static_watts: int
 ) -> RackTimeline:
     """Merge the responses of `/v1/demand` to one query."""
-    step_ms = max((one["step_ms"] for one in records), default=1)
-    from_ms = min((one["from_ms"] for one in records), default=0)
+    step_ms = max((document["step_ms"] for document in records), default=1)
+    from_ms = min((document["from_ms"] for document in records), default=0)
+    # The values by step, series name and node.
     steps: defaultdict[int, defaultdict[str, defaultdict[int, list[float]]]]
     steps = defaultdict(lambda: defaultdict(lambda: defaultdict(list)))
     is_estimated = False
@@ -47,12 +48,12 @@ def rack_timeline(
             [fmean(values) for values in steps[step][name].values()]
             for name in (record.NODE_DRAW, record.BUDGET, record.OBSERVING)
         )
-        at = (from_ms + step * step_ms) / 1000
+        unix_seconds = (from_ms + step * step_ms) / 1000
         budget = min(budgets, default=None)
         draw = static_watts + sum(draws) if draws else None
-        is_whole = len(draws) >= node_count
-        timeline.draw.append((at, draw if is_whole else None))
-        timeline.partial_draw.append((at, None if is_whole else draw))
-        timeline.budget.append((at, None if any(observing) else budget))
-        timeline.observed_budget.append((at, budget if any(observing) else None))
+        is_complete = len(draws) >= node_count
+        timeline.draw.append((unix_seconds, draw if is_complete else None))
+        timeline.partial_draw.append((unix_seconds, None if is_complete else draw))
+        timeline.budget.append((unix_seconds, None if any(observing) else budget))
+        timeline.observed_budget.append((unix_seconds, budget if any(observing) else None))
     return timeline

@@ -15,6 +15,7 @@ class UncappedDraws:
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[set[int], float | None]] = {}
+        """Each GPU's process IDs, and its uncapped draw as a part of its maximum limit."""
         self._observed: Snapshot | None = None
 
     def observe(self, snapshot: Snapshot) -> None:
@@ -36,11 +37,12 @@ class UncappedDraws:
 
     def restore(self, records: Mapping[str, tuple[set[int], float | None]]) -> None:
         """Continue from the records of the same boot. The next snapshot drops ended work."""
-        self._known |= {uuid: record for uuid, record in records.items() if record[1]}
+        self._known |= {uuid: (pids, ratio) for uuid, (pids, ratio) in records.items() if ratio}
 
     def ratio(self, uuid: str) -> float | None:
         """Return the draw as a part of the GPU's maximum limit; None if it was never seen."""
-        return self._known[uuid][1] if uuid in self._known else None
+        _, ratio = self._known.get(uuid, (None, None))
+        return ratio
 
 
 def uncapped_draw_ratio(reading: GpuReading, known: float | None) -> float | None:
@@ -53,6 +55,7 @@ def uncapped_draw_ratio(reading: GpuReading, known: float | None) -> float | Non
         return known
     ratio = draw / highest
     if SW_POWER_CAP in reading.throttle_reasons and limit < highest:
+        # The limit hides the demand. A known figure below the present draw is outdated.
         is_outgrown = known is None or known < min(draw, limit) / highest
         return None if is_outgrown else known
     if known and limit < min(1.0, known) * highest:

@@ -12,6 +12,7 @@ from esnode.readings.codes import EventCode, EventMessage
 from esnode.readings.schemas._fallback import FallbackStatus
 
 _UNMET_SECONDS = 10.0
+"""A fallback counts as unmet once the caps have been above it for this long."""
 
 
 @dataclass(slots=True)
@@ -20,7 +21,9 @@ class _Episode:
     proven_seconds: float | None
     """The time of the last readings that showed every feed working."""
     met_seconds: float
+    """When the caps were last within the fallback, or else when it began."""
     is_timed: bool = False
+    """The time that the caps took to fall has been announced."""
 
 
 class FallbackRecorder:
@@ -35,40 +38,41 @@ class FallbackRecorder:
         """Yield the conditions, and announce changes. Call on every tick."""
         fallbacks = self._power.deps.rack_state.fallbacks
         now = self._power.deps.clock()
-        for key in sorted(self._episodes.keys() - fallbacks.active.keys()):
-            seconds = now - self._episodes.pop(key).began_seconds
-            text = f"the fallback of {key} ended after {seconds:,.0f} s"
-            self._emit(EventMessage(text, EventCode.FALLBACK_ENDED, key))
-        for key in fallbacks.active:
-            watch = fallbacks.watches[key]
-            if watch.is_starting or key not in observable_configs(self._power):
+        for domain_id in sorted(self._episodes.keys() - fallbacks.active.keys()):
+            seconds = now - self._episodes.pop(domain_id).began_seconds
+            text = f"the fallback of {domain_id} ended after {seconds:,.0f} s"
+            self._emit(EventMessage(text, EventCode.FALLBACK_ENDED, domain_id))
+        for domain_id in fallbacks.active:
+            watch = fallbacks.watches[domain_id]
+            if watch.is_starting or domain_id not in observable_configs(self._power):
                 continue
-            domain = describe_domain(power_status_of(self._power), key)
+            domain = describe_domain(power_status_of(self._power), domain_id)
             fallback = domain["fallback"]
             assert fallback is not None
             verb = "would fall" if domain["is_shadow"] else "falls"
-            text = f"{key} {verb} back to {fallback['watts']:,} W: {fallback['reason']}"
-            if key not in self._episodes:
-                self._episodes[key] = _Episode(now, watch.proven_seconds, now)
-                self._emit(EventMessage(text, EventCode.FALLBACK_BEGAN, key))
-            yield Condition.of(ConditionKind.POWER_FALLBACK, f"The budget of {text}", key)
+            text = f"{domain_id} {verb} back to {fallback['watts']:,} W: {fallback['reason']}"
+            if domain_id not in self._episodes:
+                self._episodes[domain_id] = _Episode(now, watch.proven_seconds, now)
+                self._emit(EventMessage(text, EventCode.FALLBACK_BEGAN, domain_id))
+            yield Condition.of(ConditionKind.POWER_FALLBACK, f"The budget of {text}", domain_id)
             if not domain["is_shadow"]:
-                yield from self._check_caps(key, fallback, now)
+                yield from self._check_caps(domain_id, fallback, now)
 
     def _check_caps(
-        self, key: PowerDomainId, fallback: FallbackStatus, now: float
+        self, domain_id: PowerDomainId, fallback: FallbackStatus, now: float
     ) -> Iterator[Condition]:
-        episode = self._episodes[key]
+        """Announce when the caps first meet the fallback, and yield a condition if they do not."""
+        episode = self._episodes[domain_id]
         if not fallback["is_met"]:
             if now - episode.met_seconds > _UNMET_SECONDS:
-                text = f"The fallback of {key} is not met: {fallback['cause']}"
-                yield Condition.of(ConditionKind.POWER_LIMIT_UNMET, text, key)
+                text = f"The fallback of {domain_id} is not met: {fallback['cause']}"
+                yield Condition.of(ConditionKind.POWER_LIMIT_UNMET, text, domain_id)
             return
         if not episode.is_timed:
-            took = f"{now - episode.began_seconds:.1f} s after it began"
+            duration = f"{now - episode.began_seconds:.1f} s after it began"
             if episode.proven_seconds is not None:
-                took += f", {now - episode.proven_seconds:.1f} s after the last good readings"
-            text = f"the caps of {key} were confirmed within the fallback {took}"
-            self._emit(EventMessage(text, EventCode.FALLBACK_MET, key))
+                duration += f", {now - episode.proven_seconds:.1f} s after the last good readings"
+            text = f"the caps of {domain_id} were confirmed within the fallback {duration}"
+            self._emit(EventMessage(text, EventCode.FALLBACK_MET, domain_id))
         episode.met_seconds = now
         episode.is_timed = True

@@ -72,7 +72,7 @@ class Occurrence(msgspec.Struct, kw_only=True):
     ) -> None:
         """Add a sample. `cause` is empty if the caps are within the limit.
 
-        For a limit on the mean, `mean_watts` is judged instead of the draw, once it is known.
+        For a limit on the mean, `mean_watts` is checked instead of the draw, once it is known.
         """
         start = self.start_unix_seconds
         previous = self.sampled_unix_seconds
@@ -86,30 +86,40 @@ class Occurrence(msgspec.Struct, kw_only=True):
             self.unrecorded_seconds += max(0.0, gap)
         if not start <= now <= self.end_unix_seconds:
             return
+
         seconds = now - max(previous, start) if is_continuous else 0.0
-        after = 0.0 if is_continuous and previous < start and self.is_announced else now - start
+        # The first sample of an announced limit stands for its start.
+        is_first = is_continuous and previous < start and self.is_announced
+        after_seconds = 0.0 if is_first else now - start
+        self._add_caps(cause, seconds, after_seconds)
+        if draw_watts is not None:
+            self._add_draw(draw_watts, mean_watts, seconds, after_seconds)
+
+    def _add_caps(self, cause: str, seconds: float, after_seconds: float) -> None:
+        """Count the state of the caps. An immediate limit is not unmet before it was first met."""
         if not cause and self.enforced_after_seconds is None:
-            self.enforced_after_seconds = round(after, 1)
+            self.enforced_after_seconds = round(after_seconds, 1)
         if cause and (self.is_announced or self.enforced_after_seconds is not None):
             self.unmet_seconds += seconds
         if cause and cause not in self.causes:
             self.causes = [*self.causes, cause][-_CAUSES_MAX:]
         elif not cause and not self.unmet_seconds:
             self.causes = []  # those of an immediate limit that was still settling
-        if draw_watts is None:
-            return
+
+    def _add_draw(
+        self, draw_watts: int, mean_watts: int | None, seconds: float, after_seconds: float
+    ) -> None:
+        """Count the draw. An immediate limit is not breached before it was first met."""
         self.metered_seconds += seconds
         self.joules += seconds * draw_watts
         if draw_watts <= self.limit_watts and self.complied_after_seconds is None:
-            self.complied_after_seconds = round(after, 1)
-        judged_watts = mean_watts if self.is_mean else draw_watts
-        if judged_watts is None or judged_watts <= self.limit_watts:
+            self.complied_after_seconds = round(after_seconds, 1)
+        watts = mean_watts if self.is_mean else draw_watts
+        if watts is None or watts <= self.limit_watts:
             return
         if self.is_announced or self.complied_after_seconds is not None:
             self.breach_seconds += seconds
-            self.highest_breach_watts = max(
-                self.highest_breach_watts, judged_watts - self.limit_watts
-            )
+            self.highest_breach_watts = max(self.highest_breach_watts, watts - self.limit_watts)
 
     def prepend(self, points: list[Point]) -> None:
         """Start the chart with earlier samples."""
@@ -117,6 +127,7 @@ class Occurrence(msgspec.Struct, kw_only=True):
             self._plot(point)
 
     def _plot(self, point: Point) -> None:
+        """Add a point to the chart, and halve the chart's resolution when it is full."""
         points = self.points
         step = self.step_seconds
         if not points or points[-1].unix_seconds // step != point.unix_seconds // step:
@@ -129,11 +140,16 @@ class Occurrence(msgspec.Struct, kw_only=True):
             self.prepend(points)
 
 
+class _Sample(NamedTuple):
+    unix_seconds: float
+    watts: int
+
+
 class MinuteMean:
     """The mean draw of the last minute of an occurrence, from samples a second apart."""
 
     def __init__(self) -> None:
-        self._samples: deque[tuple[float, int]] = deque()
+        self._samples: deque[_Sample] = deque()
 
     def add(self, record: Occurrence, now: float, draw_watts: int | None) -> int | None:
         """Return the mean once it covers a minute, or the whole of a shorter occurrence."""
@@ -141,13 +157,13 @@ class MinuteMean:
         if draw_watts is None or not is_due or now < record.start_unix_seconds:
             return None
         samples = self._samples
-        samples.append((now, draw_watts))
-        while now - samples[0][0] > _MINUTE_SECONDS:
+        samples.append(_Sample(now, draw_watts))
+        while now - samples[0].unix_seconds > _MINUTE_SECONDS:
             samples.popleft()
-        is_full = now - samples[0][0] >= _MINUTE_SECONDS - _SAMPLE_SECONDS_MAX
+        is_full = now - samples[0].unix_seconds >= _MINUTE_SECONDS - _SAMPLE_SECONDS_MAX
         is_short = record.end_unix_seconds - record.start_unix_seconds < 2 * _MINUTE_SECONDS
         if is_full or (is_short and record.end_unix_seconds - now <= 2):
-            return sum(watts for _, watts in samples) // len(samples)
+            return sum(sample.watts for sample in samples) // len(samples)
         return None
 
 
@@ -159,7 +175,7 @@ def report_rack(
     *,
     now_unix_seconds: float = inf,
 ) -> RackLimitReport:
-    """Judge a record. The meter decides; where it has gaps, the caps must have been within.
+    """Evaluate a record. The meter decides; where it has gaps, the caps must have been within.
 
     The record must cover the occurrence to its end, or to `now_unix_seconds` if that is earlier.
     """
@@ -174,21 +190,23 @@ def report_rack(
     }
     if record is None or record.sampled_unix_seconds < record.start_unix_seconds:
         return report
-    seconds = record.metered_seconds
+    metered_seconds = record.metered_seconds
     baseline = record.baseline_watts
-    if seconds:
-        report["mean_watts"] = round(record.joules / seconds)
+    if metered_seconds:
+        report["mean_watts"] = round(record.joules / metered_seconds)
         if baseline is not None:
-            report["shed_joules"] = round(baseline * seconds - record.joules)
+            report["shed_joules"] = round(baseline * metered_seconds - record.joules)
+
     until = min(now_unix_seconds, record.end_unix_seconds)
-    gap = until - record.start_unix_seconds - seconds
-    unrecorded = record.unrecorded_seconds + max(0.0, until - record.sampled_unix_seconds)
-    is_complete = unrecorded <= _SAMPLE_SECONDS_MAX
+    unmetered_seconds = until - record.start_unix_seconds - metered_seconds
+    unrecorded_seconds = record.unrecorded_seconds + max(0.0, until - record.sampled_unix_seconds)
+    is_complete = unrecorded_seconds <= _SAMPLE_SECONDS_MAX
     is_enforced = record.enforced_after_seconds is not None and not record.unmet_seconds
-    if record.breach_seconds or (seconds and record.complied_after_seconds is None):
+    if record.breach_seconds or (metered_seconds and record.complied_after_seconds is None):
         report["is_met"] = False
-    elif gap <= _SAMPLE_SECONDS_MAX or (is_enforced and is_complete):
+    elif unmetered_seconds <= _SAMPLE_SECONDS_MAX or (is_enforced and is_complete):
         report["is_met"] = True
+
     if record.is_mean:
         report["causes"] += [] if report["is_met"] else record.causes
     elif not is_enforced:
@@ -201,13 +219,15 @@ def report_rack(
         )
     if not is_complete:
         report["causes"].append(
-            f"nothing was recorded for {unrecorded:,.0f} s, when the rack had no power budget or "
+            f"nothing was recorded for {unrecorded_seconds:,.0f} s, when the rack had no power "
+            "budget or "
             f"the agent of {node} was not running; the limit may have been exceeded"
         )
-        gap -= unrecorded
-    if gap > _SAMPLE_SECONDS_MAX:
+        unmetered_seconds -= unrecorded_seconds
+    if unmetered_seconds > _SAMPLE_SECONDS_MAX:
         report["causes"].append(
-            f"the draw is unknown for {gap:,.0f} s, when a node or meter did not report; MEAN and "
+            f"the draw is unknown for {unmetered_seconds:,.0f} s, when a node or meter did not "
+            "report; MEAN and "
             "SHED leave that time out"
         )
     return report

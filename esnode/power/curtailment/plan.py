@@ -37,10 +37,11 @@ def divide_limit(configs: Sequence[DomainConfig], target: int | Fraction) -> lis
     A total below the floors is divided in proportion to them, so every rack reports it as unmet.
     """
     total = target_watts(sum(config.budget_watts for config in configs), target)
-    lowest = [min(one.layout.lowest_budget_watts, one.budget_watts) for one in configs]
+    lowest = [min(config.layout.lowest_budget_watts, config.budget_watts) for config in configs]
     above = [config.budget_watts - low for config, low in zip(configs, lowest, strict=True)]
     if total < sum(lowest) or not any(above):
         parts = split(total, lowest)
     else:
-        parts = tuple(map(sum, zip(lowest, split(total - sum(lowest), above), strict=True)))
-    return [RackTarget(*pair) for pair in zip(configs, parts, strict=True)]
+        extras = split(total - sum(lowest), above)
+        parts = tuple(low + extra for low, extra in zip(lowest, extras, strict=True))
+    return [RackTarget(config, watts) for config, watts in zip(configs, parts, strict=True)]

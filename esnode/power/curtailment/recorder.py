@@ -42,15 +42,22 @@ _BASELINE_SAMPLES = 60
 _MARGIN_SECONDS = 30
 """The record begins before the caps are lowered, and ends after they have recovered."""
 _CONTEXT_SAMPLES = 6
+"""The baseline samples that begin an occurrence's chart."""
 _WRITE_SECONDS = 10.0
 _UNMET_SECONDS = 10.0
 """An immediate limit takes a few seconds to settle."""
 _FILES_MAX = 200
 _SOURCES = ("", "rack meter", "node meters", "estimate")
+"""The sources of a draw, weakest last."""
 
 
 class LimitRecorder:
-    """Samples the rack once a second during a limit, and keeps a baseline between limits."""
+    """Samples the rack once a second during a limit, and keeps a baseline between limits.
+
+    Each occurrence of a limit has one `Occurrence` record, which is *open* from shortly before its
+    ramp until shortly after its end. The rack's recorder also drives one nested recorder for each
+    domain above the rack, and writes their records too.
+    """
 
     def __init__(
         self,
@@ -66,15 +73,18 @@ class LimitRecorder:
         self._folder = power.deps.ledger_store.folder / "limits"
         self._baseline: deque[Point] = deque(maxlen=_BASELINE_SAMPLES)
         self._open: dict[str, Occurrence] = {}
+        """By file name, without the suffix."""
         self._means: dict[str, MinuteMean] = {}
         self._phases: dict[str, str] = {}
+        """The last announced phase of each limit, by ID."""
         self._in_force: LimitInForce | None = None
         self._met_seconds = 0.0
+        """When the limit in force was last not known to be unmet."""
 
     async def run(self) -> None:
         """Sample and persist until cancelled."""
         clock = self._power.deps.clock
-        written = 0.0
+        written_seconds = 0.0
         while True:
             await sleep_aligned(1.0)
             before = self._all_open()
@@ -84,15 +94,15 @@ class LimitRecorder:
             for recorder in (self, *self._nested.values()):
                 await recorder._sample(unix_seconds())
             after = self._all_open()
-            is_due = before.keys() != after.keys() or clock() - written >= _WRITE_SECONDS
+            is_due = before.keys() != after.keys() or clock() - written_seconds >= _WRITE_SECONDS
             if is_due and (changed := before | after):
-                written = clock()
+                written_seconds = clock()
                 files = {name: msgspec.json.encode(record) for name, record in changed.items()}
                 await trio.to_thread.run_sync(self._write, files, abandon_on_cancel=True)
 
     def _all_open(self) -> dict[str, Occurrence]:
         recorders = (self, *self._nested.values())
-        return {name: record for one in recorders for name, record in one._open.items()}
+        return {name: record for recorder in recorders for name, record in recorder._open.items()}
 
     def conditions(self) -> Iterator[Condition]:
         """Yield each limit in force, and whether its domain fails to meet it."""
@@ -116,20 +126,26 @@ class LimitRecorder:
         return [record for _, record in sorted(records) if record.id == limit_id]
 
     async def _sample(self, now: float) -> None:
+        """Take one sample: for the open records during a limit, or else for the baseline."""
         deps = self._power.deps
         config = deps.rack_state.rack_config
         limits = deps.rack_state.limits
         if self._domain_id is not None:
             config = observable_configs(self._power).get(self._domain_id)
             limits = deps.rack_state.domain_limits.get(self._domain_id, ())
-        due = [] if config is None else list(_due(limits, now))
+        due = [] if config is None else list(_due_limits(limits, now))
         if self._in_force is None or self._in_force["is_met"] is not False:
             self._met_seconds = deps.clock()
-        self._in_force, previous, self._open = None, self._open, self._open if due else {}
+        previous = self._open
+        self._in_force = None
+        if not due:
+            self._open = {}
         if config is not None:
-            known = {one.limit.id for one in limits}
-            for lifted in (record for record in previous.values() if record.id not in known):
-                lifted.end_unix_seconds = min(lifted.end_unix_seconds, int(now))
+            # A limit that was lifted ends now.
+            limit_ids = {rack_limit.limit.id for rack_limit in limits}
+            for record in previous.values():
+                if record.id not in limit_ids:
+                    record.end_unix_seconds = min(record.end_unix_seconds, int(now))
         if config is None or not (due or int(now) % _BASELINE_STEP_SECONDS == 0):
             return
         draw, source = self._draw(config)
@@ -138,31 +154,37 @@ class LimitRecorder:
             if draw is not None:
                 self._baseline.append(Point(int(now), config.budget_watts, draw))
             return
+
         status = scoped_to(power_status_of(self._power), config)
         domain = describe_domain(status, config.domain_id)
         self._in_force = domain.get("limit")
         current = {}
-        for one, window in due:
-            name = f"{one.limit.id}-{window.start}"
-            record = previous.get(name) or await self._begin(name, one, window, config)
+        for rack_limit, window in due:
+            name = f"{rack_limit.limit.id}-{window.start}"
+            record = previous.get(name) or await self._open_record(name, rack_limit, window, config)
             record.end_unix_seconds = window.end
             record.draw_source = max(record.draw_source, source, key=_SOURCES.index)
-            level = one.level_watts(config.budget_watts, now, now)
+            level = rack_limit.level_watts(config.budget_watts, now, now)
             _, cause = check_caps_within_limit(
                 record.limit_watts, config, domain, status.limit_compliance
             )
             mean = None
             if record.is_mean:
-                cause = cause and check_draw_within_limit(record.limit_watts, domain, draw)[1]
+                if cause:  # high caps break a limit on the mean only if the draw does too
+                    _, cause = check_draw_within_limit(record.limit_watts, domain, draw)
                 mean = self._means.setdefault(name, MinuteMean()).add(record, now, draw)
             record.add(now, config.budget_watts if level is None else level, draw, cause, mean)
             current[name] = record
-            self._announce(one, record, now)
+            self._announce(rack_limit, record, now)
         self._open = current
         self._means = {name: mean for name, mean in self._means.items() if name in current}
-        self._phases = {key: self._phases[key] for key in (one.limit.id for one, _ in due)}
+        self._phases = {
+            limit_id: self._phases[limit_id]
+            for limit_id in (rack_limit.limit.id for rack_limit, _ in due)
+        }
 
     def _draw(self, config: DomainConfig) -> tuple[int | None, str]:
+        """Return the domain's draw and its source."""
         deps = self._power.deps
         if self._domain_id is not None:
             status = scoped_to(power_status_of(self._power), config)
@@ -173,40 +195,46 @@ class LimitRecorder:
         meter = deps.meters.rack
         return rack_draw(config, reports, meter.watts if meter else None)
 
-    async def _begin(
-        self, name: str, one: RackLimit, window: Window, config: DomainConfig
+    async def _open_record(
+        self, name: str, rack_limit: RackLimit, window: Window, config: DomainConfig
     ) -> Occurrence:
         """Continue the record from before a restart, or start one."""
         stored = await trio.to_thread.run_sync(self._read, name, abandon_on_cancel=True)
         if name in stored:
-            self._phases[one.limit.id] = describe_limit(one.limit, unix_seconds())["state"]
+            self._phases[rack_limit.limit.id] = describe_limit(rack_limit.limit, unix_seconds())[
+                "state"
+            ]
             return stored[name]
         draws = [point.draw_watts or 0 for point in self._baseline]
         record = Occurrence(
-            id=one.limit.id,
+            id=rack_limit.limit.id,
             rack=domain_argument(config.domain_id),
             start_unix_seconds=window.start,
             end_unix_seconds=window.end,
-            limit_watts=min(one.watts, config.budget_watts),
-            is_announced=window.start > one.limit.written_unix_seconds,
-            is_mean=one.limit.terms.is_mean,
+            limit_watts=min(rack_limit.watts, config.budget_watts),
+            is_announced=window.start > rack_limit.limit.written_unix_seconds,
+            is_mean=rack_limit.limit.terms.is_mean,
             baseline_watts=sum(draws) // len(draws) if draws else None,
         )
         since = unix_seconds() - _CONTEXT_SAMPLES * _BASELINE_STEP_SECONDS
         record.prepend([point for point in self._baseline if point.unix_seconds >= since])
         return record
 
-    def _announce(self, one: RackLimit, record: Occurrence, now: float) -> None:
+    def _announce(self, rack_limit: RackLimit, record: Occurrence, now: float) -> None:
         """Put the start and end of an occurrence on the timeline."""
         is_active = record.start_unix_seconds <= now <= record.end_unix_seconds
         phase = "active" if is_active else ""
         before = self._phases.get(record.id)
         self._phases[record.id] = phase
-        name = f"temporary limit {record.id} of {self._domain_id or f'rack {record.rack}'}"
+        domain = self._domain_id or f"rack {record.rack}"
+        name = f"temporary limit {record.id} of {domain}"
         change = f"{record.id} {record.rack}"
         if is_active and before != phase:
             until = utc_text(record.end_unix_seconds)
-            text = f"{name} began: {one.watts:,} W until {until} ({one.limit.terms.reason})"
+            text = (
+                f"{name} began: {rack_limit.watts:,} W until {until} "
+                f"({rack_limit.limit.terms.reason})"
+            )
             self._emit(EventMessage(text, EventCode.LIMIT_BEGAN, change))
         elif before == "active" and not is_active:
             self._emit(EventMessage(f"{name} ended", EventCode.LIMIT_ENDED, change))
@@ -220,6 +248,7 @@ class LimitRecorder:
         return records
 
     def _write(self, files: dict[str, bytes]) -> None:
+        """Write these records, and delete the oldest of the others."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
         for name, content in files.items():
             atomic_write(self._folder / f"{name}.json", content)
@@ -229,11 +258,16 @@ class LimitRecorder:
 
 
 def _start_of(path: Path) -> str:
-    return path.stem.partition("-")[2]
+    _, _, start = path.stem.partition("-")
+    return start
 
 
-def _due(limits: tuple[RackLimit, ...], now: float) -> Iterator[tuple[RackLimit, Window]]:
-    for one in (one for one in limits if one.limit.id != FALLBACK_ID):
-        window = current_window(one.limit, now - _MARGIN_SECONDS)
-        if window and now >= window.start - one.limit.terms.ramp_seconds - _MARGIN_SECONDS:
-            yield one, window
+def _due_limits(limits: tuple[RackLimit, ...], now: float) -> Iterator[tuple[RackLimit, Window]]:
+    """Yield the signed limits that must be recorded now, each with its occurrence."""
+    for rack_limit in limits:
+        limit = rack_limit.limit
+        if limit.id == FALLBACK_ID:
+            continue
+        window = current_window(limit, now - _MARGIN_SECONDS)
+        if window and now >= window.start - limit.terms.ramp_seconds - _MARGIN_SECONDS:
+            yield rack_limit, window

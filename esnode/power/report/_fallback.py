@@ -21,7 +21,9 @@ ActiveFallbacks = Mapping[PowerDomainId, tuple[str, int]]
 """Why each applies, and since which Unix time."""
 
 
-class _StandingLimit(TemporaryLimit):
+class _FallbackLimit(TemporaryLimit):
+    """A fallback in the form of a temporary limit, so that the same code enforces both."""
+
     @property
     def id(self) -> str:
         return FALLBACK_ID
@@ -33,27 +35,29 @@ def fallback_limits(config: DomainConfig | None, active: ActiveFallbacks) -> tup
         return ()
     if config.fallback.watts >= config.limit_watts:
         return ()
-    limit = _StandingLimit(
+    _, since_unix_seconds = active[config.domain_id]
+    limit = _FallbackLimit(
         hash=b"",
         terms=_ALWAYS,
         signed_by=OperatorId(bytes(KEY_ID_BYTES)),
         operator_name="",
-        written_unix_seconds=active[config.domain_id][1],
+        written_unix_seconds=since_unix_seconds,
     )
     return (RackLimit(limit=limit, watts=config.fallback.watts),)
 
 
 def gossiped_fallbacks(states: Iterable[NodeState]) -> ActiveFallbacks:
     """Return the fallbacks that any of these nodes reports as a condition."""
-    return {
-        PowerDomainId(one.subject): (
-            one.message.partition(" W: ")[2] or "see `esnode cluster alerts`",
-            one.since_unix_seconds or 0,
-        )
-        for state in states
-        for one in state.conditions
-        if one.kind == ConditionKind.POWER_FALLBACK
-    }
+    active = {}
+    for state in states:
+        for condition in state.conditions:
+            if condition.kind == ConditionKind.POWER_FALLBACK:
+                _, _, reason = condition.message.partition(" W: ")
+                active[PowerDomainId(condition.subject)] = (
+                    reason or "see `esnode cluster alerts`",
+                    condition.since_unix_seconds or 0,
+                )
+    return active
 
 
 def describe_fallback(
@@ -65,11 +69,13 @@ def describe_fallback(
     """Describe a domain's fallback; None if it has none."""
     if config.fallback is None:
         return None
-    (watts, feeds), (reason, _) = config.fallback, active.get(config.domain_id, ("", 0))
-    is_judged = reason or watts < config.layout.lowest_budget_watts
-    is_met, cause = (
-        check_caps_within_limit(watts, config, domain, compliance) if is_judged else (None, "")
-    )
+    watts, feeds = config.fallback
+    reason, _ = active.get(config.domain_id, ("", 0))
+    is_met = None
+    cause = ""
+    # A fallback below the floors can never be met, which is worth showing before it applies.
+    if reason or watts < config.layout.lowest_budget_watts:
+        is_met, cause = check_caps_within_limit(watts, config, domain, compliance)
     return {
         "watts": watts,
         "feeds": list(feeds),

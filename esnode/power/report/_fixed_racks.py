@@ -34,7 +34,8 @@ class FixedRack:
 @cached_per_log
 def all_fixed_racks(log: OperatorLog) -> frozenset[str]:
     """Return the racks whose summary decides the grade of a domain above them."""
-    above = (one for key, one in domain_configs_of(log).items() if not is_rack_domain(key))
+    configs = domain_configs_of(log).items()
+    above = (config for domain_id, config in configs if not is_rack_domain(domain_id))
     return frozenset(rack for config in above for rack in fixed_racks(config))
 
 
@@ -57,7 +58,10 @@ def gossiped_fixed_racks(
 
 
 def _from_summary(state: RackState, age_seconds: float, config: DomainConfig) -> FixedRack:
-    static_watts = sum(one.floor_watts for one in config.slots if one.is_static and not one.node_id)
+    """Describe a rack from its summary. A stale one has no totals, and grade B at best."""
+    static_watts = sum(
+        slot.floor_watts for slot in config.slots if slot.is_static and not slot.node_id
+    )
 
     def total(nodes: Total) -> int | None:
         if nodes.value is None or nodes.known_count < len(config.holders):

@@ -37,16 +37,23 @@ class ShadowRack(NamedTuple):
 
         The gain is over those limits or, if there are none, over static equal caps.
         """
-        layout, watts, peak, demands, default = self
-        is_limited = any(g.ceiling_watts < default for n in demands.values() for g in n.gpus)
-        static = predict_rack(layout, WATTS_MAX if is_limited else watts, demands, is_static=True)
-        cases = {"kept": demands} | ({"lifted": lifted(demands)} if is_limited else {})
-        return {
-            name: (round(1 - speed, 4), round(speed - static.speed_ratio, 4))
-            for name, nodes in cases.items()
-            if (speed := predict_rack(layout, watts, nodes, 0, peak).speed_ratio) is not None
-            and static.speed_ratio is not None
-        }
+        layout = self.layout
+        is_limited = any(
+            gpu.ceiling_watts < self.default_watts
+            for node in self.demands.values()
+            for gpu in node.gpus
+        )
+        static_watts = WATTS_MAX if is_limited else self.budget_watts
+        static_speed = predict_rack(layout, static_watts, self.demands, is_static=True).speed_ratio
+        cases = {"kept": self.demands}
+        if is_limited:
+            cases["lifted"] = lifted(self.demands)
+        effects = {}
+        for name, demands in cases.items():
+            speed = predict_rack(layout, self.budget_watts, demands, 0, self.peak_watts).speed_ratio
+            if speed is not None and static_speed is not None:
+                effects[name] = (round(1 - speed, 4), round(speed - static_speed, 4))
+        return effects
 
 
 def gossiped_demands(
@@ -60,13 +67,17 @@ def gossiped_demands(
         highest = state.power_highest_watts
         draw = state.power_draw_watts
         samples = [
-            GpuSample(one.power_draw_watts, one.power_cap_watts)
-            for one in state.gpus
-            if one.power_draw_watts is not None and one.power_cap_watts
-            if gpu.minimum_watts <= one.power_cap_watts <= gpu.maximum_watts
+            GpuSample(reported.power_draw_watts, reported.power_cap_watts)
+            for reported in state.gpus
+            if reported.power_draw_watts is not None and reported.power_cap_watts
+            if gpu.minimum_watts <= reported.power_cap_watts <= gpu.maximum_watts
         ]
-        if not (node_id in members and lowest and highest and 0 < len(samples) == len(state.gpus)):
+        has_all_gpus = bool(samples) and len(samples) == len(state.gpus)
+        if not (node_id in members and lowest and highest and has_all_gpus):
             continue
+        meter = None
+        if draw and not state.is_power_draw_estimated:
+            meter = fit_meter([sum(sample.draw_watts for sample in samples)], [draw])
         demands[node_id] = NodeDemand(
             floor_watts=lowest,
             lowest_watts=lowest,
@@ -75,14 +86,12 @@ def gossiped_demands(
                 GpuDemand(
                     lowest_watts=gpu.minimum_watts,
                     highest_watts=gpu.maximum_watts,
-                    steps=demand_steps([one], [0], gpu.maximum_watts),
-                    ceiling_watts=one.limit_watts,
+                    steps=demand_steps([sample], [0], gpu.maximum_watts),
+                    ceiling_watts=sample.limit_watts,
                 )
-                for one in samples
+                for sample in samples
             ),
-            meter=fit_meter([sum(one.draw_watts for one in samples)], [draw])
-            if draw and not state.is_power_draw_estimated
-            else None,
+            meter=meter,
             speed_curve=curve,
         )
     return demands

@@ -16,6 +16,7 @@ _RAISE_MS = 3500
 _UNUSED_RATIO = 0.13
 """Of the maximum limit. An unused H100 draws about 70 W, and one with an idle process 120 W."""
 _IDLE_SPREAD_RATIO = 1.15
+"""An unused GPU draws at most this multiple of its model's idle draw."""
 
 
 class Reading(NamedTuple):
@@ -69,8 +70,8 @@ def _held_steps(
     previous = [readings[0]._replace(watts=busy_watts)] if readings and busy_watts else []
     for window in _windows(readings, max(HOLD_SECONDS, 2 * interval_seconds)):
         hold = DemandHold(limits)
-        before = _use(window[0], unused_watts)
-        hold.set_use(before)
+        previous_use = _use(window[0], unused_watts)
+        hold.set_use(previous_use)
         # The work began earlier, so it is past its start and has already reached its highest draw.
         earlier_watts = _earlier_watts(window, previous, highest_watts, unused_watts)
         for seconds in (window[0].seconds - 2 * START_SECONDS, window[0].seconds):
@@ -78,14 +79,15 @@ def _held_steps(
         for reading in window:
             use = _use(reading, unused_watts)
             held_watts = hold.watts or 0
-            is_burst = use == before and use.is_open and reading.watts > held_watts
+            is_burst = use == previous_use and use.is_open and reading.watts > held_watts
             hold.set_use(use)
             hold.observe(reading.watts, is_throttled=is_burst, now=reading.seconds)
             expected_watts = float(hold.watts or 0)
+            # The limit follows a burst only in part by the next sample.
             if is_burst:
                 expected_watts = held_watts + followed_ratio * (reading.watts - held_watts)
             yield DemandStep(reading.watts, expected_watts, reading.job, use.is_open)
-            before = use
+            previous_use = use
         previous = window
 
 
@@ -103,6 +105,7 @@ def _use(reading: Reading, unused_watts: float) -> GpuUse:
 
 
 def _windows(readings: Sequence[Reading], gap_seconds: float) -> list[list[Reading]]:
+    """Split the readings at every gap that is longer than this."""
     windows: list[list[Reading]] = []
     for reading in readings:
         if not windows or reading.seconds - windows[-1][-1].seconds > gap_seconds:
@@ -126,7 +129,6 @@ def _earlier_watts(
     same_work = takewhile(lambda reading: _use(reading, unused_watts) == use, window)
     watts = max(reading.watts for reading in same_work if reading.seconds <= end_seconds)
     if use.is_open and watts <= _IDLE_RATIO * highest_watts:
-        return max(
-            [watts, *(reading.watts for reading in previous if reading.job == window[0].job)]
-        )
+        same_job = [reading.watts for reading in previous if reading.job == window[0].job]
+        return max([watts, *same_job])
     return watts

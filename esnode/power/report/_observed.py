@@ -1,4 +1,4 @@
-"""Tells a budget that is wholly in shadow mode, which is a notice, from a fault."""
+"""Distinguishes a budget that is wholly in shadow mode, which is a notice, from a fault."""
 
 from esnode.readings.schemas.power import DomainStatus
 

@@ -1,4 +1,8 @@
-"""Computes a rack's verdict. Views only format it."""
+"""Computes a rack's verdict. Views only format it.
+
+The *verdict* says how well the rack is protected, what it draws, and how its work fares. It comes
+from the nodes' reports if they were read, and otherwise from the rack's gossiped summary.
+"""
 
 from collections.abc import Sequence
 
@@ -39,13 +43,14 @@ def is_draw_complete(domain: DomainStatus) -> bool:
 
 
 def verdict_of_domain(domain: DomainStatus, work: VerdictWork) -> RackVerdict:
-    """Judge a rack from the reports of its nodes."""
+    """Return a rack's verdict from the reports of its nodes."""
     draw = whole_draw_watts(domain)
     protection, reason = _protection(domain, draw)
     limit = domain.get("limit")
     has_unread_load = any(
         slot["is_static"] and slot["draw_watts"] is None for slot in domain["slots"]
     )
+    has_estimate = has_unread_load or bool(domain.get("draw_modelled_count"))
     # Without caps, nothing keeps watts free for new load.
     headroom = None if domain.get("is_shadow") else domain.get("headroom")
     return {
@@ -56,8 +61,7 @@ def verdict_of_domain(domain: DomainStatus, work: VerdictWork) -> RackVerdict:
         "limit_watts": limit["watts"] if limit else None,
         "draw_watts": draw,
         "is_draw_complete": is_draw_complete(domain),
-        "is_draw_estimated": domain["metered_watts"] is None
-        and (has_unread_load or bool(domain.get("draw_modelled_count"))),
+        "is_draw_estimated": domain["metered_watts"] is None and has_estimate,
         "caps_watts": domain["caps_watts"],
         "usable_watts": headroom["usable_watts"] if headroom else None,
         "unmet_conditions": [
@@ -74,6 +78,7 @@ def verdict_of_domain(domain: DomainStatus, work: VerdictWork) -> RackVerdict:
 
 
 def _protection(domain: DomainStatus, draw_watts: int | None) -> tuple[Protection, str]:
+    """Return the worst state that applies to the rack's protection, and the reason."""
     if domain.get("is_shadow"):
         return "shadow", ""
     if domain["grade"] == "C":
@@ -99,7 +104,7 @@ def _overload(draw_watts: float | None, budget_watts: float, peak_watts: float |
 def verdict_of_summary(
     rack: RackState, domain: DomainSummary | None, work: VerdictWork, *, has_budget: bool
 ) -> RackVerdict:
-    """Judge a rack that has no budget, or whose nodes were not read.
+    """Return the verdict on a rack that has no budget, or whose nodes were not read.
 
     `domain` is the rack's all-clear. A grade alone does not show that limits and peaks hold.
     """
@@ -154,7 +159,7 @@ def verdict_of_summary(
 
 def work_of_nodes(nodes: Sequence[tuple[str, WorkDigest | None]]) -> VerdictWork:
     """Add the digests of a rack's nodes, by name. None stands for a silent or older node."""
-    known = [digest.on_node(name) for name, digest in sorted(nodes, key=_name) if digest]
+    known = [digest.on_node(name) for name, digest in sorted(nodes, key=_node_name) if digest]
     return describe_work(add_work(known) if known else None, is_complete=len(known) == len(nodes))
 
 
@@ -179,8 +184,9 @@ def _describe_job(job: NamedJob | None) -> VerdictJob | None:
     return None if job is None else {"name": job.name, "user": job.user, "node": job.node}
 
 
-def _name(node: tuple[str, WorkDigest | None]) -> str:
-    return node[0]
+def _node_name(node: tuple[str, WorkDigest | None]) -> str:
+    name, _ = node
+    return name
 
 
 def _whole(watts: float | None) -> int | None:

@@ -29,14 +29,20 @@ def silent_cap_watts(row: AccountReport, config: DomainConfig) -> int:
 
 
 def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompliance | None:
-    """Judge the lowest limit on the caps as a member does: low caps alone are no proof."""
+    """Check the lowest limit on the caps as a member does: low caps alone are no proof.
+
+    A member has *confirmed* the limit if its latest report is from after the limit began and uses a
+    budget within it. All other shares count at the highest budget that an unconfirmed member may
+    still use.
+    """
     now = status.unix_seconds
     by_id = levels(status.limits, config.budget_watts, now, now)
-    active = (one.limit for one in status.limits if one.limit.id in by_id)
-    limit = min(active, key=lambda one: by_id[one.id], default=None)
+    active = (rack_limit.limit for rack_limit in status.limits if rack_limit.limit.id in by_id)
+    limit = min(active, key=lambda candidate: by_id[candidate.id], default=None)
     if limit is None or limit.terms.is_mean or (window := current_window(limit, now)) is None:
         return None
-    watts = worst = config.layout.shared_watts(by_id[limit.id])
+    shared_watts = config.layout.shared_watts(by_id[limit.id])
+    worst_watts = shared_watts
     since = max(
         limit.written_unix_seconds + 1, window.start - limit.terms.ramp_seconds - _EARLY_SECONDS
     )
@@ -45,14 +51,14 @@ def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompl
     for node_id in config.holders:
         fact = status.rows.get((config.domain_id, node_id))
         is_reported = fact and fact.row.version.sequence and now - fact.age_seconds >= since
-        if fact and is_reported and fact.row.version.watts <= watts:
+        if fact and is_reported and fact.row.version.watts <= shared_watts:
             rows.append(fact.row)
         else:
             unconfirmed.add(node_id)
-            worst = max(worst, member_budget_watts(status, config, node_id))
+            worst_watts = max(worst_watts, member_budget_watts(status, config, node_id))
     if not unconfirmed:
-        return LimitCompliance(watts, frozenset())
+        return LimitCompliance(shared_watts, frozenset())
     shares = holdings({row.node_id: row for row in rows}, _NO_MEMBER, {})
     unaccounted = max(0, SHARES_TOTAL - sum(shares.values()))
-    total = unaccounted * worst + sum(shares[row.node_id] * row.version.watts for row in rows)
+    total = unaccounted * worst_watts + sum(shares[row.node_id] * row.version.watts for row in rows)
     return LimitCompliance(total // SHARES_TOTAL, frozenset(unconfirmed))

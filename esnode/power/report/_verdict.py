@@ -19,8 +19,10 @@ def bound_problem(domain: Mapping[str, Any]) -> str:
     if (limit := domain.get("limit")) and limit["is_met"] is False:
         return f"temporary limit {limit['id']} is not met: {limit['cause']}"
     # A phase without any member has no grade that could show a node outside its budget.
-    faults = (one for one in domain.get("unmet_conditions") or () if one["severity"] != "info")
-    return next((str(one["text"]) for one in faults if one["kind"] == _OUTSIDE_CIRCUIT), "")
+    for condition in domain.get("unmet_conditions") or ():
+        if condition["severity"] != "info" and condition["kind"] == _OUTSIDE_CIRCUIT:
+            return str(condition["text"])
+    return ""
 
 
 def fallback_problem(fallback: Mapping[str, Any]) -> str:

@@ -85,7 +85,7 @@ async def sync_gate_file(
         report(error)
         if error:
             await trio.sleep(GATE_RETRY_SECONDS)
-        elif text == gate_document(gate, boot_id=read_boot_id()):
+        elif text == gate_document(gate, boot_id=read_boot_id()):  # unchanged during the write
             await gate.wait_change()
 
 

@@ -27,7 +27,7 @@ def domain_total(
                 agent_version="",
                 power_draw_watts=report.draw_watts,
                 is_power_draw_estimated=report.is_draw_estimated,
-                meters=tuple(one for one in report.domain_meters if one.id in config.meters),
+                meters=tuple(meter for meter in report.domain_meters if meter.id in config.meters),
             ),
         )
         for node_id, report in reports.items()

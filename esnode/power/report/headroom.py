@@ -17,7 +17,8 @@ def unclaimed_watts(reports: Iterable[AccountReport]) -> int | None:
     them by trading.
     """
     spare = [
-        watts_of(slot.shares, slot.version.watts) - slot.demand.demand_watts for slot in reports
+        watts_of(report.shares, report.version.watts) - report.demand.demand_watts
+        for report in reports
     ]
     return max(0, sum(spare)) if spare else None
 
@@ -26,8 +27,8 @@ def live_reports(status: PowerStatus, domain: PowerDomainId) -> list[AccountRepo
     """Return the reports of a power domain's reachable nodes."""
     return [
         fact.row
-        for (name, _), fact in status.rows.items()
-        if name == domain and fact.age_seconds <= ROW_ALIVE_SECONDS
+        for (domain_id, _), fact in status.rows.items()
+        if domain_id == domain and fact.age_seconds <= ROW_ALIVE_SECONDS
     ]
 
 
@@ -41,6 +42,7 @@ def spare_watts(status: PowerStatus) -> int:
     if status.view is not None and status.view.wants.is_fixed:  # a frozen node has only its own cap
         traded = max(0, (status.view.actuator.wanted_watts or 0) - status.view.wants.demand_watts)
     if status.view is None or status.view.wants.demand_watts or status.lowest_watts is None:
+        # An idle node also has the part of its floor that its lowest limits do not need.
         return traded
     return traded + max(0, (status.floor_watts or 0) - status.lowest_watts)
 
@@ -60,15 +62,15 @@ def describe_headroom(
         draw = domain["draw_watts"] + sum(slot["floor_watts"] for slot in unmetered)
     if draw is None or unclaimed is None:
         return None
-    left = max(0, domain["budget_watts"] - draw)
+    remaining_watts = max(0, domain["budget_watts"] - draw)
     node_slots = [slot for slot in slots if not slot["is_static"]]
     unreported = [
         slot
         for slot in node_slots
         if slot["draw_watts"] is None and slot["state"] not in ("empty", "off")
     ]
-    parts = {}
-    for name, watts in {
+    # In this order, each purpose takes its watts from what is still undrawn.
+    purposes = {
         "margin_watts": round(domain["budget_watts"] * domain["margin_ratio"]),
         "unreported_watts": sum(slot["floor_watts"] for slot in unreported),
         "floors_watts": sum(
@@ -78,9 +80,11 @@ def describe_headroom(
         ),
         "stranded_watts": domain["stranded_watts"] or 0,
         "usable_watts": unclaimed,
-    }.items():
-        parts[name] = min(left, watts)
-        left -= parts[name]
+    }
+    parts = {}
+    for name, watts in purposes.items():
+        parts[name] = min(remaining_watts, watts)
+        remaining_watts -= parts[name]
     if usable_watts is not None and usable_watts < parts["usable_watts"]:
         parts |= {"usable_watts": usable_watts, "above_watts": parts["usable_watts"] - usable_watts}
-    return {**parts, "busy_reserve_watts": left}
+    return {**parts, "busy_reserve_watts": remaining_watts}

@@ -77,7 +77,7 @@ class PeerPowerReport:
     is_unset: bool = False
     """The node reports that its draw is not capped."""
     gate_reason: str = ""
-    """Why the node's gate is closed, if it has said so."""
+    """Why the node's gate is closed, if it has reported that."""
     supports_layout_changes: bool = False
     acknowledged_changes: tuple[str, ...] = ()
     budget_control: BudgetControl | None = None
@@ -122,7 +122,11 @@ class BudgetConsumers:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PowerStatus:
-    """Snapshot of one node's rack power state."""
+    """Snapshot of one node's rack power state.
+
+    `esnode.power.view` builds it from the running controller, and `status_remote` from other racks'
+    gossip. The functions of this package turn it into documents and grades, without I/O.
+    """
 
     state: str
     """``ungoverned``, ``starting``, ``enforcing``, ``parked``, ``quarantined``, ``static``,
@@ -289,13 +293,13 @@ def describe_settle(seen: ObservedSettleTime | None) -> Document | None:
 
 def settle_alarm(known: PowerStatus) -> str:
     """Return an alarm if the configured settle time is shorter than observed, else empty."""
-    time = known.settle_seen
-    if time is None or time.at_least_seconds <= known.settle_seconds:
+    observed = known.settle_seen
+    if observed is None or observed.at_least_seconds <= known.settle_seconds:
         return ""
     return (
         f"power_settle is {known.settle_seconds:g} s, but draw took at least "
-        f"{time.at_least_seconds:.1f} s to fall after a cap reduction (99th percentile of "
-        f"{time.lowerings_count}): set it to {ceil(time.at_most_seconds)}s"
+        f"{observed.at_least_seconds:.1f} s to fall after a cap reduction (99th percentile of "
+        f"{observed.lowerings_count}): set it to {ceil(observed.at_most_seconds)}s"
     )
 
 
@@ -307,11 +311,12 @@ def _describe_reserve(reserve: ReserveView | None) -> ServingReserveStatus | Non
 
 def describe_devices(known: PowerStatus) -> list[DeviceStatus]:
     """Return this node's devices as JSON."""
-    counts: dict[str, int] = {}
+    last_index: dict[str, int] = {}
     described: list[DeviceStatus] = []
     for fact in known.devices:
         kind = fact.range.kind
-        index = counts[kind] = counts.get(kind, -1) + 1
+        index = last_index.get(kind, -1) + 1
+        last_index[kind] = index
         described.append(
             {
                 "device": fact.range.device,

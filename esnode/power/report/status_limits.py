@@ -68,9 +68,11 @@ def limit_in_force(
         return None
     limit_id = min(by_id, key=by_id.__getitem__)
     is_met, cause = check_caps_within_limit(by_id[limit_id], config, domain, compliance)
-    if not is_met and any(one.limit.id == limit_id and one.limit.terms.is_mean for one in limits):
+    if not is_met and any(
+        rack_limit.limit.id == limit_id and rack_limit.limit.terms.is_mean for rack_limit in limits
+    ):
         is_met, cause = check_draw_within_limit(by_id[limit_id], domain, draw_watts)
-        strict = [one for one in limits if not one.limit.terms.is_mean]
+        strict = [rack_limit for rack_limit in limits if not rack_limit.limit.terms.is_mean]
         on_caps = limit_in_force(strict, config, domain, compliance, now)
         if on_caps and not on_caps["is_met"]:
             return on_caps
@@ -116,6 +118,7 @@ def check_draw_within_limit(
 
 
 def _unconfirmed(slot: SlotStatus) -> str:
+    """Name a node that has not confirmed a limit, with the likely reason."""
     name = slot["node"] or slot["slot"]
     if slot["state"] != "enforcing":
         return f"{name} ({slot['state']})"

@@ -1,4 +1,11 @@
-"""The power domains' part of the power status document: configuration and node reports by slot."""
+"""The power domains' part of the power status document: configuration and node reports by slot.
+
+Two things are known about each node. Its *report* comes from gossip, and has its draw and cap. Its
+*row* is its account in a domain's ledger, with its shares and the budget that it has confirmed.
+Either may be missing or stale, and an unknown figure is None, never 0.
+
+`describe_domain` builds a domain's document, and `grade` decides whether its budget is enforced.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -68,7 +75,9 @@ FRESH_SECONDS = 10.0
 
 def describe_power(known: PowerStatus) -> NodePowerStatus:
     """Build the power status document. Phases and banks come after their rack."""
-    domain_ids = sorted(known.domain_configs, key=lambda key: (bool(rack_tag_in(key)), key))
+    domain_ids = sorted(
+        known.domain_configs, key=lambda domain_id: (bool(rack_tag_in(domain_id)), domain_id)
+    )
     return {
         "schema": SCHEMA,
         "node": known.node,
@@ -79,7 +88,7 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
         "cap": describe_cap(known),
         "devices": describe_devices(known),
         "currencies": [describe_domain(known, domain_id) for domain_id in domain_ids],
-        "alarms": [line for line in (*known.alarms, settle_alarm(known)) if line],
+        "alarms": [alarm for alarm in (*known.alarms, settle_alarm(known)) if alarm],
         "meters": to_builtins(list(known.meters)),
         "rack_meter": to_builtins(known.rack_meter),
         "pue": to_builtins(known.pue),
@@ -107,7 +116,7 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
 
 def _unmet_conditions(status: PowerStatus, config: DomainConfig) -> list[UnmetCondition]:
     """Return the conditions of the guarantee that the status's own rack does not meet."""
-    outside = frozenset(_outside(status, config))
+    outside = frozenset(_nodes_outside(status, config))
     return unmet_conditions(rack_facts(status, config, outside, FRESH_SECONDS))
 
 
@@ -127,17 +136,14 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
         if status.wiring.counts(config.domain_id, report.name)
         and (node_id not in retired or _is_fresh(report))
     }
+    reports = {}
+    for node_id, report in {**status.remote_reports, **status.peer_reports}.items():
+        loads_domain = node_id in wired or status.racks.get(node_id) in racks
+        if node_id in listed or (loads_domain and (report.age_seconds or 0) <= SILENT_SECONDS):
+            reports[node_id] = report
     return replace(
         status,
-        peer_reports={
-            node_id: report
-            for node_id, report in {**status.remote_reports, **status.peer_reports}.items()
-            if node_id in listed
-            or (
-                (node_id in wired or status.racks.get(node_id) in racks)
-                and (report.age_seconds or 0) <= SILENT_SECONDS
-            )
-        },
+        peer_reports=reports,
         limits=status.domain_limits.get(config.domain_id, ()),
         limit_compliance=status.limit_compliances.get(config.domain_id),
     )
@@ -150,51 +156,32 @@ def describe_domain(known: PowerStatus, domain_id: PowerDomainId) -> DomainStatu
     known = scoped_to(known, config)
     ledger = known.ledger(domain_id)
     graded = grade(known, config)
-    value = _share_value(known, config)
-    claims = dict(graded.states)
-    slots = [
-        _describe_slot(known, config, slot, graded, claims[slot.name], value)
-        for slot in config.slots
-    ]
-    if domain_id == rack_domain_id(known.rack) and (shadow := known.shadow_rack()):
-        predicted = shadow.caps()
-        for one in slots:
-            one["predicted_cap_watts"] = predicted.get(one["slot"])
-    caps = [slot["cap_watts"] for slot in slots]
-    draws = [slot["draw_watts"] for slot in slots if slot["draw_watts"] is not None]
-    # Nodes without a slot also load the breaker.
-    slot_node_ids = {slot.node_id for slot in config.slots}
-    unslotted = [
-        report
-        for node_id, report in _outside(known, config).items()
-        if node_id not in slot_node_ids and _is_fresh(report)
-    ]
-    draws_beside = [whole(report.draw_watts) or 0 for report in unslotted]
-    caps += [whole(report.cap_watts) for report in unslotted]
+    is_own_rack = domain_id == rack_domain_id(known.rack)
+    slots = _describe_slots(known, config, graded)
+    caps_watts, draw_watts = _slot_totals(known, config, slots)
     epoch = None if ledger is None else ledger.epoch
     pending = _pending_changes(known, config)
+    is_observed = is_shadow(graded, slots)
     guarantee, reason = current_guarantee(
         graded.grade, slots, has_peak=bool(config.peak_watts), noun=noun
     )
-    alarms = (
-        *((reason,) if guarantee is Guarantee.PEAK else ()),
-        *config.alarms,
-        *(() if ledger is None else ledger.alarms),
-        *(
-            f"the ledger of {slot['node']} is quarantined; run `esnode power reset "
-            f"{domain_argument(domain_id)}`"
-            for slot in slots
-            if slot["state"] == "quarantined" and slot["node"] != known.node
-        ),
-        *(_pending_line(domain_id, change) for change in pending),
+
+    alarms = [reason] if guarantee is Guarantee.PEAK else []
+    alarms += config.alarms
+    if ledger is not None:
+        alarms += ledger.alarms
+    alarms += (
+        f"the ledger of {slot['node']} is quarantined; run `esnode power reset "
+        f"{domain_argument(domain_id)}`"
+        for slot in slots
+        if slot["state"] == "quarantined" and slot["node"] != known.node
     )
+    alarms += (_pending_line(domain_id, change) for change in pending)
     document: DomainStatus = {
         "currency": domain_id,
         "grade": graded.grade,
-        "grade_reason": shadow_reason(slots)
-        if is_shadow(graded, slots)
-        else grade_reason(graded, noun),
-        "is_shadow": is_shadow(graded, slots),
+        "grade_reason": shadow_reason(slots) if is_observed else grade_reason(graded, noun),
+        "is_shadow": is_observed,
         "missing_slots": list(graded.missing),
         "outside_nodes": list(graded.outside),
         "budget_watts": config.budget_watts,
@@ -207,11 +194,11 @@ def describe_domain(known: PowerStatus, domain_id: PowerDomainId) -> DomainStatu
         "version": config.version.sequence,
         "is_unanimous": config.version.is_unanimous,
         "epoch": None if epoch is None else list(epoch),
-        "closing": _closing(known, config, ledger),
-        "caps_watts": None if None in caps else _total(caps),
-        "draw_watts": _total([*draws, *draws_beside]) if draws else None,
+        "closing": _describe_closing(known, config, ledger),
+        "caps_watts": caps_watts,
+        "draw_watts": draw_watts,
         "metered_watts": whole(metered_watts(known, config)),
-        "draw_known_count": len(draws),
+        "draw_known_count": sum(slot["draw_watts"] is not None for slot in slots),
         "draw_modelled_count": sum(
             _is_modelled(_peer_report(known, slot.node_id)) for slot in config.slots
         ),
@@ -233,42 +220,89 @@ def describe_domain(known: PowerStatus, domain_id: PowerDomainId) -> DomainStatu
         if _is_fresh(report)
     }
     document["is_binding"] = _is_binding(known, config)
-    if domain_id == rack_domain_id(known.rack):
+    if is_own_rack:
         unmet = _unmet_conditions(known, config)
         document["unmet_conditions"] = [condition.describe() for condition in unmet]
     if not is_rack_domain(domain_id):
         document["racks"] = sorted({*contained_racks(config, known.racks), *fixed_racks(config)})
         document["meter"] = to_builtins(_domain_meter(known, config))
         document["alarms"] += _older_agent_alarms(known, config)
-    limits = known.limits
-    now = known.unix_seconds
-    described = (describe_limit(one.limit, now) for one in limits if one.limit.id != FALLBACK_ID)
-    document["limits"] = [one for one in described if one["state"] not in OVER]
+    _add_limits(document, known, config)
+    if is_own_rack:
+        document["verdict"] = verdict_of_domain(document, _rack_work(known, config))
+    return document
+
+
+def _describe_slots(
+    status: PowerStatus, config: DomainConfig, graded: EnforcementStatus
+) -> list[SlotStatus]:
+    """Describe each slot. In shadow mode, those of the node's own rack get a predicted cap."""
+    share_value = _share_value(status, config)
+    graded_states = dict(graded.states)
+    slots = [
+        _describe_slot(status, config, slot, graded, graded_states[slot.name], share_value)
+        for slot in config.slots
+    ]
+    if config.domain_id == rack_domain_id(status.rack) and (shadow := status.shadow_rack()):
+        predicted = shadow.caps()
+        for described in slots:
+            described["predicted_cap_watts"] = predicted.get(described["slot"])
+    return slots
+
+
+def _slot_totals(
+    status: PowerStatus, config: DomainConfig, slots: list[SlotStatus]
+) -> tuple[int | None, int | None]:
+    """Return the sum of the caps, if all are known, and the sum of the known draws."""
+    caps = [slot["cap_watts"] for slot in slots]
+    draws = [slot["draw_watts"] for slot in slots if slot["draw_watts"] is not None]
+    # Nodes without a slot also load the breaker.
+    slot_node_ids = {slot.node_id for slot in config.slots}
+    unslotted = [
+        report
+        for node_id, report in _nodes_outside(status, config).items()
+        if node_id not in slot_node_ids and _is_fresh(report)
+    ]
+    caps += [whole(report.cap_watts) for report in unslotted]
+    unslotted_draws = [whole(report.draw_watts) for report in unslotted]
+    caps_watts = None if None in caps else _total(caps)
+    draw_watts = _total([*draws, *unslotted_draws]) if draws else None
+    return caps_watts, draw_watts
+
+
+def _add_limits(document: DomainStatus, status: PowerStatus, config: DomainConfig) -> None:
+    """Add the temporary limits, the fallback and the headroom to a domain, with their alarms."""
+    now = status.unix_seconds
+    domain_id = config.domain_id
+    signed = (
+        describe_limit(rack_limit.limit, now)
+        for rack_limit in status.limits
+        if rack_limit.limit.id != FALLBACK_ID
+    )
+    document["limits"] = [described for described in signed if described["state"] not in OVER]
     draw_watts, _ = rack_draw(
-        config, known.peer_reports, document["metered_watts"], known.fixed_racks
+        config, status.peer_reports, document["metered_watts"], status.fixed_racks
     )
     if (draw_watts or 0) > config.limit_watts:
+        noun = domain_kind(domain_id)
         document["alarms"].append(f"the {noun} draws more than its {config.limit_watts:,} W")
-    compliance = known.limit_compliance or reported_compliance(known, config)
-    document["limit"] = limit = limit_in_force(
-        limits, config, document, compliance, now, draw_watts
-    )
-    document["fallback"] = describe_fallback(config, known.fallbacks, document, compliance)
+
+    compliance = status.limit_compliance or reported_compliance(status, config)
+    limit = limit_in_force(status.limits, config, document, compliance, now, draw_watts)
+    document["limit"] = limit
+    document["fallback"] = describe_fallback(config, status.fallbacks, document, compliance)
     if document["fallback"] and (problem := fallback_problem(document["fallback"])):
         document["alarms"].append(problem)
     if limit is None:
         document["headroom"] = describe_headroom(
             document,
-            _unclaimed_watts(known, domain_id),
-            usable_watts=_usable_watts(known, domain_id),
+            _unclaimed_watts(status, domain_id),
+            usable_watts=_usable_watts(status, domain_id),
         )
     else:
         document["headroom"] = None  # its parts add up to the budget, not to the limit
         if limit["is_met"] is False and limit["id"] != FALLBACK_ID:
             document["alarms"].append(f"temporary limit {limit['id']} is not met: {limit['cause']}")
-    if domain_id == rack_domain_id(known.rack):
-        document["verdict"] = verdict_of_domain(document, _rack_work(known, config))
-    return document
 
 
 def _rack_work(status: PowerStatus, config: DomainConfig) -> VerdictWork:
@@ -277,10 +311,12 @@ def _rack_work(status: PowerStatus, config: DomainConfig) -> VerdictWork:
     reporting = {node_id: report for node_id, report in reports.items() if _is_fresh(report)}
     silent_count = len(set(config.holders) - config.retired_nodes - reporting.keys())
     nodes = [(report.name, report.work) for report in reporting.values()]
-    return work_of_nodes([*nodes, *[("", None)] * silent_count])
+    silent_nodes = [("", None)] * silent_count
+    return work_of_nodes([*nodes, *silent_nodes])
 
 
 def _unclaimed_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:
+    """Return the members' unneeded power, less what silent members may draw beyond theirs."""
     watts = unclaimed_watts(live_reports(status, domain_id))
     return watts and max(0, watts - _missed_cut_watts(status, status.domain_configs[domain_id]))
 
@@ -305,11 +341,13 @@ def _is_binding(status: PowerStatus, config: DomainConfig) -> bool:
     A frozen node is held by the freeze instead.
     """
     rows = [row for row in live_reports(status, config.domain_id) if not row.demand.is_fixed]
-    value = _share_value(status, config)
+    share_value = _share_value(status, config)
     demands = [row.demand for row in rows]
-    asked = sum(min(one.demand_watts, one.maximum_watts) for one in demands)
-    held = sum(row.shares + sum(promise.shares for promise in row.promises) for row in rows)
-    return asked > watts_of(held, value) + max(map(deadband_watts, demands), default=0)
+    demand_watts = sum(min(demand.demand_watts, demand.maximum_watts) for demand in demands)
+    held_shares = sum(row.shares + sum(promise.shares for promise in row.promises) for row in rows)
+    return demand_watts > watts_of(held_shares, share_value) + max(
+        map(deadband_watts, demands), default=0
+    )
 
 
 def _older_agent_alarms(status: PowerStatus, config: DomainConfig) -> list[str]:
@@ -337,18 +375,19 @@ def rack_draw(
         if report.draw_watts is not None and report.age_seconds is not None and _is_fresh(report)
     }
     unread = [slot for slot in config.slots if slot.node_id not in draws]
-    if len(unread) == len(config.slots) or any(
+    has_unread_node = any(
         slot.node_id is not None and not (slot.is_static or _is_retired(config, slot))
         for slot in unread
-    ):
+    )
+    if has_unread_node or len(unread) == len(config.slots):
         return None, ""
     accounted = {*draws, *(slot.node_id for slot in config.slots)}
     accounted.update(config.retired_nodes)
-    if any(node_id not in accounted and not one.has_left for node_id, one in reports.items()):
+    if any(node_id not in accounted and not report.has_left for node_id, report in reports.items()):
         return None, ""  # a node without a slot also draws power
     racks = [(slot, _fixed_rack(fixed, config, slot)) for slot in unread if slot.is_static]
     if any(rack and rack.draw_watts is None and rack.grade in ("", "C") for _, rack in racks):
-        return None, ""
+        return None, ""  # nothing shows that this rack stays within its static load
     static_watts = sum((rack and rack.draw_watts) or slot.floor_watts for slot, rack in racks)
     is_estimated = any(report.is_draw_estimated for report in reports.values())
     return sum(draws.values()) + static_watts, "estimate" if is_estimated else "node meters"
@@ -368,14 +407,13 @@ def _pending_changes(status: PowerStatus, config: DomainConfig) -> list[dict[str
     acknowledged = {
         node_id: report.acknowledged_changes for node_id, report in status.peer_reports.items()
     }
+    reports = status.peer_reports
     return [
         {
             "id": change_id,
             "description": change_text(change),
             "waiting_for": [
-                status.peer_reports[node_id].name
-                if node_id in status.peer_reports
-                else node_id.short
+                reports[node_id].name if node_id in reports else node_id.short
                 for node_id in config.waiting_for(change_id, acknowledged)
             ],
         }
@@ -412,10 +450,12 @@ def grade(known: PowerStatus, config: DomainConfig) -> EnforcementStatus:
     """Grade how well a domain's budget is enforced."""
     known = scoped_to(known, config)
     return grade_enforcement(
-        [_fact(known, config, slot) for slot in config.slots],
+        [_observe_slot(known, config, slot) for slot in config.slots],
         config.version,
         # List a node that rejoined with a new key only once.
-        outside=tuple(dict.fromkeys(report.name for report in _outside(known, config).values())),
+        outside=tuple(
+            dict.fromkeys(report.name for report in _nodes_outside(known, config).values())
+        ),
         is_rack_metered=metered_watts(known, config) is not None,
         is_below_floors=config.layout.spare_watts(config.budget_watts) < 0,
         limit_watts=config.limit_watts,
@@ -424,19 +464,23 @@ def grade(known: PowerStatus, config: DomainConfig) -> EnforcementStatus:
 
 def metered_watts(status: PowerStatus, config: DomainConfig) -> float | None:
     """Return the total of a domain's own meters or, without any, of the meters of all its racks."""
-    own = status.rack_meter.watts if status.rack_meter else None
+    rack_watts = status.rack_meter.watts if status.rack_meter else None
     if is_rack_domain(config.domain_id):
-        return own if config.domain_id == rack_domain_id(status.rack) else None
+        return rack_watts if config.domain_id == rack_domain_id(status.rack) else None
     if (meter := _domain_meter(status, config)) is not None:
         return meter.watts
-    by_rack = {**status.remote_metered_watts, status.rack: own}
+    by_rack = {**status.remote_metered_watts, status.rack: rack_watts}
     racks = {*contained_racks(config, status.racks), *fixed_racks(config)}
     totals = [by_rack.get(rack) for rack in racks]
     return sum(filter(None, totals)) if totals and None not in totals else None
 
 
 def _domain_meter(status: PowerStatus, config: DomainConfig) -> RackTotal | None:
-    """Only a member has the history that tells a frozen or lagging meter."""
+    """Return the total of a domain's own meters.
+
+    Only a member has the history that reveals a frozen or lagging meter. Any other node adds up the
+    latest readings.
+    """
     return status.domain_meters.get(config.domain_id) or domain_total(
         RackTotalTracker(), config, status.peer_reports, now=0.0
     )
@@ -455,11 +499,9 @@ def grade_reason(graded: EnforcementStatus, noun: str = "rack") -> str:
     if graded.is_below_floors:
         reasons.append("the budget minus its margin is below the sum of the slot floors")
     elif graded.excess_watts:
-        late = (
-            f" (not within the present budget: {shortened_list(graded.late, _NAMES_MAX)})"
-            if graded.late
-            else ""
-        )
+        late = ""
+        if graded.late:
+            late = f" (not within the present budget: {shortened_list(graded.late, _NAMES_MAX)})"
         reasons.append(f"caps total {graded.excess_watts:,} W too much{late}")
     if reasons:
         return f"budget NOT enforced: {'; '.join(reasons)}"
@@ -492,18 +534,21 @@ def stranded_watts(known: PowerStatus, config: DomainConfig) -> int | None:
         return None
     if live.keys() >= {*members, *config.holders}:
         return 0  # reports of different ages can omit the shares that moved in between
-    held = sum(row.shares for row in rows) + sum(
+    held = sum(row.shares for row in rows)
+    # A node in shadow mode has no ledger, but its first shares are not stranded.
+    observed = sum(
         shares
         for node_id, shares in config.genesis.shares
         if (report := _peer_report(known, node_id)) and report.is_observing and node_id not in live
     )
-    under_way = sum(
+    in_transit = sum(
         promise.shares for row in rows for promise in row.promises if promise.to in live
     )
-    shares = max(0, SHARES_TOTAL - held - under_way)
+    shares = max(0, SHARES_TOTAL - held - observed - in_transit)
     watts = watts_of(shares, config.version.watts) + _missed_cut_watts(known, config)
     for node_id in _absent_members(known, config):
         if _row(known, config, node_id) is None and known.view and known.view.cover_watts:
+            # The others count a member that never reported at the highest budget that it may use.
             highest = watts_of(shares, member_budget_watts(known, config, node_id))
             watts = max(watts, min(highest, config.version.watts))
     return watts
@@ -537,26 +582,28 @@ def _missed_cut_watts(status: PowerStatus, config: DomainConfig) -> int:
             continue
         if fact.row.version.sequence < config.version.sequence:
             allowed = slot.floor_watts + watts_of(fact.row.shares, config.version.watts)
-            total += max(0, round(_fact(status, config, slot).cap_watts or 0) - allowed)
+            total += max(0, round(_observe_slot(status, config, slot).cap_watts or 0) - allowed)
     return total
 
 
-def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowerReport]:
+def _nodes_outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowerReport]:
     """Return the reporting nodes of the domain's racks that have no slot, or are retired."""
     if is_rack_domain(config.domain_id) and config.domain_id != rack_domain_id(status.rack):
         return {}
-    standing = {slot.node_id: not _is_retired(config, slot) for slot in config.slots}
-    standing = dict.fromkeys(config.retired_nodes - config.released, False) | standing
-    return {
-        node_id: report
-        for node_id, report in status.peer_reports.items()
-        if not standing.get(node_id, False)
-        and report.age_seconds is not None
-        and report.age_seconds <= (FRESH_SECONDS if node_id in standing else SILENT_SECONDS)
-    }
+    included = {slot.node_id for slot in config.slots if not _is_retired(config, slot)}
+    listed = {*(config.retired_nodes - config.released), *(slot.node_id for slot in config.slots)}
+    outside = {}
+    for node_id, report in status.peer_reports.items():
+        if node_id in included or report.age_seconds is None:
+            continue
+        # A retired node was declared off, so only a fresh report shows that it draws power.
+        if report.age_seconds <= (FRESH_SECONDS if node_id in listed else SILENT_SECONDS):
+            outside[node_id] = report
+    return outside
 
 
-def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservation:
+def _observe_slot(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservation:
+    """Collect what the grading needs to know about a slot."""
     fact = _row(status, config, slot.node_id)
     report = _peer_report(status, slot.node_id)
     complied = None
@@ -575,9 +622,9 @@ def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservat
         is_proven_off=not slot.is_static and (slot.node_id is None or _is_retired(config, slot)),
         complied=complied,
         row_age_seconds=None if fact is None else fact.age_seconds,
-        is_metered=report is not None
-        and report.draw_watts is not None
-        and not report.is_draw_estimated,
+        is_metered=(
+            report is not None and report.draw_watts is not None and not report.is_draw_estimated
+        ),
         is_unset=report is not None and (report.is_unset or _is_outdated(config, report)),
         is_unread=report is not None and report.cap_watts is None and _is_fresh(report),
         is_silent=fact is not None and fact.age_seconds > ROW_ALIVE_SECONDS,
@@ -591,28 +638,31 @@ def _describe_slot(
     config: DomainConfig,
     slot: Slot,
     graded: EnforcementStatus,
-    claimed: str,
+    graded_state: str,
     share_value: int,
 ) -> SlotStatus:
+    """Return one slot as JSON. `share_value` is what all shares are worth now, in watts."""
     fact = _row(status, config, slot.node_id)
     report = _peer_report(status, slot.node_id)
-    state, reason = _state(status, config, slot, graded, claimed)
+    state, reason = _slot_state(status, config, slot, graded, graded_state)
     if state == "off":
         fact = None  # its last report predates the retirement
-    is_fixed = state in ("static", "empty", "off")
-    is_fresh = report is not None and _is_fresh(report)
+    is_fixed = state in ("static", "empty", "off")  # counted at its floor
+    fresh = report if report is not None and _is_fresh(report) else None
     share = None
     if fact is not None:
         share = slot.floor_watts + watts_of(fact.row.shares, share_value)
-    control = report.budget_control if report is not None and is_fresh and not is_fixed else None
+    control = fresh.budget_control if fresh and not is_fixed else None
     # Under a temporary limit on the caps, no node uses its meter.
     is_limited = share_value < config.version.watts and state == "enforcing"
     if config.peak_watts and not is_fixed and not (is_limited and control is BudgetControl.CAP):
         reason = "; ".join(filter(None, (reason, _peak_note(state, control))))
-    cap = whole(report.cap_watts) if report is not None and is_fresh else None
-    is_observing = state == "missing" and report is not None and is_fresh and report.is_observing
-    cap = slot.floor_watts if is_fixed else cap
-    draw = whole(report.draw_watts) if report is not None and is_fresh else None
+
+    cap = whole(fresh.cap_watts) if fresh else None
+    if is_fixed:
+        cap = slot.floor_watts
+    draw = whole(fresh.draw_watts) if fresh else None
+    is_observing = state == "missing" and fresh is not None and fresh.is_observing
     if rack := _fixed_rack(status.fixed_racks, config, slot):
         cap = rack.caps_watts or cap
         draw = rack.draw_watts
@@ -639,7 +689,7 @@ def _describe_slot(
         "age_seconds": None if fact is None else round(fact.age_seconds, 1),
         "why": OBSERVING_REASON if is_observing else reason,
         "is_observing": is_observing,
-        "is_site_limited": report is not None and is_fresh and report.is_site_limited,
+        "is_site_limited": fresh is not None and fresh.is_site_limited,
         "budget_control": control and control.value,
         "feedback_source": report.feedback_source if report and control else None,
     }
@@ -663,13 +713,17 @@ def _peak_note(state: str, control: BudgetControl | None) -> str:
     return "no estimate of its draw, so its cap stays within the budget" if is_unknown else ""
 
 
-def _state(
-    status: PowerStatus, config: DomainConfig, slot: Slot, graded: EnforcementStatus, claimed: str
+def _slot_state(
+    status: PowerStatus,
+    config: DomainConfig,
+    slot: Slot,
+    graded: EnforcementStatus,
+    graded_state: str,
 ) -> tuple[str, str]:
     """Return a slot's state and the reason for it."""
-    if claimed == "static":
+    if graded_state == "static":
         return "static", "counted at its maximum"
-    if claimed == "proven_off":
+    if graded_state == "proven_off":
         if slot.node_id is None:
             return "empty", "declared empty by an operator"
         return "off", "declared powered off by an operator"
@@ -695,7 +749,7 @@ def _state(
         return "silent", "the node keeps its last cap; its allocation stays reserved"
     if fact.row.is_frozen:
         return "closing", "the node awaits a decommissioning or is verifying its ledger"
-    if claimed == "missing":
+    if graded_state == "missing":
         return "missing", closed or "the cap is not set and settled yet"
     if slot.name in graded.unread:
         return "unread", "the cap cannot be read; the node keeps its last cap"
@@ -707,14 +761,18 @@ def _state(
 
 
 def _is_quarantined(fact: RowFact | None, report: PeerPowerReport | None) -> bool:
-    """A node's flag names no domain, but only a quarantined ledger stops reporting."""
+    """Whether a node's ledger for this domain is quarantined.
+
+    The node's flag names no domain, but only a quarantined ledger stops reporting.
+    """
     is_silent = fact is None or fact.age_seconds > ROW_ALIVE_SECONDS
     return is_silent and report is not None and report.is_quarantined and _is_fresh(report)
 
 
-def _closing(
+def _describe_closing(
     status: PowerStatus, config: DomainConfig, ledger: LedgerView | None
 ) -> Document | None:
+    """Describe a retirement in progress; None if there is none."""
     if ledger is None or not ledger.is_closing or ledger.epoch is None:
         return None
     records = config.closings_of(ledger.epoch)

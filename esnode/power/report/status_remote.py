@@ -52,15 +52,14 @@ def describe_remote_rack_power(
     """Describe another rack's power. No domain is listed until one of its nodes reports."""
     domain_id = rack_domain_id(rack)
     status = replace(_rack_status(rack, configs, nodes, limits, unix_seconds), wiring=wiring)
+    domains = [describe_domain(status, domain_id)] if nodes and domain_id in configs else []
     return {
         "schema": SCHEMA,
         "rack": rack,
         "is_answered": bool(nodes),
         "rack_meter": to_builtins(status.rack_meter),
         "is_governed": domain_id in configs,
-        "currencies": [describe_domain(status, domain_id)]
-        if nodes and domain_id in configs
-        else [],
+        "currencies": domains,
     }
 
 
@@ -77,9 +76,15 @@ def describe_nested_domains(
     """
     if not (nested := [domain_id for domain_id in configs if not is_rack_domain(domain_id)]):
         return []
-    parts = [_rack_status(rack, configs, nodes, (), unix_seconds) for rack, nodes in racks.items()]
+    rack_statuses = [
+        _rack_status(rack, configs, nodes, (), unix_seconds) for rack, nodes in racks.items()
+    ]
     fixed = {rack for domain_id in nested for rack in fixed_racks(configs[domain_id])}
-    active = {key: one for part in parts for key, one in part.fallbacks.items()}
+    active = {
+        key: fallback
+        for rack_status in rack_statuses
+        for key, fallback in rack_status.fallbacks.items()
+    }
     status = PowerStatus(
         fallbacks=active,
         state="",
@@ -87,17 +92,23 @@ def describe_nested_domains(
         unix_seconds=unix_seconds,
         domain_configs=configs,
         wiring=wiring,
-        rows={key: row for part in parts for key, row in part.rows.items()},
-        peer_reports={key: report for part in parts for key, report in part.peer_reports.items()},
+        rows={key: row for rack_status in rack_statuses for key, row in rack_status.rows.items()},
+        peer_reports={
+            key: report
+            for rack_status in rack_statuses
+            for key, report in rack_status.peer_reports.items()
+        },
         racks={node_id: rack for rack, nodes in racks.items() for node_id in nodes},
         remote_metered_watts={
-            part.rack: part.rack_meter.watts for part in parts if part.rack_meter
+            rack_status.rack: rack_status.rack_meter.watts
+            for rack_status in rack_statuses
+            if rack_status.rack_meter
         },
         fixed_racks={
-            key: _fixed_rack(part, config)
-            for part in parts
-            if part.rack in fixed
-            for key, config in part.domain_configs.items()
+            key: _fixed_rack(rack_status, config)
+            for rack_status in rack_statuses
+            if rack_status.rack in fixed
+            for key, config in rack_status.domain_configs.items()
         },
         domain_limits={
             key: rack_limits(limits, key) + fallback_limits(configs[key], active) for key in nested
@@ -108,10 +119,12 @@ def describe_nested_domains(
 
 def _fixed_rack(status: PowerStatus, config: DomainConfig) -> FixedRack:
     rack = describe_domain(status, config.domain_id)
+    """Describe a rack for the domain in which it counts as a static load."""
+    draw_watts, _ = rack_draw(config, status.peer_reports, rack["metered_watts"])
     return FixedRack(
         grade=rack["grade"],
         caps_watts=rack["caps_watts"],
-        draw_watts=rack_draw(config, status.peer_reports, rack["metered_watts"])[0],
+        draw_watts=draw_watts,
         is_shadow=rack["is_shadow"],
     )
 
@@ -123,13 +136,14 @@ def _rack_status(
     limits: Iterable[TemporaryLimit],
     unix_seconds: float,
 ) -> PowerStatus:
+    """Build another rack's status from its nodes' gossip. It has no ledger and no devices."""
     domain_id = rack_domain_id(rack)
     members = {
         node_id: RackNode(name=node.name, state=node.state, age_seconds=node.age_seconds)
         for node_id, node in nodes.items()
     }
     active = gossiped_fallbacks(
-        one.state for one in nodes.values() if one.age_seconds <= FRESH_SECONDS
+        node.state for node in nodes.values() if node.age_seconds <= FRESH_SECONDS
     )
     return PowerStatus(
         fallbacks=active,

@@ -128,7 +128,7 @@ class SiteState:
     rack_layouts: Mapping[PowerDomainId, Layout]
     """Of each rack in the file, as it is or would be created."""
     within_cut: Callable[[DomainConfig, Budget], Budget]
-    """Lowers a budget to a cut that is to be kept."""
+    """Lowers a budget to a cut that must stay in force."""
     is_cut: Callable[[DomainConfig], bool] = lambda config: False
     fallback_ceiling: Callable[[DomainConfig], int] = lambda config: WATTS_MAX
     """The watts to which a fallback was lowered by hand."""
@@ -137,7 +137,10 @@ class SiteState:
     @property
     def budgeted(self) -> list[PowerDomainId]:
         """The domains that have a budget."""
-        return [*(key for key, one in self.configs.items() if not one.is_removed), *self.divided]
+        return [
+            *(domain_id for domain_id, config in self.configs.items() if not config.is_removed),
+            *self.divided,
+        ]
 
 
 def compare_site(
@@ -150,41 +153,66 @@ def compare_site(
     too_low: _FloorsDoNotFit | None = None
     for domain in site.values():
         try:
-            changes += _changes(domain, site, state, warnings)
+            changes += _domain_changes(domain, site, state, warnings)
             changes += _fallback_change(domain, state, warnings, prune=prune)
         except PowerCommandError as error:
             errors += map(domain.problem, error.lines)
             if too_low is None and isinstance(error, _FloorsDoNotFit):
                 too_low = error
-    parts = {part for one in changes for part in one.parts}
-    parts.update(part for one in state.divided.values() for part in one.parts)
-    errors += (
-        site[one.domain_id].problem(_two_steps(one.before.watts))
-        for one in changes
-        if one.is_late and one.action is Action.LOWER and one.before and one.domain_id in parts
-    )
+    errors += _late_cut_errors(changes, site, state)
     if too_low:
         raise _FloorsDoNotFit(*first_errors(errors), node_ids=too_low.node_ids)
     raise_if_any(first_errors(errors))
-    fixed = {one.load[0] for one in changes if one.action is Action.FIXED_RACK}
-    fixed.update(rack_domain_id(r) for one in state.configs.values() for r in fixed_racks(one))
-    changes = [
-        replace(one, is_late=True) if one.action is Action.RAISE and one.domain_id in fixed else one
-        for one in changes
+
+    changes = _postpone_fixed_raises(changes, state)
+    changes += _unlisted_changes(site, state, warnings, prune=prune)
+    # A division is removed before its parts, which it would not let go.
+    changes.sort(key=lambda change: (change.stage, change.domain_id not in state.divided))
+    return changes, warnings
+
+
+def _late_cut_errors(changes: Sequence[SiteChange], site: Site, state: SiteState) -> list[str]:
+    """Refuse a late cut of a divided domain's part: the division needs that cut first."""
+    parts = {part for change in changes for part in change.parts}
+    parts.update(part for division in state.divided.values() for part in division.parts)
+    return [
+        site[change.domain_id].problem(_two_steps_message(change.before.watts))
+        for change in changes
+        if change.is_late and change.action is Action.LOWER
+        if change.before and change.domain_id in parts
     ]
-    for domain_id in (one for one in state.budgeted if one not in site):
-        if rack_tag_in(domain_id):  # a phase or bank follows its rack's wiring
+
+
+def _postpone_fixed_raises(changes: Sequence[SiteChange], state: SiteState) -> list[SiteChange]:
+    """Make the raises of fixed racks late, so that their static loads change first."""
+    fixed = set()
+    for change in changes:
+        if change.action is Action.FIXED_RACK:
+            name, _ = change.load
+            fixed.add(name)
+    for config in state.configs.values():
+        fixed.update(map(rack_domain_id, fixed_racks(config)))
+    return [
+        replace(change, is_late=True)
+        if change.action is Action.RAISE and change.domain_id in fixed
+        else change
+        for change in changes
+    ]
+
+
+def _unlisted_changes(
+    site: Site, state: SiteState, warnings: list[str], *, prune: bool
+) -> Iterator[SiteChange]:
+    """Remove the budgets that the file does not list, or warn of them. Racks always stay."""
+    for domain_id in state.budgeted:
+        if domain_id in site or rack_tag_in(domain_id):  # a phase or bank follows its rack's wiring
             continue
         present = state.divided.get(domain_id) or state.configs[domain_id]
         if prune and not is_rack_domain(domain_id):
-            change = SiteChange(action=Action.REMOVE, domain_id=domain_id)
-            changes.append(replace(change, before=budget_of(present)))
+            yield SiteChange(action=Action.REMOVE, domain_id=domain_id, before=budget_of(present))
             continue
         advice = "" if is_rack_domain(domain_id) else "; --prune removes it"
         warnings.append(f"{name_in_file(domain_id)} is not in the file, and stays as it is{advice}")
-    # A division is removed before its parts, which it would not let go.
-    changes.sort(key=lambda one: (one.stage, one.domain_id not in state.divided))
-    return changes, warnings
 
 
 def _new_floors(
@@ -196,7 +224,7 @@ def _new_floors(
     slots = [slot for slot in layout.slots if not slot.is_static and slot.floor_watts != watts]
     for machine in machines:
         if any(slot.node_id == machine.node_id for slot in slots):
-            floor_for(machine, watts)
+            floor_for(machine, watts)  # raises if the node cannot be capped this low
     if sum(watts - slot.floor_watts for slot in slots) > max(0, layout.spare_watts(budget_watts)):
         raise PowerCommandError(
             f"floors of {watts_text(watts)} do not fit {watts_text(budget_watts)}; apply a higher "
@@ -205,21 +233,28 @@ def _new_floors(
     return [(slot.name, watts) for slot in sorted(slots, key=lambda slot: -slot.floor_watts)]
 
 
-def _changes(
+def _domain_changes(
     domain: SiteDomain, site: Site, state: SiteState, warnings: list[str]
 ) -> Iterator[SiteChange]:
+    """Yield the changes of one domain, and append its warnings.
+
+    `wanted` is the file's budget, and `allowed` that budget within any cut. `interim` is the budget
+    that holds while the domain's racks change.
+    """
     config = state.configs.get(domain.domain_id)
     wanted = budget_of(domain)
+    # The template of every change below.
     change = SiteChange(action=Action.LOWER, domain_id=domain.domain_id, racks=domain.racks)
     is_active = config is not None and not config.is_removed
     allowed = state.within_cut(config, wanted) if config and is_active else wanted
     membership = None
     if domain.racks and not is_rack_domain(domain.domain_id):
-        membership = _membership(domain, site, state, allowed, warnings)
-    layout = membership.final if membership else _layout(domain, state)
+        membership = _plan_racks(domain, site, state, allowed, warnings)
+
+    layout = membership.final if membership else _planned_layout(domain, state)
     is_large = not fits_genesis(domain.domain_id, [slot.name for slot in layout.slots])
     if not is_active and (domain.domain_id in state.divided or is_large):
-        yield from _division(domain, site, state.divided.get(domain.domain_id))
+        yield from _division_change(domain, site, state.divided.get(domain.domain_id))
         return
     if wanted.watts < layout.lowest_budget_watts:
         raise _FloorsDoNotFit(
@@ -230,22 +265,14 @@ def _changes(
     change = replace(change, layout=layout, fixed=tuple(membership.fixed) if membership else ())
     if membership:
         check_any_member(domain.racks, membership.fixed)
-    for load in _new_floors(
-        domain.floor_watts,
-        layout,
-        state.machines,
-        min(allowed.watts, config.budget_watts) if config and is_active else allowed.watts,
-    ):
+
+    budget_watts = allowed.watts
+    if config and is_active:
+        budget_watts = min(budget_watts, config.budget_watts)
+    for load in _new_floors(domain.floor_watts, layout, state.machines, budget_watts):
         yield replace(change, action=Action.FLOOR, load=load)
-    for name, watts in domain.static_watts.items():
-        slot = config and config.layout.slot(slot_name(config, name))
-        if not slot or not slot.is_static or slot.floor_watts < watts:
-            yield replace(change, action=Action.STATIC_LOAD, load=(name, watts))
-        elif slot.floor_watts > watts:
-            warnings.append(
-                f"static load {name} of {domain.name} stays at {watts_text(slot.floor_watts)}; "
-                "only `esnode power slot set` lowers it"
-            )
+    for load in _new_static_watts(domain, config, warnings):
+        yield replace(change, action=Action.STATIC_LOAD, load=load)
     if domain.meters != (config.meters if config else ()):
         yield replace(change, action=Action.METERS, meters=domain.meters, layout=None)
     if allowed != wanted:
@@ -253,6 +280,7 @@ def _changes(
             f"{domain.name} was cut outside the file, and is not raised above "
             f"{watts_text(allowed.watts)}; --undo-cuts raises it"
         )
+
     interim = _interim_budget(config, membership, allowed)
     if config is None or config.is_removed:
         is_rack = is_rack_domain(domain.domain_id)
@@ -263,6 +291,7 @@ def _changes(
         yield replace(change, action=action, after=interim, racks=racks)
     else:
         present = budget_of(config)
+        # A change can lower one of budget and peak and raise the other. The cut comes first.
         lowered = present.at_most(interim)
         if lowered != present:
             yield replace(change, before=present, after=lowered)
@@ -278,6 +307,21 @@ def _changes(
         )
 
 
+def _new_static_watts(
+    domain: SiteDomain, config: DomainConfig | None, warnings: list[str]
+) -> Iterator[tuple[str, int]]:
+    """Yield the static loads that are new or higher. A file never lowers one."""
+    for name, watts in domain.static_watts.items():
+        slot = config and config.layout.slot(slot_name(config, name))
+        if not slot or not slot.is_static or slot.floor_watts < watts:
+            yield name, watts
+        elif slot.floor_watts > watts:
+            warnings.append(
+                f"static load {name} of {domain.name} stays at {watts_text(slot.floor_watts)}; "
+                "only `esnode power slot set` lowers it"
+            )
+
+
 def _ends_cut(config: DomainConfig, budget: Budget, state: SiteState) -> bool:
     """Whether the log must record that the file's budget is no cut."""
     if config.is_removed:  # the file may restore less than the domain once had
@@ -289,6 +333,7 @@ def _ends_cut(config: DomainConfig, budget: Budget, state: SiteState) -> bool:
 def _fallback_change(
     domain: SiteDomain, state: SiteState, warnings: list[str], *, prune: bool
 ) -> Iterator[SiteChange]:
+    """Yield the change of a domain's fallback, if any. Removing one is a late change."""
     config = state.configs.get(domain.domain_id)
     wanted = domain.fallback
     ceiling = state.fallback_ceiling(config) if config and config.fallback else WATTS_MAX
@@ -327,11 +372,11 @@ def _interim_budget(
     if config.budget_watts < needed <= config.layout.lowest_budget_watts:
         return budget_of(config)  # a fixed rack was raised outside the file
     if needed > config.budget_watts:
-        raise PowerCommandError(_two_steps(needed))
+        raise PowerCommandError(_two_steps_message(needed))
     return Budget(needed, allowed.peak_watts if allowed.limit_watts > needed else None)
 
 
-def _two_steps(needed_watts: int) -> str:
+def _two_steps_message(needed_watts: int) -> str:
     return (
         f"needs {watts_text(needed_watts)} while its racks change, since racks are added before "
         "any leave. Apply the file with that budget, then lower it"
@@ -341,32 +386,38 @@ def _two_steps(needed_watts: int) -> str:
 def _rack_changes(
     change: SiteChange, membership: Membership, budget: Budget, state: SiteState
 ) -> Iterator[SiteChange]:
+    """Yield the changes that add racks to a domain, resize its fixed racks, and remove racks."""
     config = state.configs.get(change.domain_id)
     counted = fixed_racks(config) if config else {}
-    if config is not None and any(
-        rack not in counted
-        if rack in membership.fixed
-        else rack in counted or rack not in state.racks[change.domain_id]
-        for rack in change.racks
-    ):
+
+    def is_in_place(rack: str) -> bool:
+        """Whether the rack already is a static load, or a member, as it should be."""
+        if rack in membership.fixed:
+            return rack in counted
+        return rack not in counted and rack in state.racks[change.domain_id]
+
+    if config is not None and not all(map(is_in_place, change.racks)):
         yield replace(change, action=Action.CHANGE_RACKS, after=budget)
     for rack, watts in membership.fixed.items():
-        own = state.configs.get(rack_domain_id(rack))
-        first = min(watts, own.limit_watts) if own else watts
-        if counted.get(rack, first) != watts:
+        rack_config = state.configs.get(rack_domain_id(rack))
+        initial_watts = min(watts, rack_config.limit_watts) if rack_config else watts
+        if counted.get(rack, initial_watts) != watts:
             yield replace(change, action=Action.FIXED_RACK, load=(rack_domain_id(rack), watts))
     if membership.leaving:
         yield replace(change, action=Action.REMOVE_RACKS, racks=membership.leaving)
 
 
-def _membership(
+def _plan_racks(
     domain: SiteDomain, site: Site, state: SiteState, budget: Budget, warnings: list[str]
 ) -> Membership:
-    """A fixed rack becomes a member once it is upgraded, if that is possible now."""
+    """Plan which racks of a domain are members, and which are fixed.
+
+    A fixed rack becomes a member once it is upgraded, if that is possible now.
+    """
     config = state.configs.get(domain.domain_id)
     racks = {rack: site[rack_domain_id(rack)] for rack in domain.racks}
-    layouts = {rack: _layout(one, state) for rack, one in racks.items()}
-    present = Layout(margin_ppm=max(one.margin_ppm for one in layouts.values()), slots=())
+    layouts = {rack: _planned_layout(declared, state) for rack, declared in racks.items()}
+    present = Layout(margin_ppm=max(layout.margin_ppm for layout in layouts.values()), slots=())
     slot_names = dict[str, list[str]]()
     counted = dict[str, int]()
     if config is not None:
@@ -383,13 +434,13 @@ def _membership(
             present,
             slot_names,
             counted,
-            members={rack: one for rack, one in layouts.items() if rack not in fixed},
+            members={rack: layout for rack, layout in layouts.items() if rack not in fixed},
             fixed={rack: racks[rack].limit_watts for rack in sorted(fixed)},
         )
 
     outside = racks.keys() - slot_names.keys()
     older = outside & state.older_racks
-    upgraded = outside & counted.keys() - older
+    upgraded = outside & (counted.keys() - older)
     if domain.domain_id not in state.divided:
         warnings += (
             f"{rack} has agents older than 0.4.0, so it keeps a fixed budget and counts as a "
@@ -414,21 +465,21 @@ def _new_static_loads(rack: str, site: Site, parent: Layout) -> list[Slot]:
     declared = site.get(rack_domain_id(rack))
     counted = {slot.name.casefold(): slot.floor_watts for slot in parent.slots}
     return [
-        Slot(name=nested_slot_name(rack, f"+{name}"), floor_watts=more, is_static=True)
+        Slot(name=nested_slot_name(rack, f"+{name}"), floor_watts=extra_watts, is_static=True)
         for name, watts in (declared.static_watts.items() if declared else ())
-        if (more := watts - counted.get(nested_slot_name(rack, name).casefold(), 0)) > 0
+        if (extra_watts := watts - counted.get(nested_slot_name(rack, name).casefold(), 0)) > 0
     ]
 
 
-def _layout(domain: SiteDomain, state: SiteState) -> Layout:
+def _planned_layout(domain: SiteDomain, state: SiteState) -> Layout:
     """Return the slots that a rack, or a domain from a list of nodes, will have."""
     if is_rack_domain(domain.domain_id):
         layout = state.rack_layouts[domain.domain_id]
         present = {slot.name.casefold(): slot.floor_watts for slot in layout.slots}
         added = (
-            Slot(name=f"+{name}", floor_watts=more, is_static=True)
+            Slot(name=f"+{name}", floor_watts=extra_watts, is_static=True)
             for name, watts in domain.static_watts.items()
-            if (more := watts - present.get(name.casefold(), 0)) > 0
+            if (extra_watts := watts - present.get(name.casefold(), 0)) > 0
         )
         return replace(layout, slots=(*layout.slots, *added))
     if (config := state.configs.get(domain.domain_id)) is None:
@@ -448,21 +499,27 @@ def occupied_layout(config: DomainConfig, layout: Layout | None = None) -> Layou
     return replace(layout, slots=slots)
 
 
-def _division(domain: SiteDomain, site: Site, present: Declaration | None) -> Iterator[SiteChange]:
+def _division_change(
+    domain: SiteDomain, site: Site, present: Declaration | None
+) -> Iterator[SiteChange]:
+    """Check that a domain can be divided among its parts, and yield the change if there is one."""
     parts = [site[part] for part in domain.parts]
-    why = "has too many slots for one ledger, so it is divided among its parts"
+    subject = "has too many slots for one ledger, so it is divided among its parts"
     if domain.meters or domain.fallback:
         key = "meters" if domain.meters else "fallback"
-        raise PowerCommandError(f"{why}, and no agent enforces it; give its {key} to the parts")
+        raise PowerCommandError(f"{subject}, and no agent enforces it; give its {key} to the parts")
     if len(parts) > PARTS_MAX:
-        raise PowerCommandError(f"{why}, which can be {PARTS_MAX}; group them into rows")
+        raise PowerCommandError(f"{subject}, which can be {PARTS_MAX}; group them into rows")
     if sum(len(part.racks) for part in parts) > len(domain.racks):
-        raise PowerCommandError(f"{why}, which must not share racks; list only rows, or only feeds")
+        raise PowerCommandError(
+            f"{subject}, which must not share racks; list only rows, or only feeds"
+        )
     if excess := division_excess(domain, parts):
-        raise PowerCommandError(f"{why}, but {excess}; lower theirs")
-    if present is None or (budget_of(present), {*present.parts}) != (
-        budget_of(domain),
-        {*domain.parts},
+        raise PowerCommandError(f"{subject}, but {excess}; lower theirs")
+    if (
+        present is None
+        or budget_of(present) != budget_of(domain)
+        or set(present.parts) != set(domain.parts)
     ):
         yield SiteChange(
             action=Action.DIVIDE,

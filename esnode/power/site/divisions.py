@@ -1,4 +1,8 @@
-"""Keeps the parts of a divided domain within its budget, and finds the topmost budgets."""
+"""Keeps the parts of a divided domain within its budget, and finds the topmost budgets.
+
+A domain with too many slots for one ledger is *divided*: no agent enforces its budget, so the
+budgets of its parts must add up to no more than its own.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -44,8 +48,11 @@ def check_divisions(
                 f"static load of {watts_text(slot.floor_watts)}. Change the site file and apply it"
             )
     budgets[part.domain_id] = part
-    for whole in (one for one in divided.values() if part.domain_id in one.parts):
-        if division_excess(whole, [budgets[one] for one in whole.parts if one in budgets]):
+    for whole in divided.values():
+        if part.domain_id not in whole.parts:
+            continue
+        parts = [budgets[domain_id] for domain_id in whole.parts if domain_id in budgets]
+        if division_excess(whole, parts):
             raise PowerCommandError(
                 f"{name_in_file(whole.domain_id)} is divided among {name_in_file(part.domain_id)} "
                 f"and other parts, which would then exceed its {watts_text(whole.budget_watts)}. "
@@ -57,21 +64,27 @@ def top_budgets(
     configs: Mapping[PowerDomainId, DomainConfig], machines: Sequence[InventoryNode]
 ) -> list[DomainConfig]:
     """Cover every rack once, by the largest domains that allow less than their racks."""
-    left = {key: config for key, config in configs.items() if is_rack_domain(key)}
-    inside = {
-        key: set(map(rack_domain_id, racks_under(config, machines)))
-        for key, config in configs.items()
-        if key not in left
+    uncovered = {
+        domain_id: config for domain_id, config in configs.items() if is_rack_domain(domain_id)
     }
+    racks_of = {
+        domain_id: set(map(rack_domain_id, racks_under(config, machines)))
+        for domain_id, config in configs.items()
+        if domain_id not in uncovered
+    }
+
+    def largest_first(domain_id: PowerDomainId) -> tuple[int, int, str]:
+        return -len(racks_of[domain_id]), configs[domain_id].budget_watts, domain_id
+
     tops = []
-    for key in sorted(inside, key=lambda one: (-len(inside[one]), configs[one].budget_watts, one)):
-        racks = inside[key]
-        if racks <= left.keys() and configs[key].budget_watts < sum(
-            left[rack].budget_watts for rack in racks
-        ):
-            tops.append(configs[key])
-            left = {rack: config for rack, config in left.items() if rack not in racks}
-    return [*tops, *left.values()]
+    for domain_id in sorted(racks_of, key=largest_first):
+        racks = racks_of[domain_id]
+        if not racks <= uncovered.keys():
+            continue
+        if configs[domain_id].budget_watts < sum(uncovered[rack].budget_watts for rack in racks):
+            tops.append(configs[domain_id])
+            uncovered = {rack: config for rack, config in uncovered.items() if rack not in racks}
+    return [*tops, *uncovered.values()]
 
 
 def leaf_budgets(
@@ -79,8 +92,8 @@ def leaf_budgets(
 ) -> list[DomainConfig]:
     """Return the ledgers that make up a divided domain."""
     leaves = leaves_of(domain_id, divided)
-    if missing := [name_in_file(one) for one in leaves if one not in configs]:
+    if missing := [name_in_file(leaf) for leaf in leaves if leaf not in configs]:
         raise PowerCommandError(
             f"{missing[0]}, a part of {name_in_file(domain_id)}, has no budget; apply the site file"
         )
-    return [configs[one] for one in leaves]
+    return [configs[leaf] for leaf in leaves]

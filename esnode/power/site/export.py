@@ -26,37 +26,48 @@ def site_text(
     wirings: Mapping[str, Wiring] | None = None,
 ) -> str:
     """Return TOML that changes nothing when it is applied. Racks without a budget are comments."""
-    racks = {domain_argument(key): one for key, one in configs.items() if is_rack_domain(key)}
+    racks = {
+        domain_argument(domain_id): config
+        for domain_id, config in configs.items()
+        if is_rack_domain(domain_id)
+    }
     above = {
-        key: one for key, one in configs.items() if not (is_rack_domain(key) or rack_tag_in(key))
+        domain_id: config
+        for domain_id, config in configs.items()
+        if not (is_rack_domain(domain_id) or rack_tag_in(domain_id))
     }
     racks_of: dict[str, frozenset[str]] = {}
     for domain_id, config in above.items():
         inside = racks_under(config, machines)
         racks_of[domain_id] = inside if inside <= racks.keys() else frozenset()
 
+    ambiguous = racks.keys() & map(name_in_file, (*above, *divided))
+
     def name(domain_id: str) -> str:
         short = name_in_file(domain_id)
         return domain_id if short in ambiguous else short
 
-    ambiguous = racks.keys() & map(name_in_file, (*above, *divided))
-    tables = [
-        _table("domains", name(key), one, contains=_list(map(name, one.parts)))
-        for key, one in sorted(divided.items(), key=lambda it: -len(leaves_of(it[0], divided)))
-    ]
-    for key, config in sorted(above.items(), key=lambda it: (-len(racks_of[it[0]]), it[0])):
-        if racks_of[key]:
-            members = {"contains": _list(map(name, infer_parts(key, racks_of)))}
+    # The largest domains come first, and the racks last.
+    tables = []
+    for domain_id in sorted(divided, key=lambda whole: -len(leaves_of(whole, divided))):
+        division = divided[domain_id]
+        parts = _toml_list(map(name, division.parts))
+        tables.append(_toml_table("domains", name(domain_id), division, contains=parts))
+    for domain_id in sorted(above, key=lambda domain: (-len(racks_of[domain]), domain)):
+        config = above[domain_id]
+        if racks_of[domain_id]:
+            members = {"contains": _toml_list(map(name, infer_parts(domain_id, racks_of)))}
         else:
             names = {node.node_id: node.name for node in machines}
-            members = {"nodes": _list(names.get(one, one.hex()) for one in config.holders)}
+            holders = (names.get(node_id, node_id.hex()) for node_id in config.holders)
+            members = {"nodes": _toml_list(holders)}
         if config.meters:
-            members["meters"] = _list(config.meters)
-        tables.append(_table("domains", name(key), config, **members))
+            members["meters"] = _toml_list(config.meters)
+        tables.append(_toml_table("domains", name(domain_id), config, **members))
     for rack, config in racks.items():
         wiring = (wirings or {}).get(rack, Wiring())
-        keys = dict([*_wiring(config, wiring), *_slots(config, machines)])
-        tables.append(_table("racks", rack, config, **keys))
+        keys = dict([*_wiring_entries(config, wiring), *_slot_keys(config, machines)])
+        tables.append(_toml_table("racks", rack, config, **keys))
     tables += [
         f'# [racks.{rack}]\n# budget = "? kW"  # this rack has no budget yet'
         for rack in sorted({node.rack for node in machines} - racks.keys())
@@ -64,10 +75,11 @@ def site_text(
     return "\n\n".join(tables) + "\n"
 
 
-def _wiring(config: DomainConfig, wiring: Wiring) -> Iterator[tuple[str, str]]:
-    """A breaker below the budget would make the file invalid, and so becomes a comment.
+def _wiring_entries(config: DomainConfig, wiring: Wiring) -> Iterator[tuple[str, str]]:
+    """Yield the keys of a rack's wiring.
 
-    Phases and banks never do, because `--prune` would then remove their protection.
+    A breaker below the budget would make the file invalid, and so becomes a comment. Phases and
+    banks never do, because `--prune` would then remove their protection.
     """
     if wiring.breaker is not None and not wiring.circuits and _exceeds(config, wiring.breaker):
         for key, value in wiring_keys(wiring):
@@ -84,38 +96,43 @@ def _exceeds(config: DomainConfig, breaker: Breaker) -> bool:
     )
 
 
-def _slots(config: DomainConfig, machines: Sequence[InventoryNode]) -> Iterator[tuple[str, str]]:
+def _slot_keys(
+    config: DomainConfig, machines: Sequence[InventoryNode]
+) -> Iterator[tuple[str, str]]:
+    """Yield the keys that describe a rack's slots."""
     if count := sum(not slot.is_static for slot in config.slots):
         yield "nodes", str(count)
     floors = {slot.floor_watts for slot in config.slots if not slot.is_static}
     holders = set(config.holders)
-    defaults = {floor_for(n, None) for n in machines if n.node_id in holders and n.lowest_watts}
+    defaults = {
+        floor_for(node, None) for node in machines if node.node_id in holders and node.lowest_watts
+    }
     if len(floors) == 1 and floors != defaults:  # a default would only keep larger nodes out
-        yield "floor", _watts(*floors)
+        yield "floor", _toml_watts(*floors)
     static = (slot for slot in config.slots if slot.is_static)
-    if loads := [f"{_key(slot.name)} = {_watts(slot.floor_watts)}" for slot in static]:
+    if loads := [f"{_toml_key(slot.name)} = {_toml_watts(slot.floor_watts)}" for slot in static]:
         yield "static", f"{{ {', '.join(loads)} }}"
 
 
-def _table(section: str, name: str, budget: DomainConfig | Declaration, **more: str) -> str:
-    values = {"budget": _watts(budget.budget_watts)}
+def _toml_table(section: str, name: str, budget: DomainConfig | Declaration, **more: str) -> str:
+    values = {"budget": _toml_watts(budget.budget_watts)}
     if budget.peak_watts is not None:
-        values["peak"] = _watts(budget.peak_watts)
+        values["peak"] = _toml_watts(budget.peak_watts)
     # A cut may have taken the budget below the fallback. Applying the file keeps that one too.
     fallback = budget.fallback if isinstance(budget, DomainConfig) else None
     if fallback and fallback.watts < budget.limit_watts:
-        values |= {"fallback": _watts(fallback.watts), "feeds": _list(fallback.feeds)}
+        values |= {"fallback": _toml_watts(fallback.watts), "feeds": _toml_list(fallback.feeds)}
     lines = (f"{key} = {value}" for key, value in (values | more).items())
-    return "\n".join([f"[{section}.{_key(name)}]", *lines])
+    return "\n".join([f"[{section}.{_toml_key(name)}]", *lines])
 
 
-def _key(name: str) -> str:
+def _toml_key(name: str) -> str:
     return name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else json.dumps(name, ensure_ascii=False)
 
 
-def _list(names: Iterable[str]) -> str:
+def _toml_list(names: Iterable[str]) -> str:
     return json.dumps(list(names), ensure_ascii=False)
 
 
-def _watts(watts: int) -> str:
+def _toml_watts(watts: int) -> str:
     return f'"{watts // 1000} kW"' if watts and watts % 1000 == 0 else f'"{watts} W"'

@@ -102,7 +102,9 @@ def is_site_document(document: object) -> bool:
 
 
 def _is_section(value: object) -> bool:
-    return isinstance(value, Mapping) and all(isinstance(one, Mapping) for one in value.values())
+    return isinstance(value, Mapping) and all(
+        isinstance(table, Mapping) for table in value.values()
+    )
 
 
 def load_site(path: str | Path) -> Site:
@@ -136,7 +138,7 @@ def parse_site(text: str, path: str | Path) -> Site:
 
 def declared_racks(site: Site) -> tuple[DeclaredRack, ...]:
     """Return the racks for `esnode power reconcile`, which reserves their slots."""
-    racks = [one for one in site.values() if is_rack_domain(one.domain_id)]
+    racks = [domain for domain in site.values() if is_rack_domain(domain.domain_id)]
     missing = "needs its number of nodes, such as nodes = 4"
     errors = (rack.problem(missing) for rack in racks if rack.node_count is None)
     raise_if_any(first_errors(errors), is_usage=True)
@@ -155,12 +157,13 @@ def declared_racks(site: Site) -> tuple[DeclaredRack, ...]:
 
 
 def _tables(document: object) -> Iterator[tuple[str, str, object]]:
+    """Yield the section, the name and the content of each table."""
     if not isinstance(document, Mapping):
         raise BadDocument(f"has no racks; {_EXAMPLE}")
-    sections = {key: fold_name(str(key)) for key in document}
-    sections = {
-        key: one if one in _KEYS else _SYNONYMS.get(one, one) for key, one in sections.items()
-    }
+    sections = {}
+    for key in document:
+        section = fold_name(str(key))
+        sections[key] = section if section in _KEYS else _SYNONYMS.get(section, section)
     for key, section in sections.items():
         if section not in _KEYS:
             raise BadDocument(f"has the unknown section {shortened(str(key))!r}; {_EXAMPLE}")
@@ -186,14 +189,15 @@ def _read_table(
     section: str, name: str, place: str, table: object
 ) -> tuple[SiteDomain, tuple[str, ...]]:
     """Return a domain without its links, and the names of its parts."""
-    values = _values(table, _KEYS[section])
+    values = _normalize_keys(table, _KEYS[section])
     wiring = read_stated_wiring(values)
     rating = None if wiring.breaker is None else rating_of(wiring.breaker)
     budget, peak = resolve_budget(read_allowance(values, has_breaker=rating is not None), rating)
     is_rack = section == "racks"
     nodes = values.get("nodes")
+    # A rack may give its number of nodes. Otherwise `nodes` lists their names.
     is_counted = is_rack and nodes is not None and not isinstance(nodes, list)
-    listed = () if is_counted or nodes is None else _names("nodes", nodes)
+    listed = () if is_counted or nodes is None else _read_names("nodes", nodes)
     domain = SiteDomain(
         name=name,
         domain_id=_rack_id(name) if is_rack else _domain_id(name),
@@ -202,18 +206,28 @@ def _read_table(
         peak_watts=peak,
         nodes=listed,
         node_count=read_node_count(nodes) if is_counted else len(listed) or None,
-        floor_watts=read_budget("floor", values["floor"], None)[0] if "floor" in values else None,
+        floor_watts=_floor_watts(values),
         static_watts=read_static_loads(values.get("static")),
-        meters=_meters(values.get("meters")),
+        meters=_read_meters(values.get("meters")),
         fallback=read_fallback(values.get("fallback"), values.get("feeds"), peak or budget),
         wiring=wiring,
     )
-    if not is_rack and ("contains" in values) == ("nodes" in values):
+    has_parts = "contains" in values
+    if not is_rack and has_parts == ("nodes" in values):
         raise BadValue('needs one list of its racks or domains, such as contains = ["r01", "r02"]')
-    return domain, _names("contains", values["contains"]) if "contains" in values else ()
+    parts = _read_names("contains", values["contains"]) if has_parts else ()
+    return domain, parts
 
 
-def _values(table: object, keys: tuple[str, ...]) -> dict[str, object]:
+def _floor_watts(values: Mapping[str, object]) -> int | None:
+    if "floor" not in values:
+        return None
+    watts, _ = read_budget("floor", values["floor"], None)
+    return watts
+
+
+def _normalize_keys(table: object, keys: tuple[str, ...]) -> dict[str, object]:
+    """Normalize a table's keys, and refuse unknown, repeated or missing ones."""
     values: dict[str, object] = {}
     for written, value in table.items() if isinstance(table, Mapping) else ():
         key = _SYNONYMS.get(fold_name(str(written)), fold_name(str(written)))
@@ -239,14 +253,16 @@ def _rack_id(name: str) -> PowerDomainId:
 
 
 def _domain_id(name: str) -> PowerDomainId:
-    """A full ID keeps its case, because a domain from a list of nodes may have any."""
+    """Return a domain's ID. A full ID keeps its case: a domain from a list of nodes may
+    have any.
+    """
     domain_id = domain_id_in_file(name.strip() if ":" in name else fold_name(name))
     if is_rack_domain(domain_id):
         raise BadValue("would be a rack's ID; move it to [racks], or name it like row-a")
     return domain_id
 
 
-def _names(key: str, value: object, example: str = '["r01", "r02"]') -> tuple[str, ...]:
+def _read_names(key: str, value: object, example: str = '["r01", "r02"]') -> tuple[str, ...]:
     items = value.split(",") if isinstance(value, str) else value
     texts = [scalar_text(item) for item in items] if isinstance(items, list) else []
     names = tuple(text.strip() for text in texts if text and text.strip())
@@ -255,8 +271,8 @@ def _names(key: str, value: object, example: str = '["r01", "r02"]') -> tuple[st
     return names
 
 
-def _meters(value: object) -> tuple[str, ...]:
-    names = sorted(set(_names("meters", value, '["busway-a"]'))) if value else []
+def _read_meters(value: object) -> tuple[str, ...]:
+    names = sorted(set(_read_names("meters", value, '["busway-a"]'))) if value else []
     if len(names) > RACK_METERS_MAX or not all(
         name.isprintable() and len(name.encode()) <= METER_ID_CHARACTERS_MAX for name in names
     ):
@@ -270,12 +286,13 @@ def _meters(value: object) -> tuple[str, ...]:
 def _link(
     domains: Mapping[PowerDomainId, SiteDomain], contents: Mapping[PowerDomainId, Iterable[str]]
 ) -> Site:
+    """Resolve each domain's parts and racks, and order the domains after their parts."""
     errors: list[str] = []
     parts: dict[PowerDomainId, list[PowerDomainId]] = {domain_id: [] for domain_id in domains}
     for domain_id, names in contents.items():
         for name in names:
             try:
-                part = _find(name, domains)
+                part = _find_part(name, domains)
                 if part in parts[domain_id]:
                     raise BadValue(f"contains {shortened(name)} twice; remove one")
                 parts[domain_id].append(part)
@@ -285,8 +302,9 @@ def _link(
     try:
         order = list(TopologicalSorter(parts).static_order())
     except CycleError as error:
-        cycle = [domains[one] for one in reversed(error.args[1])]
-        path = shortened(" contains ".join(one.name for one in cycle), 200)
+        _, cycle_ids = error.args
+        cycle = [domains[domain_id] for domain_id in reversed(cycle_ids)]
+        path = shortened(" contains ".join(domain.name for domain in cycle), 200)
         raise PowerCommandError(
             cycle[0].problem(f"is inside itself ({path}); remove one of these"), is_usage=True
         ) from None
@@ -301,10 +319,11 @@ def _link(
     return site
 
 
-def _find(name: str, domains: Mapping[PowerDomainId, SiteDomain]) -> PowerDomainId:
+def _find_part(name: str, domains: Mapping[PowerDomainId, SiteDomain]) -> PowerDomainId:
+    """Return the domain that a name under `contains` stands for."""
     folded = fold_name(name)
     candidates = {PowerDomainId(name), rack_domain_id(folded), domain_id_in_file(folded)}
-    found = sorted(one for one in candidates if one in domains)
+    found = sorted(candidate for candidate in candidates if candidate in domains)
     if not found:
         raise BadValue(f"contains {shortened(name)}, which has no table; add one, or fix the name")
     if len(found) > 1:

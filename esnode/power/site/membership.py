@@ -34,18 +34,23 @@ def plan_membership(
     """
     slots = {slot.name: slot for slot in present.slots}
     for rack, layout in members.items():
-        for slot in () if rack in slot_names else layout.slots:
+        if rack in slot_names:
+            continue  # already a member
+        for slot in layout.slots:
             name = nested_slot_name(rack, slot.name)
             slots[name] = replace(slot, name=name)
+
     final = dict(slots)
     for rack in counted:
         del final[rack_domain_id(rack)]
     for rack, watts in fixed.items():
+        # While the racks change, a fixed rack counts at the higher of its two budgets.
         slots[rack_domain_id(rack)] = fixed_slot(rack, max(watts, counted.get(rack, 0)))
         final[rack_domain_id(rack)] = fixed_slot(rack, watts)
     leaving = sorted({*slot_names, *counted} - {*members, *fixed})
-    for name in (name for rack in leaving for name in slot_names.get(rack, ())):
-        del final[name]
+    for rack in leaving:
+        for name in slot_names.get(rack, ()):
+            del final[name]
     return Membership(
         interim=replace(present, slots=tuple(slots.values())),
         final=replace(present, slots=tuple(final.values()), pending={}),

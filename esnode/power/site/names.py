@@ -7,6 +7,7 @@ from cluster.rack.units import PowerDomainId
 from esnode.power._wiring.domains import newest_domain_id, rack_tag_in
 
 _ONLY = "main"
+"""The name part of an ID whose name in the file is only a kind, such as ``site``."""
 
 
 def domain_id_in_file(name: str) -> PowerDomainId:

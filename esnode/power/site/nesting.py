@@ -10,11 +10,15 @@ def infer_parts(domain_id: str, racks_of: Mapping[str, Collection[str]]) -> list
 
     Rows are preferred, and larger domains, so a site with rows and feeds consists of its rows.
     """
-    left = set(racks_of[domain_id])
+    uncovered = set(racks_of[domain_id])
+    smaller = [other for other, racks in racks_of.items() if racks and set(racks) < uncovered]
+
+    def preference(other: str) -> tuple[bool, int, str]:
+        return other.startswith("feed"), -len(racks_of[other]), other
+
     parts = []
-    smaller = [one for one, racks in racks_of.items() if racks and set(racks) < left]
-    for one in sorted(smaller, key=lambda one: (one.startswith("feed"), -len(racks_of[one]), one)):
-        if left.issuperset(racks_of[one]):
-            parts.append(one)
-            left.difference_update(racks_of[one])
-    return [*sorted(parts), *map(rack_domain_id, sorted(left))]
+    for other in sorted(smaller, key=preference):
+        if uncovered.issuperset(racks_of[other]):
+            parts.append(other)
+            uncovered.difference_update(racks_of[other])
+    return [*sorted(parts), *map(rack_domain_id, sorted(uncovered))]

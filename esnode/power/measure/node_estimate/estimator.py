@@ -7,7 +7,7 @@ Terms:
   it describes. The *implied* draw is the devices' draw that would explain the reading.
 - The *fit* is the straight line from the devices' draw to the meter's reading.
 
-Each reading counts once, against its matched draw. The estimate is the fit at_seconds the devices' present
+Each reading counts once, against its matched draw. The estimate is the fit at the devices' present
 draw.
 """
 
