@@ -34,7 +34,7 @@ def make_core(
     gossip = Swim(
         identity=LocalIdentity(
             cluster_id=CLUSTER,
-            introduction=node.introduction,
+            member_identity=node.introduction,
             addresses=(node.address,),
             chain_hash=node.chain.hash if office else b"",
             epoch=node.epoch,
@@ -44,8 +44,8 @@ def make_core(
         rng=random.Random(rng.getrandbits(64)) if office else rng,
         settings=settings,
         seeds=node.seeds,
-        heads=node.heads,
-        ground=ground,
+        marks=node.heads,
+        baseline=ground,
     )
     if office is None:
         return gossip, gossip

@@ -171,7 +171,7 @@ class Fleet:
 
     def start(self, node: Node, seeds: Iterable[Node] = ()) -> None:
         """Start a node from its persisted state."""
-        known = SharedBaseline(introductions=self.streams.introduced)
+        known = SharedBaseline(identities=self.streams.introduced)
         self._live(node, EMPTY_BASELINE if self.office else known, seeds)
 
     def begin_old(self, nodes: Sequence[Node] = (), *, seeds_count: int = 3) -> None:
@@ -197,7 +197,7 @@ class Fleet:
         node.is_paused, node.is_host_up = False, True
         node.inbox.clear()
         node.statuses = {}
-        node.assumed = ground.places
+        node.assumed = ground.indexes
         node.is_serving = False
         node.wake_seconds = math.inf
         core, node.gossip = make_core(
@@ -365,7 +365,7 @@ class Fleet:
                 self._send(node, to, datagram)
             case MemberChanged():
                 self._change(node, effect)
-            case PersistHighWaterMarks(heads=heads):
+            case PersistHighWaterMarks(marks=heads):
                 node.heads = {head.node_id: head for head in heads}
             case PersistEpoch(epoch=epoch):
                 node.epoch = epoch
@@ -384,7 +384,7 @@ class Fleet:
                 node.end()
             case Alarm(line=line):
                 effect_log.alarms.append(line)
-            case FetchCertificates(ask=address, node_ids=node_ids):
+            case FetchCertificates(address=address, node_ids=node_ids):
                 self.streams.want_introductions(node, address, node_ids)
             case Deliver():
                 effect_log.delivered.append(effect)

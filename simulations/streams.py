@@ -102,8 +102,8 @@ class _SyncState:
         self.kept = {at: since for at, since in self.kept.items() if now - since < _KEPT_SECONDS}
         near = next(reversed(self.kept), None)
         if near is None or near in self.running or near == self.avoided:
-            return request.ask
-        return near if can_redirect(request) else request.ask
+            return request.address
+        return near if can_redirect(request) else request.address
 
     def wait_seconds(self, now: float) -> float:
         """Return the delay until the rate limit allows another exchange."""
@@ -161,13 +161,15 @@ class Streams:
     def want(self, node: Node, request: StartSync) -> None:
         """Queue a sync request."""
         sync_state = self._sync_states[node.number]
-        running = sync_state.running.get(request.ask)
+        running = sync_state.running.get(request.address)
         if running is not None and is_covered_by(running, request):
             return
-        held = sync_state.pending.get(request.ask)
+        held = sync_state.pending.get(request.address)
         if held is None and len(sync_state.pending) >= WANTED_MAX:
             return
-        sync_state.pending[request.ask] = request if held is None else merge_syncs(held, request)
+        sync_state.pending[request.address] = (
+            request if held is None else merge_syncs(held, request)
+        )
         self._go_on(node, sync_state)
 
     def want_introductions(
@@ -200,15 +202,15 @@ class Streams:
         narrow = partial(_narrowed, node, sync_state.core)
         is_patient = self._world.now < sync_state.patient_until_seconds
         request = pop_next_sync(
-            sync_state.pending, sync_state.running, narrow, is_patient=is_patient
+            sync_state.pending, sync_state.running, narrow, prefers_full_sync=is_patient
         )
         if request is None:
             return
         sync_state.allowance_count -= 1.0
-        asked = replace(request, ask=sync_state.nearest(request, self._world.now))
-        sync_state.running[asked.ask] = asked
-        sync_state.kept.pop(asked.ask, None)
-        other = self._driver.by_address.get(asked.ask)
+        asked = replace(request, address=sync_state.nearest(request, self._world.now))
+        sync_state.running[asked.address] = asked
+        sync_state.kept.pop(asked.address, None)
+        other = self._driver.by_address.get(asked.address)
         if other is not None and self._is_silent(node, other):
             self._world.after(_SILENCE_SECONDS, self._end, node, sync_state, asked)
         else:
@@ -222,7 +224,7 @@ class Streams:
             self._go_on(node, sync_state)
 
     def _end(self, node: Node, sync_state: _SyncState, request: StartSync) -> None:
-        sync_state.running.pop(request.ask, None)
+        sync_state.running.pop(request.address, None)
         if node.core is sync_state.core and sync_state.pending:
             self._go_on(node, sync_state)
 
@@ -230,7 +232,7 @@ class Streams:
         self, node: Node, sync_state: _SyncState, request: StartSync, meant: StartSync
     ) -> None:
         """Send a request. A join may be held for batching."""
-        other = self._driver.by_address.get(request.ask)
+        other = self._driver.by_address.get(request.address)
         if node.core is not sync_state.core or other is None or not self._is_open(node, other):
             self._end(node, sync_state, request)
             return
@@ -244,7 +246,7 @@ class Streams:
             request=_as_sent(sync_state.core.request_for(request)),
         )
         unix_seconds = self._driver.now_unix_seconds
-        if call.request.node_ids or not call.called.roster.may_come(
+        if call.request.node_ids or not call.called.roster.is_admissible(
             node.chain, now_unix_seconds=unix_seconds
         ):
             self._conclude(call, self._meet([call])[0])
@@ -289,7 +291,7 @@ class Streams:
         if parts is not None and node.core is sync_state.core:
             self._handle_response(call, (encode_membership_record(call.other.chain), *parts))
             if node.core is sync_state.core:
-                sync_state.kept[call.asked.ask] = self._world.now
+                sync_state.kept[call.asked.address] = self._world.now
                 if is_full_sync(call.asked):
                     sync_state.patient_until_seconds = self._world.now
                 self._settle(node, sync_state, call.asked, call.meant)
@@ -299,12 +301,12 @@ class Streams:
         self, node: Node, sync_state: _SyncState, request: StartSync, meant: StartSync
     ) -> None:
         """Ask the original target for records that the substitute peer lacked."""
-        if request.ask == meant.ask:
+        if request.address == meant.address:
             sync_state.avoided = None
             return
         left = _narrowed(node, sync_state.core, meant)
         if left is not None:
-            sync_state.avoided = request.ask
+            sync_state.avoided = request.address
             sync_state.allowance_count += 1.0
             self.want(node, left)
 
@@ -313,7 +315,7 @@ class Streams:
         peer = call.sync_state.core
         local = self._driver.local(call.node)
         should_broadcast = bool(call.asked.node_ids)
-        effects = peer.merge_records(parts, call.asked.ask, local, are_news=should_broadcast)
+        effects = peer.merge_records(parts, call.asked.address, local, are_news=should_broadcast)
         self._driver.do(call.node, effects)
         for offer in peer.offers_for(parts):
             if not call.is_cut:
@@ -374,7 +376,7 @@ class Streams:
 
 def _narrowed(node: Node, peer: Peer, request: StartSync) -> StartSync | None:
     """Return the unsatisfied part of a request; None if empty or self-addressed."""
-    return None if request.ask == node.address else narrow_sync(request, peer, node.node_id)
+    return None if request.address == node.address else narrow_sync(request, peer, node.node_id)
 
 
 def _as_sent(request: SyncRequest) -> SyncRequest:

@@ -206,7 +206,10 @@ NAMES: dict[str, dict[str, str]] = {
         "DISOBEY_SECONDS": "NONCOMPLIANCE_SECONDS",
         "LOOK_SECONDS_MAX": "POLL_AGE_SECONDS_MAX",
     },
-    "cluster.rack.conservation": {"Sum": "ConservationMonitor"},
+    "cluster.rack.conservation": {
+        "SURE_SECONDS": "SUSTAINED_SECONDS",
+        "Sum": "ConservationMonitor",
+    },
     "cluster.rack.emergency": {
         "Disputed": "UnconfirmedOverload",
         "Emergency": "EmergencyThrottle",
@@ -224,8 +227,15 @@ NAMES: dict[str, dict[str, str]] = {
         "hand_out": "split_among_members",
     },
     "cluster.rack.ledger.account": {"Keep": "AppendEntry", "Say": "SendLedgerMessage"},
-    "cluster.rack.ledger.closing": {"Closings": "EpochCloser", "Outcome": "EpochOutcome"},
-    "cluster.rack.ledger.closing_statements": {"Words": "ClosingStatementStore"},
+    "cluster.rack.ledger.closing": {
+        "Closings": "EpochCloser",
+        "Outcome": "EpochOutcome",
+        "RESTATE_SECONDS": "RESEND_SECONDS",
+    },
+    "cluster.rack.ledger.closing_statements": {
+        "UNNAMED_MAX": "UNMATCHED_STATEMENTS_MAX",
+        "Words": "ClosingStatementStore",
+    },
     "cluster.rack.ledger.commands": {
         "Decree": "PowerCommand",
         "Founded": "GenesisCommand",
@@ -251,7 +261,14 @@ NAMES: dict[str, dict[str, str]] = {
         "Statement": "ClosingStatement",
         "Told": "AccountUpdate",
     },
-    "cluster.rack.ledger.rollback_detection": {"Recollections": "RollbackDetector"},
+    "cluster.rack.ledger.rollback_detection": {
+        "ASK_SECONDS": "QUERY_INTERVAL_SECONDS",
+        "ASK_SECONDS_MAX": "CHECK_SECONDS_MAX",
+        "ASK_SECONDS_MIN": "CHECK_SECONDS_MIN",
+        "DOUBTFUL_ASK_SECONDS": "FOLLOW_UP_INTERVAL_SECONDS",
+        "Recollections": "RollbackDetector",
+        "WITNESSES": "QUARANTINE_CLAIM_COUNT",
+    },
     "cluster.rack.ledger.state": {
         "Book": "LedgerState",
         "Debt": "OutboxTransfer",
@@ -319,6 +336,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Aim": "AllocationPolicy",
         "Gift": "ProposedTransfer",
         "Market": "Rebalancer",
+        "bounded_wants": "bounded_demand",
     },
     "cluster.rack.rows": {
         "NOTHING_WANTED": "NO_DEMAND",

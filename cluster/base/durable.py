@@ -109,7 +109,7 @@ class RecordLog:
                 content, self._first_record_offset(content, may_lose_records=True)
             ).records
 
-    def mend(self, kept: LoadedLog) -> None:
+    def repair(self, loaded: LoadedLog) -> None:
         """Rewrite the log without corrupt records, saving the original as `.damaged`.
 
         Raises:
@@ -119,7 +119,7 @@ class RecordLog:
         with contextlib.suppress(OSError):  # the backup is best effort
             backup.unlink(missing_ok=True)
             backup.hardlink_to(self.path)
-        self.replace(record for record in kept.records if record)
+        self.replace(record for record in loaded.records if record)
 
     def append(self, records: Iterable[bytes]) -> None:
         """Append and sync all the records, or none.

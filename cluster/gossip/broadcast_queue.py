@@ -61,11 +61,15 @@ class BroadcastQueue:
         return len(self._classes[BroadcastPriority.CLAIM])
 
     def add(
-        self, key: tuple[object, ...], encoded: bytes, urgency: BroadcastPriority, copies_count: int
+        self,
+        key: tuple[object, ...],
+        encoded: bytes,
+        priority: BroadcastPriority,
+        copies_count: int,
     ) -> None:
         """Queue a broadcast, replacing any with the same key."""
         self.drop(key)
-        self._classes[urgency][key] = _Item(encoded, copies_count)
+        self._classes[priority][key] = _Item(encoded, copies_count)
 
     def drop(self, key: tuple[object, ...]) -> None:
         """Cancel a broadcast."""

@@ -54,32 +54,32 @@ class Reconnector:
         self._is_hurried = False
         self.due_seconds = math.inf
 
-    def seek(self, seeds: Iterable[Address]) -> None:
+    def set_seeds(self, seeds: Iterable[Address]) -> None:
         """Replace the seed addresses."""
         self._seeds = tuple(seeds)
         self._answering.clear()
 
-    def meet_at(self, seed: Address, node_id: NodeId) -> None:
+    def record_seed_answer(self, seed: Address, node_id: NodeId) -> None:
         """Record which node answered at a seed; it may be the local node."""
         member = self._members.get(node_id)
         if seed in self._seeds and (member is None or member.address != seed):
             self._answering[seed] = node_id
 
-    def is_here_at(self, address: Address) -> bool:
+    def is_live_at(self, address: Address) -> bool:
         """Whether a live member advertises this address or answered there as a seed."""
         responder = self._answering.get(address)
         # A shared address may reach another node next time, so a lone node keeps trying.
-        is_own = responder == self._own.node_id and self._members.here_count > 0
-        is_answered = is_own or (responder is not None and responder in self._members.roll)
-        return is_answered or self._members.is_here_at(address)
+        is_own = responder == self._own.node_id and self._members.live_count > 0
+        is_answered = is_own or (responder is not None and responder in self._members.live_ids)
+        return is_answered or self._members.is_live_at(address)
 
-    def places(self) -> dict[NodeId, Address]:
+    def addresses(self) -> dict[NodeId, Address]:
         """Return the advertised address of each member, in any status."""
         return {
             member.node_id: member.address for member in self._members if member.address is not None
         }
 
-    def hurry(self, now: float) -> None:
+    def reconnect_soon(self, now: float) -> None:
         """Reconnect early after being suspected: the local node may have been partitioned."""
         if now - self._hurried_seconds >= self._settings.join_interval_seconds:
             self._hurried_seconds = now
@@ -88,31 +88,31 @@ class Reconnector:
 
     def advance(self, now: float) -> None:
         """Contact a failed member (several if most failed) and a missing seed (all if alone)."""
-        is_alone = not self._members.here_count
+        is_alone = not self._members.live_count
         settings = self._settings
         failed = self._members.failed
         # If most members failed, the local node was probably cut off and must rediscover each.
-        may_be_cut_off = len(failed) > self._members.here_count or self._is_hurried
+        may_be_cut_off = len(failed) > self._members.live_count or self._is_hurried
         is_urgent = is_alone or may_be_cut_off
         self._is_hurried = False
         wait_seconds = (
-            settings.join_interval_seconds if is_urgent else settings.reach_interval_seconds
+            settings.join_interval_seconds if is_urgent else settings.reconnect_interval_seconds
         )
         self.due_seconds = now + wait_seconds * (0.75 + 0.5 * self._rng.random())
         count = min(len(failed), _TRIES_MAX if may_be_cut_off else 1)
         for member in self._rng.sample(failed, count):
-            self._detector.run_errand(member, [self._own.member], now)
+            self._detector.send_ping(member, [self._own.member], now)
         missing = [
             address
             for address in self._seeds
-            if address != self._own.address and not self.is_here_at(address)
+            if address != self._own.address and not self.is_live_at(address)
         ]
         if missing and not is_alone:
             missing = [self._rng.choice(missing)]
         for seed in missing:
-            self._outbox.emit(FetchCertificates(ask=seed))
+            self._outbox.emit(FetchCertificates(address=seed))
 
-    def ask_stranger(self, claimed: NodeId, source: Address, now: float) -> None:
+    def request_certificates(self, claimed: NodeId, source: Address, now: float) -> None:
         """Request an unknown sender's certificates, subject to a rate limit."""
         elapsed = now - self._tokens_refilled_seconds
         self._tokens_refilled_seconds = now
@@ -120,4 +120,4 @@ class Reconnector:
         self._request_tokens = min(_STRANGERS_MAX, tokens)
         if self._request_tokens >= 1:
             self._request_tokens -= 1
-            self._outbox.emit(FetchCertificates(ask=source, node_ids=(claimed,)))
+            self._outbox.emit(FetchCertificates(address=source, node_ids=(claimed,)))

@@ -55,7 +55,7 @@ class MemberChanged:
 class PersistHighWaterMarks:
     """Persist the high-water marks for the next incarnation."""
 
-    heads: tuple[HighWaterMark, ...]
+    marks: tuple[HighWaterMark, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +69,7 @@ class PersistEpoch:
 class FetchCertificates:
     """Fetch and validate certificates over a stream. Empty `node_ids` requests a full sync."""
 
-    ask: Address
+    address: Address
     node_ids: tuple[NodeId, ...] = ()
 
 

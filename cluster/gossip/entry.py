@@ -90,9 +90,9 @@ def bucket_of(node_id: NodeId) -> int:
     return node_id[0] % BUCKETS
 
 
-def entry_hash(origin: NodeId, held: VersionedEntry) -> int:
+def entry_hash(origin: NodeId, entry: VersionedEntry) -> int:
     """Return an entry's contribution to the membership digest."""
-    return hash_of(bytes(origin), held.content_hash.to_bytes(8, "big"))
+    return hash_of(bytes(origin), entry.content_hash.to_bytes(8, "big"))
 
 
 def hash_of(*parts: bytes) -> int:

@@ -244,7 +244,7 @@ class DatagramAuthenticator:
         window = self._windows.get(sender)
         return window is not None and window.is_anchored
 
-    def floor(self, sender: NodeId, epoch: int) -> None:
+    def set_minimum_epoch(self, sender: NodeId, epoch: int) -> None:
         """Reject the sender's incarnations below `epoch`."""
         window = self._windows.setdefault(sender, _ReplayWindow())
         if epoch > window.epoch:

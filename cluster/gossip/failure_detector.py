@@ -56,10 +56,10 @@ class ProbeRound:
     address: Address
     nonce: int
     began_seconds: float
-    again_seconds: float
+    retry_seconds: float
     """When the direct phase times out."""
     ends_seconds: float
-    is_again: bool = False
+    is_indirect: bool = False
     """Whether the indirect phase has started."""
     is_refused: bool = False
     """Whether the target's host answered with port unreachable."""
@@ -70,14 +70,14 @@ class ProbeRound:
     @property
     def due_seconds(self) -> float:
         """The deadline of the current phase."""
-        return self.ends_seconds if self.is_again else self.again_seconds
+        return self.ends_seconds if self.is_indirect else self.retry_seconds
 
 
 @dataclass(slots=True, kw_only=True)
 class IndirectProbe:
     """An indirect probe performed for another member."""
 
-    asker: NodeId
+    requester: NodeId
     reply_to: Address
     target: NodeId
     address: Address
@@ -119,7 +119,7 @@ class FailureDetector:
         self._records = records
         self._rng = rng
         self.health = LocalHealth(settings.health_max_score)
-        self.hush_until_seconds = 0.0
+        self.suppressed_until_seconds = 0.0
         self._began_seconds = 0.0
         self._join_grace_seconds = 0.0
         """How long a new member that has never responded is assumed to be joining."""
@@ -141,25 +141,25 @@ class FailureDetector:
             self.answered_seconds = self._began_seconds = now
         self._next_round_seconds = now + self._rng.random() * self._settings.probe_interval_seconds
 
-    def begin_anew(self, now: float) -> None:
+    def restart_after_pause(self, now: float) -> None:
         """Discard outstanding probes after a local pause."""
         self._round = None
         self._indirect_probes.clear()
         self._pending_pings.clear()
-        self.hush(now + self._settings.hush_seconds)
+        self.suppress_suspicion(now + self._settings.suppression_seconds)
         self.start(now)
 
-    def hush(self, until_seconds: float) -> None:
+    def suppress_suspicion(self, until_seconds: float) -> None:
         """Suppress suspicion until the given time, because the local node may be at fault."""
-        self.hush_until_seconds = max(self.hush_until_seconds, until_seconds)
+        self.suppressed_until_seconds = max(self.suppressed_until_seconds, until_seconds)
 
-    def arrive(self, now: float) -> None:
+    def start_join_grace(self, now: float) -> None:
         """Start a grace period after joining, scaled by how long the local join took."""
-        self.hush(now + self._settings.arrival_seconds)
+        self.suppress_suspicion(now + self._settings.arrival_seconds)
         slowest_seconds = _SLOWER_RATIO * (now - self._began_seconds)
         self._join_grace_seconds = min(slowest_seconds, self._settings.newcomer_seconds)
         # Probes would slow down other joining nodes, which are still validating the member list.
-        reading_seconds = _READING_SECONDS * self._members.here_count
+        reading_seconds = _READING_SECONDS * self._members.live_count
         self._next_round_seconds = now + min(reading_seconds, self._settings.arrival_seconds)
 
     def deadline(self) -> float:
@@ -176,10 +176,10 @@ class FailureDetector:
         self._expire_indirect_probes(now)
         probe = self._round
         if probe is not None and now >= probe.due_seconds:
-            if not probe.is_again:
-                probe.is_again = True
+            if not probe.is_indirect:
+                probe.is_indirect = True
                 # While suspicion is suppressed, peers may be overloaded; retries would add load.
-                if now >= self.hush_until_seconds:
+                if now >= self.suppressed_until_seconds:
                     self._start_indirect_phase(probe, now)
             if now >= probe.ends_seconds:
                 self._end_unanswered_round(probe, now)
@@ -188,7 +188,7 @@ class FailureDetector:
         if now >= self._remind_seconds:
             self._remind(now)
 
-    def run_errand(self, member: Member, extra: list[Message], now: float) -> int | None:
+    def send_ping(self, member: Member, extra: list[Message], now: float) -> int | None:
         """Send a ping that cannot cause suspicion. Return its nonce, or None without an address."""
         if member.address is None:
             return None
@@ -216,7 +216,7 @@ class FailureDetector:
         self._record_contact(sender, now)
         return True
 
-    def awaited_through_helpers(self) -> NodeId | None:
+    def probe_target(self) -> NodeId | None:
         """Return the current probe's target, whose ack a helper may relay."""
         return None if self._round is None else self._round.target
 
@@ -236,7 +236,7 @@ class FailureDetector:
             self._round.nacks[helper] = None
 
     def handle_probe_request(
-        self, request: PingRequest, asker: Member, reply_to: Address, now: float
+        self, request: PingRequest, requester: Member, reply_to: Address, now: float
     ) -> None:
         """Perform an indirect probe for another member."""
         target = self._members.get(request.target)
@@ -248,7 +248,7 @@ class FailureDetector:
             return
         # Ignore the request's address, so peers cannot direct pings at arbitrary hosts.
         self._indirect_probes[request.nonce] = IndirectProbe(
-            asker=asker.node_id,
+            requester=requester.node_id,
             reply_to=reply_to,
             target=target.node_id,
             address=target.address,
@@ -264,7 +264,7 @@ class FailureDetector:
         if probe is not None and probe.address == address and not probe.is_refused:
             probe.is_refused = True
             self._accuse(probe.target, Evidence.REFUSED, now, now)
-            if not probe.is_again:
+            if not probe.is_indirect:
                 self._start_indirect_phase(probe, now)
         for nonce, indirect in list(self._indirect_probes.items()):
             if indirect.address == address:
@@ -284,13 +284,13 @@ class FailureDetector:
             address=target.address,
             nonce=self._rng.getrandbits(64),
             began_seconds=now,
-            again_seconds=now + min(timeout, _DIRECT_RATIO_MAX * interval),
+            retry_seconds=now + min(timeout, _DIRECT_RATIO_MAX * interval),
             ends_seconds=now + interval,
         )
         self._outbox.send(target.address, [self._ping(self._round.nonce, target), *claims(target)])
 
     def _start_indirect_phase(self, probe: ProbeRound, now: float) -> None:
-        probe.is_again = True
+        probe.is_indirect = True
         target = self._members.get(probe.target)
         if target is None:
             return
@@ -312,7 +312,7 @@ class FailureDetector:
     def _end_unanswered_round(self, probe: ProbeRound, now: float) -> None:
         self._round = None
         target = self._members.get(probe.target)
-        if target is None or probe.again_seconds < self.hush_until_seconds:
+        if target is None or probe.retry_seconds < self.suppressed_until_seconds:
             return  # the probe was not retried, and one lost ack is not evidence
         last_contact_seconds = target.last_contact_seconds
         if last_contact_seconds is not None and last_contact_seconds > probe.began_seconds:
@@ -356,7 +356,7 @@ class FailureDetector:
         target = self._members.get(probe.target)
         if target is not None:
             target.misses_count = 0
-            if not probe.is_again:
+            if not probe.is_indirect:
                 # After a retry, it is unknown which ping the ack answers.
                 target.round_trips.add(now - probe.began_seconds)
 
@@ -368,7 +368,7 @@ class FailureDetector:
 
     def _accuse(self, node_id: NodeId, evidence: Evidence, started_at: float, now: float) -> None:
         member = self._members.get(node_id)
-        if member is not None and now >= self.hush_until_seconds:
+        if member is not None and now >= self.suppressed_until_seconds:
             self._suspicions.accuse(member, evidence, started_at, now)
             self._remind_seconds = min(self._remind_seconds, now + _REMIND_SECONDS)
 
@@ -381,7 +381,7 @@ class FailureDetector:
         ]
         self._remind_seconds = now + _REMIND_SECONDS if accused else math.inf
         if accused:
-            self.run_errand(self._rng.choice(accused), [], now)
+            self.send_ping(self._rng.choice(accused), [], now)
 
     def _expire_indirect_probes(self, now: float) -> None:
         for nonce, indirect in list(self._indirect_probes.items()):

@@ -39,7 +39,7 @@ class GracefulLeave:
         self._asked_count = 0
         self._ends_seconds = math.inf
         self.due_seconds = math.inf
-        self.is_begun = False
+        self.has_started = False
         self.is_over = False
 
     def begin(self, rng: random.Random, now: float) -> None:
@@ -48,7 +48,7 @@ class GracefulLeave:
         self._peers = {member.node_id: None for member in peers}
         self._asked_count = len(peers)
         self._ends_seconds = now + self._settings.leave_seconds
-        self.is_begun = True
+        self.has_started = True
         self.advance(now)
 
     def advance(self, now: float) -> None:
@@ -60,7 +60,7 @@ class GracefulLeave:
         for node_id in self._peers:
             member = self._members.get(node_id)
             if member is not None:
-                nonce = self._detector.run_errand(member, [self._own.member], now)
+                nonce = self._detector.send_ping(member, [self._own.member], now)
                 if nonce is not None:
                     self._nonces[nonce] = node_id
 

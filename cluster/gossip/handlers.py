@@ -57,18 +57,18 @@ class GossipHandlers:
         *,
         settings: GossipSettings,
         outbox: Outbox,
-        beliefs: StateMerger,
+        merger: StateMerger,
         detector: FailureDetector,
         reconciler: Reconciler,
-        farewell: GracefulLeave,
+        graceful_leave: GracefulLeave,
     ) -> None:
         self.views_equal_total = 0
         self.views_different_total = 0
         """Pings and acks whose digest differed from the local digest."""
-        self._graceful_leave = farewell
+        self._graceful_leave = graceful_leave
         self._settings = settings
         self._outbox = outbox
-        self._merger = beliefs
+        self._merger = merger
         self._detector = detector
         self._reconciler = reconciler
         self._summary_answered_seconds: dict[NodeId, float] = {}
@@ -130,7 +130,7 @@ class GossipHandlers:
             member.warned_seconds = now
             self._outbox.send_all(source, entry.statements, 1)
 
-    def keep_record(self, record: bytes) -> None:
+    def cache_record(self, record: bytes) -> None:
         """Cache a valid operator record to offer to peers whose digest differs."""
         self._mark_record(record)
         self._record_tokens += 1  # a valid record does not count against the rate limit
@@ -178,7 +178,7 @@ class GossipHandlers:
     def _compare_logs(self, digest: int, source: Address, now: float) -> None:
         if self._merger.records.log_digest.is_sync_due(digest, now):
             # Every sync brings the missing operator records.
-            self._outbox.emit(FetchCertificates(ask=source, node_ids=(self._merger.own_id,)))
+            self._outbox.emit(FetchCertificates(address=source, node_ids=(self._merger.own_id,)))
 
     def _may_sync(self, sender: NodeId, digest: int, now: float) -> bool:
         """Whether to start anti-entropy: the digests differ, and the last exchange is
@@ -197,7 +197,7 @@ class GossipHandlers:
         return True
 
     def _handle_relayed(self, datagram: bytes, source: Address, now: float) -> None:
-        awaited = self._detector.awaited_through_helpers()
+        awaited = self._detector.probe_target()
         if awaited is None:
             return
         opened = self._merger.authenticator.open_relayed(datagram, awaited, source, now)
@@ -247,4 +247,4 @@ class GossipHandlers:
         member = self._merger.members.get(sender)
         if member is not None and now - member.warned_seconds >= _WARN_SECONDS:
             member.warned_seconds = now
-            self._detector.run_errand(member, [], now)
+            self._detector.send_ping(member, [], now)

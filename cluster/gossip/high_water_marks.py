@@ -21,12 +21,12 @@ class HighWaterMarkWriter:
         settings: GossipSettings,
         outbox: Outbox,
         members: MemberList,
-        floors: dict[NodeId, HighWaterMark],
+        stored_marks: dict[NodeId, HighWaterMark],
     ) -> None:
         self._interval_seconds = settings.persist_interval_seconds
         self._outbox = outbox
         self._members = members
-        self._stored_marks = floors
+        self._stored_marks = stored_marks
         self._written_marks: tuple[HighWaterMark, ...] = ()
         self._known_count = 0
         self._leaves_total = 0
@@ -36,10 +36,10 @@ class HighWaterMarkWriter:
         """Schedule the first write."""
         self.due_seconds = now + self._interval_seconds
 
-    def notice(self, now: float) -> None:
+    def check_membership(self, now: float) -> None:
         """Write early after a join or leave, so that a crash does not lose the change."""
-        if self._members.partings_total > self._leaves_total:
-            self._leaves_total = self._members.partings_total
+        if self._members.leaves_total > self._leaves_total:
+            self._leaves_total = self._members.leaves_total
             self.due_seconds = now
         if len(self._members) > self._known_count:
             self._known_count = len(self._members)
@@ -48,7 +48,7 @@ class HighWaterMarkWriter:
     def advance(self, now: float) -> None:
         """Request a write if any version changed."""
         self.due_seconds = now + self._interval_seconds
-        marks = self._members.heads(self._stored_marks)
+        marks = self._members.high_water_marks(self._stored_marks)
         if marks != self._written_marks:
             self._written_marks = marks
-            self._outbox.emit(PersistHighWaterMarks(heads=marks))
+            self._outbox.emit(PersistHighWaterMarks(marks=marks))

@@ -17,7 +17,7 @@ class LocalIdentity:
     """The local node's identity at startup."""
 
     cluster_id: ClusterId
-    introduction: MemberIdentity
+    member_identity: MemberIdentity
     addresses: tuple[Address, ...]
     chain_hash: bytes = field(repr=False, default=b"")
     epoch: int
@@ -40,12 +40,12 @@ class LocalMember:
     @property
     def node_id(self) -> NodeId:
         """The local node ID."""
-        return self._identity.introduction.node_id
+        return self._identity.member_identity.node_id
 
     @property
-    def introduction(self) -> MemberIdentity:
+    def identity(self) -> MemberIdentity:
         """The identity in the local certificate."""
-        return self._identity.introduction
+        return self._identity.member_identity
 
     @property
     def cluster_id(self) -> ClusterId:
@@ -77,7 +77,7 @@ class LocalMember:
         self._addresses = addresses
         return self.refute()
 
-    def outlive(self, seen: Version) -> Statement:
+    def supersede(self, seen: Version) -> Statement:
         """Start an incarnation above `seen`, for example after a restore from an old backup."""
         self._epoch = max(self._epoch, seen.epoch) + 1
         self._counts = dict.fromkeys(self._counts, 0)
@@ -90,7 +90,7 @@ class LocalMember:
         self._member = self._sign(StatementKind.LEFT, self._member.version.next(), ())
         return self._member
 
-    def say(self, kind: StatementKind, body: Fields) -> Statement:
+    def sign_next(self, kind: StatementKind, body: Fields) -> Statement:
         """Sign a state or summary with the next sequence number."""
         self._counts[kind] += 1
         return self._sign(kind, Version(epoch=self._epoch, sequence=self._counts[kind]), body)
@@ -117,8 +117,8 @@ class LocalMember:
 
     def _sign_member(self, version: Version) -> Statement:
         record = MemberRecord(
-            name=self.introduction.name,
-            rack=self.introduction.rack,
+            name=self.identity.name,
+            rack=self.identity.rack,
             addresses=self._addresses,
             chain_hash=self._identity.chain_hash,
         )

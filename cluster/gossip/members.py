@@ -124,11 +124,11 @@ class Member:
         return self.record.addresses[0] if self.record.addresses else None
 
     @property
-    def is_here(self) -> bool:
+    def is_live(self) -> bool:
         """Whether the member is live: alive or suspect."""
         return self.status in (MemberStatus.ALIVE, MemberStatus.SUSPECT)
 
-    def shown(self, now: float, settings: GossipSettings) -> MemberStatus:
+    def reported_status(self, now: float, settings: GossipSettings) -> MemberStatus:
         """Return the reported status, which may be degraded."""
         if self.status is not MemberStatus.ALIVE:
             return self.status
@@ -139,11 +139,11 @@ class Member:
         return MemberStatus.ALIVE
 
 
-def missing_member(introduction: MemberIdentity, since_seconds: float) -> Member:
+def missing_member(identity: MemberIdentity, since_seconds: float) -> Member:
     """Build a failed member for a node that has a certificate but has sent no record."""
     return Member(
-        identity=introduction,
-        record=MemberRecord(name=introduction.name, rack=introduction.rack, addresses=()),
+        identity=identity,
+        record=MemberRecord(name=identity.name, rack=identity.rack, addresses=()),
         version=NEVER,
         status=MemberStatus.FAILED,
         changed_seconds=since_seconds,
@@ -158,11 +158,11 @@ class MemberList:
     """
 
     def __init__(
-        self, own_id: NodeId, own_rack: RackId, ground: SharedBaseline = EMPTY_BASELINE
+        self, own_id: NodeId, own_rack: RackId, baseline: SharedBaseline = EMPTY_BASELINE
     ) -> None:
         self._own_id = own_id
         self._own_rack = own_rack
-        self._baseline = ground
+        self._baseline = baseline
         self._members: dict[NodeId, Member] = {}
         """Baseline members are added on first access."""
         self._new_count = 0
@@ -172,17 +172,17 @@ class MemberList:
         self._began_seconds = 0.0
         self.revision = 0
         """Increases when a member is added or reaped, or changes its status."""
-        self.partings_total = 0
+        self.leaves_total = 0
         """Graceful leaves observed."""
-        self.roll = IndexedNodeSet(ground.order, ground.places)
+        self.live_ids = IndexedNodeSet(baseline.order, baseline.indexes)
         """IDs of live members."""
-        self.roll.strike(own_id)
+        self.live_ids.discard(own_id)
         self._rack_peers: dict[NodeId, Member] = {}
         self._suspects: dict[NodeId, Member] = {}
         self._failed: dict[NodeId, Member] = {}
         self._racks: dict[RackId, dict[NodeId, None]] = {}
         self._addresses: dict[Address, NodeId] = {}
-        for node_id in ground.racks.get(own_rack, ()):
+        for node_id in baseline.racks.get(own_rack, ()):
             self.get(node_id)
 
     def start(self, now: float) -> None:
@@ -192,7 +192,7 @@ class MemberList:
             member.changed_seconds = max(member.changed_seconds, now)
 
     def __len__(self) -> int:
-        baseline_count = len(self._baseline.order) - (self._own_id in self._baseline.places)
+        baseline_count = len(self._baseline.order) - (self._own_id in self._baseline.indexes)
         return baseline_count - len(self._forgotten) + self._new_count
 
     def __iter__(self) -> Iterator[Member]:
@@ -207,7 +207,7 @@ class MemberList:
         self.revision += 1
         self._members.pop(node_id, None)
         self._racks.get(member.identity.rack, {}).pop(node_id, None)
-        if node_id in self._baseline.places:
+        if node_id in self._baseline.indexes:
             self._forgotten[node_id] = None
         else:
             self._new_count -= 1
@@ -215,7 +215,7 @@ class MemberList:
     def get(self, node_id: NodeId) -> Member | None:
         """Look up a member by ID."""
         member = self._members.get(node_id)
-        if member is None and node_id in self._baseline.places and self._is_listed(node_id):
+        if member is None and node_id in self._baseline.indexes and self._is_listed(node_id):
             member = self._members[node_id] = self._from_baseline(node_id)
             self._update_indexes(member)
         return member
@@ -232,10 +232,10 @@ class MemberList:
         self._update_indexes(member)
 
     def renew(
-        self, member: Member, introduction: MemberIdentity, record: MemberRecord, version: Version
+        self, member: Member, identity: MemberIdentity, record: MemberRecord, version: Version
     ) -> None:
         """Apply a newer member record."""
-        member.identity = introduction
+        member.identity = identity
         member.record = record
         member.version = version
         self._index_address(member)
@@ -246,7 +246,7 @@ class MemberList:
         member.status = after
         member.changed_seconds = now
         if after is MemberStatus.LEFT:
-            self.partings_total += 1
+            self.leaves_total += 1
         self._update_indexes(member)
         return MemberChanged(node_id=member.node_id, before=before, after=after, reason=reason)
 
@@ -256,14 +256,14 @@ class MemberList:
         return max(len(self._racks), len(self._baseline.racks))
 
     @property
-    def here_count(self) -> int:
+    def live_count(self) -> int:
         """The number of live members."""
-        return len(self.roll)
+        return len(self.live_ids)
 
     @property
-    def here(self) -> list[Member]:
+    def live(self) -> list[Member]:
         """All live members; takes linear time."""
-        return self._members_of(self.roll)
+        return self._members_of(self.live_ids)
 
     @property
     def rack_peers(self) -> list[Member]:
@@ -282,16 +282,16 @@ class MemberList:
 
     def draw(self, rng: random.Random, count: int, without: NodeId | None = None) -> list[Member]:
         """Sample up to `count` live members."""
-        return self._members_of(self.roll.draw(rng, count, without))
+        return self._members_of(self.live_ids.draw(rng, count, without))
 
     def is_rack_peer(self, member: Member) -> bool:
         """Whether the member is live and in the local rack."""
         return member.node_id in self._rack_peers
 
-    def is_here_at(self, address: Address) -> bool:
+    def is_live_at(self, address: Address) -> bool:
         """Whether a live member advertises this address."""
         node_id = self._addresses.get(address) or self._baseline.addresses.get(address)
-        if node_id is None or node_id not in self.roll:
+        if node_id is None or node_id not in self.live_ids:
             return False
         member = self._members.get(node_id)
         return member is None or member.address == address
@@ -307,13 +307,15 @@ class MemberList:
         rack = member.identity.rack
         return [*self._baseline.racks.get(rack, ()), *self._racks.get(rack, ())]
 
-    def heads(self, floors: dict[NodeId, HighWaterMark]) -> tuple[HighWaterMark, ...]:
+    def high_water_marks(
+        self, stored_marks: dict[NodeId, HighWaterMark]
+    ) -> tuple[HighWaterMark, ...]:
         """Merge current member versions with the persisted high-water marks."""
-        newest = dict(self._baseline.heads)
+        newest = dict(self._baseline.marks)
         newest.pop(self._own_id, None)
-        newest.update(floors)
+        newest.update(stored_marks)
         for member in self._members.values():
-            stored = floors.get(member.node_id) or HighWaterMark(node_id=member.node_id)
+            stored = stored_marks.get(member.node_id) or HighWaterMark(node_id=member.node_id)
             newest[member.node_id] = HighWaterMark(
                 node_id=member.node_id,
                 member=max(member.version, stored.member),
@@ -332,9 +334,9 @@ class MemberList:
     def _from_baseline(self, node_id: NodeId) -> Member:
         baseline = self._baseline
         return Member(
-            identity=baseline.introductions[node_id],
+            identity=baseline.identities[node_id],
             record=baseline.bodies[node_id],
-            version=baseline.held[node_id].version,
+            version=baseline.entries[node_id].version,
             status=MemberStatus.ALIVE,
             changed_seconds=self._began_seconds,
         )
@@ -348,12 +350,12 @@ class MemberList:
         self.revision += 1
         node_id = member.node_id
         status = member.status
-        if member.is_here:
-            self.roll.add(node_id)
+        if member.is_live:
+            self.live_ids.add(node_id)
         else:
-            self.roll.strike(node_id)
+            self.live_ids.discard(node_id)
         is_rack_peer = member.identity.rack == self._own_rack
-        _set_listed(self._rack_peers, member, is_listed=member.is_here and is_rack_peer)
+        _set_listed(self._rack_peers, member, is_listed=member.is_live and is_rack_peer)
         _set_listed(self._suspects, member, is_listed=status is MemberStatus.SUSPECT)
         _set_listed(self._failed, member, is_listed=status is MemberStatus.FAILED)
 

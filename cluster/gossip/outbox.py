@@ -87,20 +87,22 @@ class Outbox:
         if batch:
             self.send(to, batch, has_news=False)
 
-    def spread(
-        self, statement: Statement, urgency: BroadcastPriority, subject: NodeId | None = None
+    def broadcast(
+        self, statement: Statement, priority: BroadcastPriority, subject: NodeId | None = None
     ) -> None:
         """Broadcast a statement."""
-        self.spread_as(broadcast_key(statement.kind, statement.signer, subject), statement, urgency)
+        self.broadcast_as(
+            broadcast_key(statement.kind, statement.signer, subject), statement, priority
+        )
 
-    def spread_as(
-        self, key: tuple[object, ...], statement: Statement, urgency: BroadcastPriority
+    def broadcast_as(
+        self, key: tuple[object, ...], statement: Statement, priority: BroadcastPriority
     ) -> None:
         """Broadcast a statement, replacing any queued under `key`."""
-        self.broadcasts.add(key, encode_message(statement), urgency, self._copies_count)
-        self.is_urgent = self.is_urgent or urgency is BroadcastPriority.CLAIM
+        self.broadcasts.add(key, encode_message(statement), priority, self._copies_count)
+        self.is_urgent = self.is_urgent or priority is BroadcastPriority.CLAIM
 
-    def spread_record(self, record: bytes) -> None:
+    def broadcast_record(self, record: bytes) -> None:
         """Broadcast an operator record."""
         encoded = encode_message(OperatorBroadcast(record=record))
         self.broadcasts.add((record,), encoded, BroadcastPriority.CLAIM, self._copies_count)
@@ -108,7 +110,7 @@ class Outbox:
 
     @property
     def _copies_count(self) -> int:
-        size = max(self._members.here_count, self._settings.expected_members_count)
+        size = max(self._members.live_count, self._settings.expected_members_count)
         return retransmit_limit(size, self._settings.transmissions_multiplier)
 
 

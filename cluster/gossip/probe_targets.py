@@ -27,7 +27,7 @@ class ProbeTargetSelector:
         self._members = members
         self._own_id = own_id
         self._rng = rng
-        self._turns = ShuffledRoundRobin(members.roll, rng)
+        self._turns = ShuffledRoundRobin(members.live_ids, rng)
 
     def next(self, now: float) -> Member | None:
         """Return the next target, or None if there is no live member."""
@@ -75,7 +75,7 @@ class ProbeTargetSelector:
 
     def _maybe_pick(self, candidates: list[Member], ratio_max: float) -> Member | None:
         """Pick a candidate with a probability that yields `_PROBERS` probes cluster-wide."""
-        probability = _PROBERS * len(candidates) / max(1, self._members.here_count)
+        probability = _PROBERS * len(candidates) / max(1, self._members.live_count)
         if candidates and self._rng.random() < min(ratio_max, probability):
             return self._rng.choice(candidates)
         return None

@@ -34,24 +34,24 @@ class GossipQueries:
         *,
         own: LocalMember,
         settings: GossipSettings,
-        beliefs: StateMerger,
+        merger: StateMerger,
         detector: FailureDetector,
-        farewell: GracefulLeave,
-        defence: Refuter,
-        answers: GossipHandlers,
+        graceful_leave: GracefulLeave,
+        refuter: Refuter,
+        handlers: GossipHandlers,
     ) -> None:
         self._own = own
         self._settings = settings
-        self._merger = beliefs
-        self._members = beliefs.members
+        self._merger = merger
+        self._members = merger.members
         self._detector = detector
-        self._graceful_leave = farewell
-        self._refuter = defence
-        self._handlers = answers
+        self._graceful_leave = graceful_leave
+        self._refuter = refuter
+        self._handlers = handlers
 
     def view(self, now: float) -> GossipView:
         """Return a full snapshot; scans all members."""
-        status = self.standing(now)
+        status = self.local_status(now)
         return GossipView(
             members=view_members((*self._members, *self._merger.absent(now)), self._settings, now),
             racks=self.racks(now),
@@ -61,7 +61,7 @@ class GossipQueries:
             },
         )
 
-    def standing(self, now: float) -> LocalGossipStatus:
+    def local_status(self, now: float) -> LocalGossipStatus:
         """Return the local node's status."""
         answered = self._detector.answered_seconds
         return LocalGossipStatus(
@@ -71,7 +71,7 @@ class GossipQueries:
             health_score=self._detector.health.score,
             is_speaker=is_speaker(self._own, self._members),
             is_isolated=is_isolated(answered, now, has_others=self._merger.has_others()),
-            is_leaving=self._graceful_leave.is_begun,
+            is_leaving=self._graceful_leave.has_started,
             is_contested=self._refuter.is_contested(now),
             checks_total=self._merger.authenticator.checks_total,
             views_equal_total=self._handlers.views_equal_total,
@@ -97,9 +97,9 @@ class GossipQueries:
     def statuses(self, now: float) -> list[tuple[Member, MemberStatus]]:
         """Return the members of `view` with their status, at a fraction of its cost."""
         members = (*self._members, *self._merger.absent(now))
-        return [(member, member.shown(now, self._settings)) for member in members]
+        return [(member, member.reported_status(now, self._settings)) for member in members]
 
-    def chain_named_by(self, node_id: NodeId) -> bytes:
+    def advertised_chain_hash(self, node_id: NodeId) -> bytes:
         """Return the certificate chain hash that a member advertises; empty if unknown."""
         member = self._members.get(node_id)
         return b"" if member is None else member.record.chain_hash

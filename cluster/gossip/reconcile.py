@@ -55,7 +55,7 @@ class Reconciler:
         """Return the local bucket hashes."""
         return BucketSummary(buckets=self._records.buckets)
 
-    def words_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
+    def statements_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
         """Return the nodes' member records, followed by any failure claims against them."""
         records: list[Statement] = []
         failure_claims: list[Statement] = []
@@ -63,7 +63,7 @@ class Reconciler:
             entry = self._records.get(RecordSlot.MEMBER, node_id)
             if entry is not None:
                 records.extend(entry.statements)
-                failure_claims.extend(self._suspicions.verdicts(node_id))
+                failure_claims.extend(self._suspicions.failure_claims(node_id))
         return (*records, *failure_claims)
 
     def answer_summary(self, summary: BucketSummary, to: Address) -> None:
@@ -83,7 +83,7 @@ class Reconciler:
             if peer_hash == 0:
                 for node_id, entry in entries:
                     records.extend(entry.statements)
-                    failure_claims.extend(self._suspicions.verdicts(node_id))
+                    failure_claims.extend(self._suspicions.failure_claims(node_id))
             else:
                 pages.extend(_pages(bucket, entries))
         # Records go first, because a claim counts only if its signer is a known member.
@@ -105,7 +105,7 @@ class Reconciler:
             peer_version = NEVER if peer_entry is None else peer_entry.version
             is_different = peer_entry is None or peer_entry.content_hash != entry.content_hash
             if entry.version > peer_version or (entry.version == peer_version and is_different):
-                newer.extend([*entry.statements, *self._suspicions.verdicts(node_id)])
+                newer.extend([*entry.statements, *self._suspicions.failure_claims(node_id)])
         self._outbox.send_all(to, newer, _DATAGRAMS_MAX)
         if not page.is_reply and any(self._is_behind(entry) for entry in page.entries):
             reply = DigestPage(

@@ -35,15 +35,15 @@ class MergeOutcome(Enum):
 class StatementTable:
     """The newest entry of each slot of each origin."""
 
-    def __init__(self, ground: SharedBaseline = EMPTY_BASELINE) -> None:
+    def __init__(self, baseline: SharedBaseline = EMPTY_BASELINE) -> None:
         self.log_digest = LogDigest()
-        self._baseline = ground
+        self._baseline = baseline
         self._entries: dict[RecordSlot, dict[NodeId, VersionedEntry | None]] = {
             slot: {} for slot in RecordSlot
         }
         """None marks a deleted baseline entry."""
-        self._digest = ground.digest
-        self._buckets = list(ground.bucket_hashes) or [0] * BUCKETS
+        self._digest = baseline.digest
+        self._buckets = list(baseline.bucket_hashes) or [0] * BUCKETS
         self._ids: dict[int, dict[NodeId, None]] = {}
         """IDs outside the baseline, by bucket."""
 
@@ -62,7 +62,7 @@ class StatementTable:
         entries = self._entries[slot]
         if origin in entries or slot is not RecordSlot.MEMBER:
             return entries.get(origin)
-        return self._baseline.held.get(origin)
+        return self._baseline.entries.get(origin)
 
     def summaries(self) -> Iterator[tuple[NodeId, VersionedEntry]]:
         """Yield rack summaries with their origins."""
@@ -114,7 +114,7 @@ class StatementTable:
         new: VersionedEntry | None,
     ) -> None:
         entries = self._entries[slot]
-        is_in_baseline = slot is RecordSlot.MEMBER and origin in self._baseline.held
+        is_in_baseline = slot is RecordSlot.MEMBER and origin in self._baseline.entries
         if new is None and not is_in_baseline:
             entries.pop(origin, None)
         else:

@@ -75,19 +75,19 @@ class Refuter:
         own: LocalMember,
         settings: GossipSettings,
         outbox: Outbox,
-        beliefs: StateMerger,
+        merger: StateMerger,
         suspicions: SuspicionTracker,
         detector: FailureDetector,
-        contacts: Reconnector,
+        reconnector: Reconnector,
         rng: random.Random,
     ) -> None:
         self._own = own
         self._settings = settings
         self._outbox = outbox
-        self._merger = beliefs
+        self._merger = merger
         self._suspicions = suspicions
         self._detector = detector
-        self._reconnector = contacts
+        self._reconnector = reconnector
         self._rng = rng
         self._backoff = IncarnationBackoff()
 
@@ -102,8 +102,8 @@ class Refuter:
 
     def advance(self, now: float) -> None:
         """Supersede a conflicting incarnation, or refute a pending suspicion."""
-        version = self._merger.outlived
-        self._merger.outlived = None
+        version = self._merger.conflicting_version
+        self._merger.conflicting_version = None
         if version is not None:
             self._backoff.record_version(version)
         accused_by = self._suspicions.accused_by
@@ -113,18 +113,18 @@ class Refuter:
             entry = self._merger.records.get(RecordSlot.MEMBER, self._own.node_id)
             if entry is not None and (entry.is_equivocal or self._backoff.is_contested(now)):
                 self._outbox.emit(Equivocated(node_id=self._own.node_id, proof=entry.statements))
-            statement = self._own.outlive(superseded)
+            statement = self._own.supersede(superseded)
             self._outbox.emit(PersistEpoch(epoch=self._own.epoch))
             self.announce(statement)
         elif accused_by is not None:
             self._detector.health.was_accused()
-            self._reconnector.hurry(now)
+            self._reconnector.reconnect_soon(now)
             self.announce(self._own.refute())
 
     def announce(self, statement: Statement) -> None:
         """Broadcast a statement and send it directly to up to `direct_members_max` members."""
         self._merger.records.put(statement)
-        self._outbox.spread(statement, BroadcastPriority.CLAIM)
+        self._outbox.broadcast(statement, BroadcastPriority.CLAIM)
         members = self._merger.members
         for member in members.draw(self._rng, self._settings.direct_members_max):
             if member.address is not None:

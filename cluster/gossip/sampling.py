@@ -17,10 +17,10 @@ class IndexedNodeSet:
     """An indexable set of node IDs. Removal leaves a vacancy until compaction."""
 
     def __init__(
-        self, shared: Sequence[NodeId] = (), places: Mapping[NodeId, int] | None = None
+        self, shared: Sequence[NodeId] = (), indexes: Mapping[NodeId, int] | None = None
     ) -> None:
         self._shared = shared
-        self._shared_indexes: Mapping[NodeId, int] = places or {}
+        self._shared_indexes: Mapping[NodeId, int] = indexes or {}
         self._vacant: dict[int, None] = {}
         """Vacant indexes in the shared prefix."""
         self._added: list[NodeId | None] = []
@@ -38,22 +38,22 @@ class IndexedNodeSet:
         return index is not None and index not in self._vacant
 
     def __iter__(self) -> Iterator[NodeId]:
-        for index in range(self.places_count):
+        for index in range(self.index_count):
             node_id = self.at(index)
             if node_id is not None:
                 yield node_id
 
     @property
-    def places_count(self) -> int:
+    def index_count(self) -> int:
         """The number of indexes, including vacancies."""
         return len(self._shared) + len(self._added)
 
-    def at(self, place: int) -> NodeId | None:
+    def at(self, index: int) -> NodeId | None:
         """Return the ID at an index, or None if vacant."""
         shared_count = len(self._shared)
-        if place >= shared_count:
-            return self._added[place - shared_count]
-        return None if place in self._vacant else self._shared[place]
+        if index >= shared_count:
+            return self._added[index - shared_count]
+        return None if index in self._vacant else self._shared[index]
 
     def add(self, node_id: NodeId) -> None:
         """Add an ID if absent."""
@@ -66,7 +66,7 @@ class IndexedNodeSet:
         self._added_indexes[node_id] = len(self._added)
         self._added.append(node_id)
 
-    def strike(self, node_id: NodeId) -> None:
+    def discard(self, node_id: NodeId) -> None:
         """Remove an ID if present."""
         index = self._added_indexes.pop(node_id, None)
         if index is not None:
@@ -83,12 +83,12 @@ class IndexedNodeSet:
         if without is not None and without in self:
             available_count -= 1
         # Drawing random indexes would need many retries in a small or mostly vacant set.
-        if available_count <= 3 * count or self.places_count > 8 * len(self):
+        if available_count <= 3 * count or self.index_count > 8 * len(self):
             candidates = [node_id for node_id in self if node_id != without]
             return rng.sample(candidates, min(count, len(candidates)))
         drawn: dict[NodeId, None] = {}
         while len(drawn) < count:
-            node_id = self.at(rng.randrange(self.places_count))
+            node_id = self.at(rng.randrange(self.index_count))
             if node_id is not None and node_id != without:
                 drawn[node_id] = None
         return list(drawn)
@@ -110,10 +110,10 @@ class ShuffledRoundRobin:
     unless `_moved` says otherwise. A round therefore needs no list of all members.
     """
 
-    def __init__(self, roll: IndexedNodeSet, rng: random.Random) -> None:
-        self._nodes = roll
+    def __init__(self, nodes: IndexedNodeSet, rng: random.Random) -> None:
+        self._nodes = nodes
         self._rng = rng
-        self._generation = roll.generation
+        self._generation = nodes.generation
         self._known_count = 0
         self._remaining_count = 0
         self._moved: dict[int, int] = {}
@@ -137,7 +137,7 @@ class ShuffledRoundRobin:
             self._generation = self._nodes.generation
             self._known_count = self._remaining_count = 0
             self._moved.clear()
-        count = self._nodes.places_count
+        count = self._nodes.index_count
         if not self._remaining_count:
             self._known_count = count
             self._remaining_count = count

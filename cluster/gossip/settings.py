@@ -44,7 +44,7 @@ class GossipSettings:
     """State age at which a rack peer is probed out of turn. States are sent every second."""
     state_pull_seconds: float = 1.5
     """State age at which the state is requested from another rack peer."""
-    reach_interval_seconds: float = 5.0
+    reconnect_interval_seconds: float = 5.0
     """Interval between reconnect attempts to failed members and seeds."""
     join_interval_seconds: float = 1.0
     """Reconnect interval while no live member is known."""
@@ -54,7 +54,7 @@ class GossipSettings:
     """Timer lateness that indicates a paused process."""
     busy_seconds: float = 0.25
     """Timer lateness that indicates CPU starvation, so acks may be queued locally."""
-    hush_seconds: float = 1.0
+    suppression_seconds: float = 1.0
     """How long suspicion is suppressed after a local pause."""
     arrival_seconds: float = 3.0
     """How long suspicion is suppressed after joining, since a mass join loads all nodes."""

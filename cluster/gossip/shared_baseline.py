@@ -17,13 +17,13 @@ from cluster.gossip.wire import BUCKETS
 class SharedBaseline:
     """The identities and records of an already converged cluster."""
 
-    introductions: Mapping[NodeId, MemberIdentity] = field(default_factory=dict)
-    held: Mapping[NodeId, VersionedEntry] = field(default_factory=dict)
+    identities: Mapping[NodeId, MemberIdentity] = field(default_factory=dict)
+    entries: Mapping[NodeId, VersionedEntry] = field(default_factory=dict)
     bodies: Mapping[NodeId, MemberRecord] = field(default_factory=dict)
-    """The decoded bodies of `held`."""
-    heads: Mapping[NodeId, HighWaterMark] = field(default_factory=dict)
+    """The decoded bodies of `entries`."""
+    marks: Mapping[NodeId, HighWaterMark] = field(default_factory=dict)
     order: Sequence[NodeId] = ()
-    places: Mapping[NodeId, int] = field(default_factory=dict)
+    indexes: Mapping[NodeId, int] = field(default_factory=dict)
     racks: Mapping[RackId, Sequence[NodeId]] = field(default_factory=dict)
     addresses: Mapping[Address, NodeId] = field(default_factory=dict)
     buckets: Sequence[Sequence[NodeId]] = ()
@@ -36,7 +36,7 @@ EMPTY_BASELINE = SharedBaseline()
 
 
 def build_baseline(
-    introductions: Mapping[NodeId, MemberIdentity], members: Iterable[Statement]
+    identities: Mapping[NodeId, MemberIdentity], members: Iterable[Statement]
 ) -> SharedBaseline:
     """Build a baseline from identities and member records."""
     entries = {statement.signer: make_entry(statement) for statement in members}
@@ -54,15 +54,15 @@ def build_baseline(
         hashes[bucket] ^= change
         digest ^= change
     return SharedBaseline(
-        introductions=introductions,
-        held=entries,
+        identities=identities,
+        entries=entries,
         bodies=bodies,
-        heads={
+        marks={
             node_id: HighWaterMark(node_id=node_id, member=entry.version)
             for node_id, entry in entries.items()
         },
         order=order,
-        places={node_id: index for index, node_id in enumerate(order)},
+        indexes={node_id: index for index, node_id in enumerate(order)},
         racks=racks,
         addresses={
             body.addresses[0]: node_id for node_id, body in bodies.items() if body.addresses

@@ -63,20 +63,20 @@ class StateMerger:
         outbox: Outbox,
         suspicions: SuspicionTracker,
         verifier: Verifier,
-        heads: Mapping[NodeId, HighWaterMark],
-        ground: SharedBaseline = EMPTY_BASELINE,
+        marks: Mapping[NodeId, HighWaterMark],
+        baseline: SharedBaseline = EMPTY_BASELINE,
     ) -> None:
         self._own = own
         self._settings = settings
         self._outbox = outbox
         self._verifier = verifier
-        self.floors = dict(heads)
+        self.stored_marks = dict(marks)
         """The versions that were seen before this start. Anything lower is a replay."""
-        self.records = StatementTable(ground)
+        self.records = StatementTable(baseline)
         self.members = suspicions.members
         self._suspicions = suspicions
-        self._baseline = ground
-        self._identities = {own.node_id: own.introduction}
+        self._baseline = baseline
+        self._identities = {own.node_id: own.identity}
         self._awaiting_record: dict[NodeId, float] = {}
         """When each node without a member record was first trusted."""
         self._excluded: dict[NodeId, str] = {}
@@ -88,7 +88,7 @@ class StateMerger:
         """Whether joins being merged should be rebroadcast."""
         self.summary_seconds: dict[NodeId, float] = {}
         """Arrival time of the latest rack summary, by origin."""
-        self.outlived: Version | None = None
+        self.conflicting_version: Version | None = None
         """A version signed with the local key by an unknown incarnation."""
         self.authenticator = DatagramAuthenticator(
             cluster_id=own.cluster_id,
@@ -97,8 +97,8 @@ class StateMerger:
             settings=settings,
             public_key_of=self._public_key_of,
         )
-        for mark in heads.values():
-            self.authenticator.floor(mark.node_id, mark.member.epoch)
+        for mark in marks.values():
+            self.authenticator.set_minimum_epoch(mark.node_id, mark.member.epoch)
         self.records.put(own.member)
 
     @property
@@ -111,12 +111,12 @@ class StateMerger:
         """The local cluster ID."""
         return self._own.cluster_id
 
-    def trust(self, introduction: MemberIdentity, now: float, *, are_news: bool = True) -> None:
+    def trust(self, identity: MemberIdentity, now: float, *, are_news: bool = True) -> None:
         """Trust a validated identity and apply any statement buffered for it."""
-        node_id = introduction.node_id
+        node_id = identity.node_id
         if node_id == self._own.node_id:
             return
-        self._identities[node_id] = introduction
+        self._identities[node_id] = identity
         if self.members.get(node_id) is None:
             self._awaiting_record.setdefault(node_id, now)
         waiting = self._buffered.pop(node_id, None)
@@ -138,11 +138,11 @@ class StateMerger:
         """Yield, as failed, members known before the restart that have been silent since."""
         latest = now - self._settings.newcomer_seconds
         for node_id, since in self._awaiting_record.items():
-            if since <= latest and node_id in self.floors and not self._is_gone(node_id):
+            if since <= latest and node_id in self.stored_marks and not self._is_gone(node_id):
                 yield missing_member(self._require_identity(node_id), since)
 
     def _is_gone(self, node_id: NodeId) -> bool:
-        mark = self.floors.get(node_id)
+        mark = self.stored_marks.get(node_id)
         is_known_to_have_left = mark is not None and mark.has_left
         return node_id in self._excluded or is_known_to_have_left
 
@@ -160,7 +160,7 @@ class StateMerger:
         self._suspicions.withdraw(node_id)
         subject = self.members.get(node_id)
         if subject is not None and subject.status is not MemberStatus.REMOVED:
-            self._suspicions.void(subject)
+            self._suspicions.clear(subject)
             self._outbox.emit(self.members.change(subject, MemberStatus.REMOVED, reason, now))
 
     def forget(self, now: float) -> None:
@@ -169,16 +169,16 @@ class StateMerger:
             member = self.members.get(node_id)
             if member is None or now - member.changed_seconds < _REMOVED_SECONDS:
                 continue
-            self.floors[node_id] = HighWaterMark(
+            self.stored_marks[node_id] = HighWaterMark(
                 node_id=node_id, member=member.version, state=member.state_version
             )
             self.members.forget(member)
             self._identities.pop(node_id, None)
 
-    def readmit(self, introduction: MemberIdentity, now: float) -> None:
+    def readmit(self, identity: MemberIdentity, now: float) -> None:
         """Readmit an excluded node that has a new valid certificate."""
-        self._excluded.pop(introduction.node_id, None)
-        self.trust(introduction, now)
+        self._excluded.pop(identity.node_id, None)
+        self.trust(identity, now)
 
     def merge_statement(self, statement: Statement, source: Address, now: float) -> None:
         """Validate and merge a received statement."""
@@ -194,14 +194,14 @@ class StateMerger:
                 self._outbox.reject(DropReason.MALFORMED, source)
 
     def merge_statements(
-        self, words: Iterable[Statement], source: Address, now: float, *, are_news: bool
+        self, statements: Iterable[Statement], source: Address, now: float, *, are_news: bool
     ) -> None:
         """Merge statements received in a stream sync.
 
         Clear `are_news` for an initial sync: rebroadcasting it would dominate the traffic of a mass
         join, and anti-entropy repairs any gap.
         """
-        for statement in words:
+        for statement in statements:
             if not self.is_known(statement.signer):
                 self._buffer_unknown(statement)  # the certificate follows
                 continue
@@ -209,17 +209,17 @@ class StateMerger:
             self.merge_statement(statement, source, now)
             self._should_broadcast = True
 
-    def flush_wanted(self) -> None:
+    def request_missing_certificates(self) -> None:
         """Request missing certificates, batched by source."""
         for address, node_ids in self._missing_certificates.items():
             missing = tuple(node_id for node_id in node_ids if not self.is_known(node_id))
             if missing:
-                self._outbox.emit(FetchCertificates(ask=address, node_ids=missing))
+                self._outbox.emit(FetchCertificates(address=address, node_ids=missing))
         self._missing_certificates.clear()
 
     def _identity_of(self, node_id: NodeId) -> MemberIdentity | None:
         identity = self._identities.get(node_id)
-        return self._baseline.introductions.get(node_id) if identity is None else identity
+        return self._baseline.identities.get(node_id) if identity is None else identity
 
     def _require_identity(self, node_id: NodeId) -> MemberIdentity:
         identity = self._identity_of(node_id)
@@ -288,12 +288,14 @@ class StateMerger:
             return
         if self._verify(statement, source, now):
             self.records.put(statement)
-            self.outlived = max(self.outlived or NEVER, statement.version)
+            self.conflicting_version = max(self.conflicting_version or NEVER, statement.version)
 
     def _handle_record(self, statement: Statement, source: Address, now: float) -> None:
         """Store and apply a new record, unless it contradicts its certificate or is a replay."""
         identity = self._require_identity(statement.signer)
-        stored_mark = self.floors.get(statement.signer, HighWaterMark(node_id=statement.signer))
+        stored_mark = self.stored_marks.get(
+            statement.signer, HighWaterMark(node_id=statement.signer)
+        )
         record: MemberRecord | None = None
         match statement.kind:
             case StatementKind.MEMBER:
@@ -304,7 +306,7 @@ class StateMerger:
                 matches_certificate = read_summary(statement.body).rack == identity.rack
                 lowest_version = NEVER
             case StatementKind.STATE:
-                matches_certificate = identity.rack == self._own.introduction.rack
+                matches_certificate = identity.rack == self._own.identity.rack
                 lowest_version = stored_mark.state
             case _:
                 matches_certificate = True
@@ -335,12 +337,12 @@ class StateMerger:
                     member.state_version = statement.version
             case _:
                 self.summary_seconds[statement.signer] = now
-                self._outbox.spread(statement, BroadcastPriority.SUMMARY)
+                self._outbox.broadcast(statement, BroadcastPriority.SUMMARY)
 
     def _apply_member(self, statement: Statement, record: MemberRecord, now: float) -> None:
         identity = self._require_identity(statement.signer)
         member = self.members.get(statement.signer)
-        self.authenticator.floor(statement.signer, statement.version.epoch)
+        self.authenticator.set_minimum_epoch(statement.signer, statement.version.epoch)
         if member is None:
             member = Member(
                 identity=identity,
@@ -352,17 +354,17 @@ class StateMerger:
             self.members.add(member)
             self._awaiting_record.pop(member.node_id, None)
             if self._should_broadcast:
-                self._outbox.spread(statement, BroadcastPriority.MEMBER)
+                self._outbox.broadcast(statement, BroadcastPriority.MEMBER)
             self._outbox.emit(
                 MemberChanged(
                     node_id=member.node_id, before=None, after=MemberStatus.ALIVE, reason="joined"
                 )
             )
-            for claim in self._suspicions.ripe(member.node_id):
+            for claim in self._suspicions.pop_early_claims(member.node_id):
                 self.merge_statement(claim, Address(""), now)
             return
         is_restart = statement.version.epoch > member.version.epoch
-        self._suspicions.void(member)
+        self._suspicions.clear(member)
         member.is_quarantined = False
         is_move = member.record.addresses != record.addresses
         self.members.renew(member, identity, record, statement.version)
@@ -380,20 +382,20 @@ class StateMerger:
             reason = "refuted"
         if member.status is not MemberStatus.ALIVE or is_move:
             self._outbox.emit(self.members.change(member, MemberStatus.ALIVE, reason, now))
-        self._outbox.spread(statement, BroadcastPriority.CLAIM)
+        self._outbox.broadcast(statement, BroadcastPriority.CLAIM)
 
     def _apply_left(self, statement: Statement, now: float) -> None:
         member = self.members.get(statement.signer)
         if member is None:
             # The node was never listed here, but other members need its leave.
             self._awaiting_record.pop(statement.signer, None)
-            self._outbox.spread(statement, BroadcastPriority.CLAIM)
+            self._outbox.broadcast(statement, BroadcastPriority.CLAIM)
             return
-        self._suspicions.void(member)
+        self._suspicions.clear(member)
         member.version = statement.version
         if member.status is not MemberStatus.LEFT:
             self._outbox.emit(self.members.change(member, MemberStatus.LEFT, "graceful leave", now))
-        self._outbox.spread(statement, BroadcastPriority.CLAIM)
+        self._outbox.broadcast(statement, BroadcastPriority.CLAIM)
 
     def _quarantine(self, statement: Statement) -> None:
         entry = self.records.get(slot_of(statement.kind), statement.signer)
@@ -404,5 +406,5 @@ class StateMerger:
         for index, proof in enumerate(entry.statements):
             # Queue one proof per node, so repeated equivocation cannot flood the queue.
             key = ("proof", proof.signer, index)
-            self._outbox.spread_as(key, proof, BroadcastPriority.CLAIM)
+            self._outbox.broadcast_as(key, proof, BroadcastPriority.CLAIM)
         self._outbox.emit(Equivocated(node_id=statement.signer, proof=entry.statements))

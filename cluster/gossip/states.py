@@ -40,7 +40,7 @@ class StateExchange:
 
     def publish(self, state: bytes) -> None:
         """Send the local state to every live rack peer."""
-        statement = self._own.say(StatementKind.STATE, (state,))
+        statement = self._own.sign_next(StatementKind.STATE, (state,))
         self._records.put(statement)
         for peer in self._members.rack_peers:
             if peer.address is not None:

@@ -26,7 +26,7 @@ class Suspicion:
     version: Version
     began_seconds: float
     accusers: dict[NodeId, Evidence] = field(default_factory=dict)
-    gave_up: dict[NodeId, None] = field(default_factory=dict)
+    declared_failed: dict[NodeId, None] = field(default_factory=dict)
     """Accusers that have declared the member failed."""
     refused_seconds: float | None = None
     """Time of the first port unreachable report."""

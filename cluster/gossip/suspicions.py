@@ -50,7 +50,7 @@ class SuspicionTracker:
 
     def accuse(self, member: Member, evidence: Evidence, began: float, now: float) -> None:
         """Suspect a member after a failed local probe."""
-        if not member.is_here or not member.address:
+        if not member.is_live or not member.address:
             return
         suspicion = self._suspect(member, began, "probe from this node failed", now)
         is_enough = len(suspicion.accusers) >= _ACCUSERS_ENOUGH
@@ -72,11 +72,11 @@ class SuspicionTracker:
         if member is None or accuser is None:
             self._buffer_early_claim(statement, claim)
             return
-        if not accuser.is_here:
+        if not accuser.is_live:
             return
         if member.status is MemberStatus.FAILED:
             self._collect_failure_claim(statement, claim, member, is_genuine)
-        if not member.is_here:
+        if not member.is_live:
             return
         if claim.subject_version != member.version or _is_counted(statement, claim, member):
             return
@@ -91,10 +91,10 @@ class SuspicionTracker:
         self._advance_deadline(member)
         member.claims[statement.signer] = statement
         if statement.kind is StatementKind.FAILED:
-            suspicion.gave_up[statement.signer] = None
-        self._outbox.spread(statement, BroadcastPriority.CLAIM, claim.subject)
-        quorum = min(self._settings.quorum_count, self.members.here_count)
-        if len(suspicion.gave_up) >= quorum and not self._had_contact(member, now):
+            suspicion.declared_failed[statement.signer] = None
+        self._outbox.broadcast(statement, BroadcastPriority.CLAIM, claim.subject)
+        quorum = min(self._settings.quorum_count, self.members.live_count)
+        if len(suspicion.declared_failed) >= quorum and not self._had_contact(member, now):
             self._declare_failed(member, now)
 
     def withdraw(self, accuser: NodeId) -> None:
@@ -102,13 +102,13 @@ class SuspicionTracker:
         for member in (*self.members.suspects, *self.members.failed):
             if member.suspicion is not None:
                 member.suspicion.accusers.pop(accuser, None)
-                member.suspicion.gave_up.pop(accuser, None)
+                member.suspicion.declared_failed.pop(accuser, None)
                 member.claims.pop(accuser, None)
                 self._outbox.broadcasts.drop(
                     broadcast_key(StatementKind.SUSPECT, accuser, member.node_id)
                 )
 
-    def verdicts(self, node_id: NodeId) -> list[Statement]:
+    def failure_claims(self, node_id: NodeId) -> list[Statement]:
         """Return up to a quorum of FAILED claims against a failed member."""
         member = self.members.get(node_id)
         if member is None or member.status is not MemberStatus.FAILED:
@@ -133,11 +133,11 @@ class SuspicionTracker:
 
     def next_end(self) -> float | None:
         """Return when `expire` is next due."""
-        if self._deadline_live_count != self.members.here_count:
+        if self._deadline_live_count != self.members.live_count:
             self._recompute_deadline()
         return self._end_seconds
 
-    def begin_anew(self, now: float) -> None:
+    def restart_after_pause(self, now: float) -> None:
         """Restart suspicion timers and discard local evidence after a local pause."""
         for member in self.members.suspects:
             if member.suspicion is not None:
@@ -147,7 +147,7 @@ class SuspicionTracker:
                     member.suspicion.refused_seconds = now
         self._recompute_deadline()
 
-    def void(self, member: Member) -> None:
+    def clear(self, member: Member) -> None:
         """Clear the suspicion and claims against a member."""
         for accuser in member.claims:
             self._outbox.broadcasts.drop(
@@ -156,7 +156,7 @@ class SuspicionTracker:
         member.claims.clear()
         member.suspicion = None
 
-    def ripe(self, node_id: NodeId) -> list[Statement]:
+    def pop_early_claims(self, node_id: NodeId) -> list[Statement]:
         """Pop buffered FAILED claims by or about a newly known member."""
         keys = [key for key in self._early_claims if node_id in key]
         return [self._early_claims.pop(key) for key in keys]
@@ -173,14 +173,14 @@ class SuspicionTracker:
         suspicion = member.suspicion
         if suspicion is None or statement.kind is not StatementKind.FAILED:
             return
-        is_wanted = len(suspicion.gave_up) < self._settings.quorum_count
+        is_wanted = len(suspicion.declared_failed) < self._settings.quorum_count
         if not is_wanted or claim.subject_version != member.version:
             return
-        if statement.signer in suspicion.gave_up or not is_genuine():
+        if statement.signer in suspicion.declared_failed or not is_genuine():
             return
-        suspicion.gave_up[statement.signer] = None
+        suspicion.declared_failed[statement.signer] = None
         member.claims[statement.signer] = statement
-        self._outbox.spread(statement, BroadcastPriority.CLAIM, claim.subject)
+        self._outbox.broadcast(statement, BroadcastPriority.CLAIM, claim.subject)
 
     def _accuses_most(self, accuser: Member) -> bool:
         """Whether a member accuses so many others that it is probably partitioned itself."""
@@ -189,7 +189,7 @@ class SuspicionTracker:
             member.suspicion is not None and accuser.node_id in member.suspicion.accusers
             for member in suspects
         )
-        return accused > _ACCUSED_FEW and 2 * accused > self.members.here_count
+        return accused > _ACCUSED_FEW and 2 * accused > self.members.live_count
 
     def _had_contact(self, member: Member, now: float) -> bool:
         """Whether the member responded too recently to be failed on its peers' claims alone."""
@@ -210,13 +210,13 @@ class SuspicionTracker:
         claim = Claim(subject=member.node_id, subject_version=member.version, evidence=evidence)
         statement = self._own.accuse(kind, claim)
         member.claims[self._own.node_id] = statement
-        self._outbox.spread(statement, BroadcastPriority.CLAIM, member.node_id)
+        self._outbox.broadcast(statement, BroadcastPriority.CLAIM, member.node_id)
 
     def _change(self, member: Member, after: MemberStatus, reason: str, now: float) -> None:
         self._outbox.emit(self.members.change(member, after, reason, now))
 
     def _recompute_deadline(self) -> None:
-        self._deadline_live_count = self.members.here_count
+        self._deadline_live_count = self.members.live_count
         ends = [self._timeout_of(member) for member in self.members.suspects]
         self._end_seconds = min((end for end in ends if end is not None), default=None)
 
@@ -232,7 +232,7 @@ class SuspicionTracker:
             member.suspicion,
             self._settings,
             own_id=self._own.node_id,
-            others_count=self.members.here_count,
+            others_count=self.members.live_count,
             last_contact_seconds=member.last_contact_seconds,
         )
 
@@ -240,13 +240,13 @@ class SuspicionTracker:
         suspicion = member.suspicion
         if suspicion is None:
             return
-        is_refused = suspicion.is_refused(others_count=self.members.here_count)
+        is_refused = suspicion.is_refused(others_count=self.members.live_count)
         evidence = Evidence.REFUSED if is_refused else Evidence.SILENCE
         cause = "connection refused" if evidence is Evidence.REFUSED else "no response"
         count = len(suspicion.accusers)
         reason = f"{cause}; reported by {count} {'node' if count == 1 else 'nodes'}"
-        if len(suspicion.gave_up) < self._settings.quorum_count:
-            suspicion.gave_up[self._own.node_id] = None
+        if len(suspicion.declared_failed) < self._settings.quorum_count:
+            suspicion.declared_failed[self._own.node_id] = None
             self._broadcast_claim(StatementKind.FAILED, member, evidence)
         self._change(member, MemberStatus.FAILED, reason, now)
 
@@ -257,6 +257,6 @@ def _is_counted(statement: Statement, claim: Claim, member: Member) -> bool:
     if suspicion is None:
         return False
     if statement.kind is StatementKind.FAILED:
-        return statement.signer in suspicion.gave_up
+        return statement.signer in suspicion.declared_failed
     evidence = suspicion.accusers.get(statement.signer)
     return evidence is not None and evidence >= claim.evidence

@@ -101,13 +101,13 @@ class Swim:
         rng: random.Random,
         settings: GossipSettings | None = None,
         seeds: Sequence[Address] = (),
-        heads: Mapping[NodeId, HighWaterMark] | None = None,
-        ground: SharedBaseline = EMPTY_BASELINE,
+        marks: Mapping[NodeId, HighWaterMark] | None = None,
+        baseline: SharedBaseline = EMPTY_BASELINE,
     ) -> None:
         self._settings = settings or GossipSettings()
         self._rng = rng
         self._own = LocalMember(identity, signer)
-        self._members = MemberList(self._own.node_id, identity.introduction.rack, ground)
+        self._members = MemberList(self._own.node_id, identity.member_identity.rack, baseline)
         self._outbox = Outbox(self._own, self._settings, self._members)
         self._suspicions = SuspicionTracker(
             own=self._own, settings=self._settings, outbox=self._outbox, members=self._members
@@ -118,8 +118,8 @@ class Swim:
             outbox=self._outbox,
             suspicions=self._suspicions,
             verifier=verifier,
-            heads=heads or {},
-            ground=ground,
+            marks=marks or {},
+            baseline=baseline,
         )
         self._detector = FailureDetector(
             settings=self._settings,
@@ -149,12 +149,12 @@ class Swim:
         self._run_timers(now)
         return self._finish(now)
 
-    def receive(self, came: Input, now: float) -> list[Effect]:
+    def receive(self, event: Input, now: float) -> list[Effect]:
         """Handle a network input."""
         if self._graceful_leave.is_over:
             return []
         self._detect_pause(now)
-        match came:
+        match event:
             case Datagram(source=source, data=data):
                 self._handle_datagram(data, source, now)
             case PortUnreachable(address=address):
@@ -162,7 +162,7 @@ class Swim:
             case Backlog(waited_seconds=waited_seconds):
                 # Input can be seconds old even when timers fire on time.
                 if waited_seconds > self._settings.busy_seconds:
-                    self._detector.hush(now + self._settings.hush_seconds)
+                    self._detector.suppress_suspicion(now + self._settings.suppression_seconds)
         return self._finish(now)
 
     def advance(self, now: float) -> list[Effect]:
@@ -191,8 +191,8 @@ class Swim:
         due = min(self._detector.deadline(), *(component.due_seconds for component in components))
         suspicion_end = self._suspicions.next_end()
         if suspicion_end is not None:  # no suspicion expires while suspicion is suppressed
-            due = min(due, max(suspicion_end, self._detector.hush_until_seconds))
-        if self._outbox.broadcasts and self._members.here_count:
+            due = min(due, max(suspicion_end, self._detector.suppressed_until_seconds))
+        if self._outbox.broadcasts and self._members.live_count:
             due = min(due, self._next_gossip_seconds)
         return due
 
@@ -209,13 +209,13 @@ class Swim:
         """Return a full snapshot. `queries` offers cheaper partial views."""
         return self.queries.view(now)
 
-    def words_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
+    def statements_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
         """Return the statements to send with these nodes' certificates in a stream sync."""
-        return self._reconciler.words_about(node_ids)
+        return self._reconciler.statements_about(node_ids)
 
     def trust(
         self,
-        introductions: Iterable[MemberIdentity],
+        identities: Iterable[MemberIdentity],
         source: Address | None,
         now: float,
         *,
@@ -227,23 +227,23 @@ class Swim:
         `words` are the accompanying statements. Clear `are_news` for a full sync, so that they are
         not rebroadcast.
         """
-        was_alone = not self._members.here_count
-        for identity in introductions:
+        was_alone = not self._members.live_count
+        for identity in identities:
             if not self._merger.is_excluded(identity.node_id):
                 self._merger.trust(identity, now, are_news=are_news)
         self._merger.merge_statements(words, source or Address(""), now, are_news=are_news)
-        if was_alone and self._members.here_count:
+        if was_alone and self._members.live_count:
             # This node has just joined, perhaps with many others, so peers may be slow to answer.
-            self._detector.arrive(now)
+            self._detector.start_join_grace(now)
             self._joining_until_seconds = now + self._settings.newcomer_seconds
-        if source is not None and not self.reconnector.is_here_at(source):
+        if source is not None and not self.reconnector.is_live_at(source):
             # The source is not a live member yet. Introduce this node, and start anti-entropy.
             self._outbox.send(source, [self._own.member, self._reconciler.summary()])
         return self._finish(now)
 
-    def seek(self, seeds: Sequence[Address], now: float) -> list[Effect]:
+    def set_seeds(self, seeds: Sequence[Address], now: float) -> list[Effect]:
         """Replace the seed addresses after name resolution."""
-        self.reconnector.seek(seeds)
+        self.reconnector.set_seeds(seeds)
         return self._finish(now)
 
     def exclude(self, node_id: NodeId, reason: str, now: float) -> list[Effect]:
@@ -251,9 +251,9 @@ class Swim:
         self._merger.exclude(node_id, reason, now)
         return self._finish(now)
 
-    def readmit(self, introduction: MemberIdentity, now: float) -> list[Effect]:
+    def readmit(self, identity: MemberIdentity, now: float) -> list[Effect]:
         """Readmit a removed node that has a new valid certificate."""
-        self._merger.readmit(introduction, now)
+        self._merger.readmit(identity, now)
         return self._finish(now)
 
     def relay_operator_record(self, record: bytes, now: float) -> list[Effect]:
@@ -263,8 +263,8 @@ class Swim:
             Misuse: the record exceeds `OPAQUE_BYTES_MAX` and must go over a stream.
         """
         check_opaque(record)
-        self._handlers.keep_record(record)
-        self._outbox.spread_record(record)
+        self._handlers.cache_record(record)
+        self._outbox.broadcast_record(record)
         return self._finish(now)
 
     def publish_state(self, state: bytes, now: float) -> list[Effect]:
@@ -274,10 +274,10 @@ class Swim:
 
     def publish_summary(self, payload: bytes, now: float) -> list[Effect]:
         """Broadcast the rack summary. Only the rack's live node with the lowest ID calls this."""
-        summary = RackSummary(rack=self._own.introduction.rack, payload=payload)
-        statement = self._own.say(StatementKind.SUMMARY, summary_body(summary))
+        summary = RackSummary(rack=self._own.identity.rack, payload=payload)
+        statement = self._own.sign_next(StatementKind.SUMMARY, summary_body(summary))
         self._merger.records.put(statement)
-        self._outbox.spread(statement, BroadcastPriority.SUMMARY)
+        self._outbox.broadcast(statement, BroadcastPriority.SUMMARY)
         return self._finish(now)
 
     def send_application(self, to: NodeId, message: Application, now: float) -> list[Effect]:
@@ -313,7 +313,7 @@ class Swim:
             settings=self._settings,
             outbox=self._outbox,
             members=self._members,
-            floors=self._merger.floors,
+            stored_marks=self._merger.stored_marks,
         )
         self._graceful_leave = GracefulLeave(
             own=self._own,
@@ -335,28 +335,28 @@ class Swim:
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
-            beliefs=self._merger,
+            merger=self._merger,
             suspicions=self._suspicions,
             detector=self._detector,
-            contacts=self.reconnector,
+            reconnector=self.reconnector,
             rng=self._rng,
         )
         self._handlers = GossipHandlers(
-            farewell=self._graceful_leave,
+            graceful_leave=self._graceful_leave,
             settings=self._settings,
             outbox=self._outbox,
-            beliefs=self._merger,
+            merger=self._merger,
             detector=self._detector,
             reconciler=self._reconciler,
         )
         self.queries = GossipQueries(
             own=self._own,
             settings=self._settings,
-            beliefs=self._merger,
+            merger=self._merger,
             detector=self._detector,
-            farewell=self._graceful_leave,
-            defence=self._refuter,
-            answers=self._handlers,
+            graceful_leave=self._graceful_leave,
+            refuter=self._refuter,
+            handlers=self._handlers,
         )
 
     def _handle_datagram(self, data: bytes, source: Address, now: float) -> None:
@@ -365,7 +365,7 @@ class Swim:
         if isinstance(envelope, DropReason):
             self._outbox.reject(envelope, source)
             if envelope is DropReason.UNKNOWN:
-                self.reconnector.ask_stranger(claimed_sender(data), source, now)
+                self.reconnector.request_certificates(claimed_sender(data), source, now)
             elif envelope is DropReason.REPLAYED:
                 self._handlers.answer_stale_incarnation(data, source, now)
             return
@@ -384,7 +384,7 @@ class Swim:
 
     def _run_timers(self, now: float) -> None:
         self._detector.advance(now)
-        if now >= self._detector.hush_until_seconds:
+        if now >= self._detector.suppressed_until_seconds:
             self._suspicions.expire(now)
         if now >= self.reconnector.due_seconds:
             self.reconnector.advance(now)
@@ -401,10 +401,10 @@ class Swim:
     def _finish(self, now: float) -> list[Effect]:
         """Finish a call and return its effects. Any call may be the first after a pause."""
         self._detect_pause(now)
-        if not self._graceful_leave.is_begun:
+        if not self._graceful_leave.has_started:
             self._refuter.advance(now)
-        self._merger.flush_wanted()
-        self._high_water_marks.notice(now)
+        self._merger.request_missing_certificates()
+        self._high_water_marks.check_membership(now)
         if self._outbox.is_urgent:
             self._outbox.is_urgent = False
             self._next_gossip_seconds = min(
@@ -431,21 +431,21 @@ class Swim:
         means that the process was stopped, so its probes and its view are outdated too.
         """
         is_joining_or_busy = now < max(
-            self._detector.hush_until_seconds, self._joining_until_seconds
+            self._detector.suppressed_until_seconds, self._joining_until_seconds
         )
         late_seconds = now - self._due_seconds
         if late_seconds > self._settings.busy_seconds:
-            self._detector.hush(now + self._settings.hush_seconds)
+            self._detector.suppress_suspicion(now + self._settings.suppression_seconds)
         if late_seconds <= self._settings.pause_seconds:
             return
 
         self._due_seconds = math.inf  # so that `_finish` does not report the same pause again
         self._outbox.emit(Paused(pause_seconds=late_seconds))
-        self._detector.begin_anew(now)
-        self._suspicions.begin_anew(now)
+        self._detector.restart_after_pause(now)
+        self._suspicions.restart_after_pause(now)
         # Peers probably suspected this node during the pause, so refute preemptively. During a mass
         # join or an overload, that would only add to the load.
-        if not self._graceful_leave.is_begun and not is_joining_or_busy:
+        if not self._graceful_leave.has_started and not is_joining_or_busy:
             self._refuter.announce(self._own.refute())
         # Catch up on the changes that were missed.
         for member in self._members.draw(self._rng, self._settings.fanout_count):

@@ -41,7 +41,7 @@ class MemberView:
     state_version: Version
 
     @property
-    def is_here(self) -> bool:
+    def is_live(self) -> bool:
         """Whether the member is live: alive, degraded or suspect."""
         return self.status in (MemberStatus.ALIVE, MemberStatus.DEGRADED, MemberStatus.SUSPECT)
 
@@ -116,7 +116,7 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
         rack=member.identity.rack,
         address=member.address,
         version=member.version,
-        status=member.shown(now, settings),
+        status=member.reported_status(now, settings),
         status_age_seconds=now - member.changed_seconds,
         contact_age_seconds=_age(member.last_contact_seconds, now),
         accusers=() if suspicion is None else tuple(suspicion.accusers),
@@ -151,10 +151,10 @@ def view_racks(
     for node_id, entry in records.summaries():
         member = members.get(node_id)
         summary = _read_valid_summary(entry.statements[0].body)
-        if member is None or summary is None or not member.is_here:
+        if member is None or summary is None or not member.is_live:
             continue
         previous = views.get(summary.rack)
-        is_own_rack = summary.rack == own.introduction.rack
+        is_own_rack = summary.rack == own.identity.rack
         if not is_own_rack and (previous is None or node_id < previous.speaker):
             views[summary.rack] = RackView(
                 speaker=node_id,

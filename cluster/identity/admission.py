@@ -58,7 +58,7 @@ class SignedAdmission:
 
     record: AdmissionRecord
     signature: bytes = field(repr=False)
-    beside: tuple[bytes, ...] = field(repr=False, default=())
+    proof: tuple[bytes, ...] = field(repr=False, default=())
     """Merkle inclusion proof, if the record was signed in a batch."""
 
     @property
@@ -69,8 +69,8 @@ class SignedAdmission:
     @property
     def message(self) -> bytes:
         """The bytes covered by the signature."""
-        if self.beside:
-            return Purpose.ADMISSIONS.wrap(merkle.root_from_proof(self.payload, self.beside))
+        if self.proof:
+            return Purpose.ADMISSIONS.wrap(merkle.root_from_proof(self.payload, self.proof))
         return Purpose.ADMISSION.wrap(self.payload)
 
 
@@ -137,7 +137,7 @@ def sign_admissions(
     root, proofs = merkle.build_tree([encode_admission(admission) for admission in records])
     signature = signer.sign(Purpose.ADMISSIONS.wrap(root))
     return tuple(
-        SignedAdmission(record=record, signature=signature, beside=proof)
+        SignedAdmission(record=record, signature=signature, proof=proof)
         for record, proof in zip(records, proofs, strict=True)
     )
 
@@ -182,7 +182,7 @@ def rank(admission: SignedAdmission) -> Rank:
         record.admitted_by,
         admission.payload,
         admission.signature,
-        admission.beside,
+        admission.proof,
     )
 
 

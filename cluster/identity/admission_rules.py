@@ -38,7 +38,7 @@ class MayAdmit:
 class AdmissionResults:
     """The valid and rejected admissions."""
 
-    standing: tuple[SignedAdmission, ...] = ()
+    valid: tuple[SignedAdmission, ...] = ()
     """Valid admissions, one per node and invite, in order of acceptance."""
     flagged: tuple[FlaggedAdmission, ...] = ()
     by_node: Mapping[NodeId, AdmissionRecord] = field(default_factory=dict)
@@ -60,7 +60,7 @@ class AdmissionResults:
         `forgotten` lists name bindings that an operator has released.
         """
         keys: dict[NodeName, list[NodeId]] = {}
-        for admission in sorted(self.standing, key=rank):
+        for admission in sorted(self.valid, key=rank):
             name = admission.record.name
             node_id = admission.record.node_id
             ids = keys.setdefault(name, [])
@@ -157,7 +157,7 @@ class _Evaluation:
             if (record.node_id, record.invite_serial) not in self._accepted:
                 flagged.append(entry)
         return AdmissionResults(
-            standing=accepted,
+            valid=accepted,
             flagged=tuple(sorted(flagged, key=lambda entry: rank(entry.admission))),
             by_node=by_node,
             uses=dict(self._uses),
@@ -188,7 +188,7 @@ class _Evaluation:
 
 def decide_admission(
     identity: NodeIdentity,
-    settlement: AdmissionResults,
+    admissions: AdmissionResults,
     *,
     revocations: Revocations,
     approved: frozenset[tuple[NodeId, int]] = frozenset(),
@@ -202,10 +202,10 @@ def decide_admission(
         line = f"{identity.name}: an operator revoked its invite {rights.serial:x}"
         return ValidationFailure(rule=ValidationRule.REVOKED, line=line)
     if rights.kind is CertificateKind.ISSUER:
-        return _decide_renewal(identity, settlement)
-    if settlement.holds(identity.node_id, rights.serial):
-        return settlement.by_node[identity.node_id]
-    uses = settlement.uses.get(rights.serial, 0)
+        return _decide_renewal(identity, admissions)
+    if admissions.holds(identity.node_id, rights.serial):
+        return admissions.by_node[identity.node_id]
+    uses = admissions.uses.get(rights.serial, 0)
     if (identity.node_id, rights.serial) in approved:
         return MayAdmit(uses=uses + 1)
     if refused := check_time(rights, identity.name, now_unix_seconds, clock="the member's"):

@@ -17,7 +17,7 @@ _T = TypeVar("_T")
 
 def decide_admissions(
     newcomers: Iterable[NodeIdentity],
-    settlement: AdmissionResults,
+    admissions: AdmissionResults,
     log: OperatorLog,
     *,
     admitted_by: NodeId,
@@ -27,9 +27,9 @@ def decide_admissions(
 
     Nodes must have distinct keys; see `batch_by_distinct_key`.
     """
-    uses = dict(settlement.uses)
+    uses = dict(admissions.uses)
     # This copy shares `uses`, so each decision sees the admissions before it.
-    running_results = replace(settlement, uses=uses)
+    running_results = replace(admissions, uses=uses)
     records: list[AdmissionRecord] = []
     refused: dict[NodeIdentity, ValidationFailure] = {}
     for identity in newcomers:

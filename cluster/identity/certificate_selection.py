@@ -12,14 +12,14 @@ from cluster.identity.validity import Revocations, check_revocation
 
 
 def valid_identities(
-    held: Iterable[NodeIdentity], revocations: Revocations, settlement: AdmissionResults
+    identities: Iterable[NodeIdentity], revocations: Revocations, admissions: AdmissionResults
 ) -> tuple[tuple[NodeIdentity, ...], str | None]:
     """Return a key's valid certificates, newest first, and any revocation reason if none remain.
 
     A delegated renewal needs an older, valid invite-issued certificate and an unrevoked issuer.
     """
     newest_first = sorted(
-        held,
+        identities,
         key=lambda identity: (identity.window.begin_unix_seconds, identity.serial),
         reverse=True,
     )
@@ -30,10 +30,10 @@ def valid_identities(
         if refused := check_revocation(identity, revocations):
             reason = refused.line
             break
-        if settlement.holds(identity.node_id, identity.rights.serial):
+        if admissions.holds(identity.node_id, identity.rights.serial):
             valid += (*renewals, identity)
             renewals = []
-        elif _is_renewal(identity, revocations, settlement):
+        elif _is_renewal(identity, revocations, admissions):
             renewals.append(identity)
     return tuple(valid), None if valid else reason
 

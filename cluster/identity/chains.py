@@ -113,7 +113,7 @@ class IssuerCache:
         is_same = cached_certificate is certificate or cached_certificate == certificate
         return rights if is_same else None
 
-    def keep(self, certificate: ParsedCertificate, rights: IssuingRights) -> None:
+    def add(self, certificate: ParsedCertificate, rights: IssuingRights) -> None:
         """Cache a validated issuer certificate."""
         if len(self._validated) >= _CACHED_ISSUERS_MAX:
             self._validated.clear()
@@ -252,7 +252,7 @@ def validate_node(
     if isinstance(result, ValidationFailure):
         return result
     if known is not None and not is_known and known.authority is authority:
-        known.keep(issuer, result)
+        known.add(issuer, result)
     return _validate_leaf(certificate, issuer, result, authority)
 
 

@@ -81,11 +81,11 @@ class Ed25519Signer:
         return self._private.private_bytes_raw()
 
     def issue(
-        self, plan: CertificateTemplate, issuer: ParsedCertificate | None = None
+        self, template: CertificateTemplate, issuer: ParsedCertificate | None = None
     ) -> ParsedCertificate:
         """Sign a certificate, self-signed without `issuer`. A bad template raises `Misuse`."""
         try:
-            certificate = _x509.builder_of(plan, issuer).sign(self._private, algorithm=None)
+            certificate = _x509.builder_of(template, issuer).sign(self._private, algorithm=None)
         except _x509.ERRORS as error:
             raise Misuse(f"invalid certificate template: {error}") from None
         return read_certificate(certificate.public_bytes(_x509.serialization.Encoding.DER))

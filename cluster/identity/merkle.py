@@ -33,10 +33,10 @@ def build_tree(documents: Sequence[bytes]) -> tuple[bytes, list[tuple[bytes, ...
     return level[0], [tuple(proof) for proof in proofs]
 
 
-def root_from_proof(document: bytes, beside: Sequence[bytes]) -> bytes:
+def root_from_proof(document: bytes, proof: Sequence[bytes]) -> bytes:
     """Compute the root from a document and its inclusion proof."""
     digest = _hash_document(document)
-    for sibling in beside:
+    for sibling in proof:
         digest = _join(digest, sibling)
     return digest
 

@@ -26,18 +26,23 @@ class AdmissionStore:
     """Verifies and stores admission records."""
 
     def __init__(
-        self, *, cluster_id: ClusterId, chains: Chains, dossiers: RecordStore, verifier: Verifier
+        self,
+        *,
+        cluster_id: ClusterId,
+        chains: Chains,
+        record_store: RecordStore,
+        verifier: Verifier,
     ) -> None:
         self._cluster_id = cluster_id
         self._chains = chains
-        self._record_store = dossiers
+        self._record_store = record_store
         self._verifier = verifier
         self._admissions = Admissions()
         self._unmerged: list[SignedAdmission] = []
         self._waiting: dict[bytes, SignedAdmission] = {}
         self._duplicate_counts: Counter[tuple[int, NodeId, NodeId]] = Counter()
 
-    def take(self, admission: SignedAdmission, encoded: bytes) -> bool:
+    def add(self, admission: SignedAdmission, encoded: bytes) -> bool:
         """Store a valid admission, or buffer it if a chain is missing; return whether stored."""
         record = admission.record
         admitter_chains = self._chains.get(record.admitted_by)
@@ -53,25 +58,25 @@ class AdmissionStore:
             return False
         self._duplicate_counts[key] += 1
         self._unmerged.append(admission)
-        self._record_store.keep_admission(record.node_id, record.admitted_by, encoded)
+        self._record_store.add_admission(record.node_id, record.admitted_by, encoded)
         return True
 
-    def vouches(self, admission: SignedAdmission, who: NodeIdentity) -> bool:
-        """Whether this admission is for `who` and is signed by a known node."""
+    def vouches(self, admission: SignedAdmission, identity: NodeIdentity) -> bool:
+        """Whether this admission is for `identity` and is signed by a known node."""
         record = admission.record
-        if (record.node_id, record.invite_serial) != (who.node_id, who.rights.serial):
+        if (record.node_id, record.invite_serial) != (identity.node_id, identity.rights.serial):
             return False
         admitter_chains = self._chains.get(record.admitted_by)
         return admitter_chains is not None and self._is_signed(admission, admitter_chains)
 
-    def take_waiting(self) -> list[SignedAdmission]:
+    def retry_waiting(self) -> list[SignedAdmission]:
         """Retry buffered admissions and return those now stored."""
         waiting = self._waiting
         self._waiting = {}
         return [
             admission
             for encoded, admission in waiting.items()
-            if not self._record_store.has(encoded) and self.take(admission, encoded)
+            if not self._record_store.has(encoded) and self.add(admission, encoded)
         ]
 
     def all(self) -> Admissions:

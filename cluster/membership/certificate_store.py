@@ -42,7 +42,7 @@ class CertificateStore:
         """Return the identity of a stored chain."""
         return self._identities.get(chain.hash)
 
-    def take(
+    def add(
         self,
         chain: Chain,
         *,
@@ -78,7 +78,7 @@ class CertificateStore:
         self.invites.setdefault(serial, identity.rights)
         return identity
 
-    def count_strangers(self, members: Collection[NodeId]) -> None:
+    def recount_unadmitted(self, members: Collection[NodeId]) -> None:
         """Recount unadmitted nodes. Called after each batch."""
         self._unadmitted_counts = Counter(
             serial

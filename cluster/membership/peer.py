@@ -101,7 +101,7 @@ class LogSyncTimer:
 class StartSync:
     """Sync membership records with a peer over a stream. Empty `node_ids` requests all."""
 
-    ask: Address
+    address: Address
     node_ids: tuple[NodeId, ...] = ()
     offered: tuple[bytes, ...] = field(repr=False, default=())
 
@@ -189,7 +189,7 @@ class Peer:
         self.gossip = swim
         """For queries only; make changes through this object."""
         self._roster = roster
-        roster.chain_named_by = swim.queries.chain_named_by
+        roster.advertised_chain_hash = swim.queries.advertised_chain_hash
         self._own = own
         self._rng = rng
         self.sync_timer = LogSyncTimer(rng)
@@ -202,22 +202,22 @@ class Peer:
 
     def start(self, now: float, *, now_unix_seconds: int) -> list[Effect]:
         """Apply persisted records, self-admit if founding the cluster, and contact the seeds."""
-        effects: list[Effect] = list(self.gossip.trust(self._roster.introductions(), None, now))
+        effects: list[Effect] = list(self.gossip.trust(self._roster.member_identities(), None, now))
         for node_id, reason in self._roster.withdrawals().items():
             effects += self._exclude(node_id, reason, now)
         for record in self._roster.log.records[-_RELAYED_AT_START:]:
             effects += self._relay(record, now)
         effects += self._apply_delta(
-            self._roster.found(now_unix_seconds=now_unix_seconds), None, now
+            self._roster.admit_founder(now_unix_seconds=now_unix_seconds), None, now
         )
         self._announce_log()
         effects += self._translate(self.gossip.start(now), now)
         self.sync_timer.start(now)
         return effects
 
-    def receive(self, came: Input, now: float) -> list[Effect]:
+    def receive(self, event: Input, now: float) -> list[Effect]:
         """Handle a network input."""
-        return self._translate(self.gossip.receive(came, now), now)
+        return self._translate(self.gossip.receive(event, now), now)
 
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
@@ -241,7 +241,7 @@ class Peer:
             shared_names=roster.shared_names(),
             waiting=roster.waiting(),
             forgotten=roster.log.forgotten,
-            alarms=roster.standing_alarms(),
+            alarms=roster.active_alarms(),
             operator_records_count=len(roster.log.records),
             operator_records_waiting_count=len(roster.log.waiting),
         )
@@ -257,7 +257,7 @@ class Peer:
         delta = self._roster.learn(
             decode_membership_records(part for caller in callers for part in caller.offered)
         )
-        admitted, refused = self._roster.welcome(
+        admitted, refused = self._roster.admit(
             [caller.chain for caller in callers], now_unix_seconds=now_unix_seconds
         )
         effects = self._apply_delta(delta.joined(admitted), None, now)
@@ -288,10 +288,10 @@ class Peer:
         store = self._roster.record_store
         # No IDs means all nodes, so a full sync must stay empty.
         requested = (*request.node_ids, self._own.node_id) if request.node_ids else ()
-        unknown = store.strangers(requested, request.marks)
-        statements = self.gossip.words_about(dict.fromkeys((self._own.node_id, *unknown)))
+        unknown = store.nodes_with_missing_records(requested, request.marks)
+        statements = self.gossip.statements_about(dict.fromkeys((self._own.node_id, *unknown)))
         if requested:
-            flagged = self._roster.settlement.flagged
+            flagged = self._roster.admission_results.flagged
             requested += tuple(entry.admission.record.node_id for entry in flagged)
         marks = (*request.marks, *store.marks_in(request.buckets))
 
@@ -300,7 +300,7 @@ class Peer:
         claims = [statement for statement in statements if statement.is_claim]
         parts = (
             *(wrap_statement(statement.encoded) for statement in member_statements),
-            *self._roster.give(requested, marks, request.digests),
+            *self._roster.records_for(requested, marks, request.digests),
             *(wrap_statement(statement.encoded) for statement in claims),
         )
         lacking = store.lacking(request.marks)
@@ -317,19 +317,19 @@ class Peer:
 
     def operator_records_response(self, request: SyncRequest) -> tuple[bytes, ...]:
         """Return only operator records, so that an excluded caller learns of its exclusion."""
-        return self._roster.give_records(request.marks, request.digests)
+        return self._roster.operator_records(request.marks, request.digests)
 
-    def request_for(self, exchange: StartSync) -> SyncRequest:
+    def request_for(self, sync: StartSync) -> SyncRequest:
         """Build the request for a sync."""
         statements = (
             wrap_statement(statement.encoded)
-            for statement in self.gossip.words_about((self._own.node_id,))
+            for statement in self.gossip.statements_about((self._own.node_id,))
         )
         digests, marks = self._roster.record_store.summary()
         request = build_sync_request(
-            exchange.node_ids,
+            sync.node_ids,
             marks=marks,
-            records=(*statements, *exchange.offered, *self._roster.local_records()),
+            records=(*statements, *sync.offered, *self._roster.local_records()),
         )
         return replace(request, digests=digests, buckets=self._roster.record_store.buckets())
 
@@ -355,15 +355,15 @@ class Peer:
         refused = self._roster.validate_record(record)
         if refused is not None:
             return [], refused
-        addresses = self.gossip.reconnector.places()
+        addresses = self.gossip.reconnector.addresses()
         delta = self._roster.learn([record])
         effects = self._apply_delta(delta, None, now)
-        records = tuple(reversed(self._roster.give_records())) if delta.excluded else ()
+        records = tuple(reversed(self._roster.operator_records())) if delta.excluded else ()
         for node_id, _ in delta.excluded:
             # Notify the excluded node directly, since members now ignore it.
             if (address := addresses.get(node_id)) is not None:
                 own_ids = (self._own.node_id,)
-                effects.append(StartSync(ask=address, node_ids=own_ids, offered=records))
+                effects.append(StartSync(address=address, node_ids=own_ids, offered=records))
         return effects, None
 
     def push_records(self, records: Iterable[MembershipRecord], now: float) -> list[Effect]:
@@ -376,7 +376,7 @@ class Peer:
 
     def set_seeds(self, seeds: Sequence[Address], now: float) -> list[Effect]:
         """Replace the seed addresses."""
-        return self._translate(self.gossip.seek(seeds, now), now)
+        return self._translate(self.gossip.set_seeds(seeds, now), now)
 
     def publish_state(self, state: bytes, now: float) -> list[Effect]:
         """Send the local state to rack peers. Call once per second."""
@@ -403,8 +403,8 @@ class Peer:
         translated: list[Effect] = []
         for effect in effects:
             match effect:
-                case FetchCertificates(ask=ask, node_ids=node_ids):
-                    translated.append(StartSync(ask=ask, node_ids=node_ids))
+                case FetchCertificates(address=ask, node_ids=node_ids):
+                    translated.append(StartSync(address=ask, node_ids=node_ids))
                 case OperatorRecordReceived(record=record, source=source):
                     translated += self._handle_record(record, source, now)
                 case _:
@@ -430,7 +430,7 @@ class Peer:
             if len(self._synced_seconds) > _SENDERS_MAX:
                 self._synced_seconds.clear()
             self._synced_seconds[source] = now
-            effects.append(StartSync(ask=source, node_ids=(self._own.node_id,)))
+            effects.append(StartSync(address=source, node_ids=(self._own.node_id,)))
         return effects
 
     def _apply_delta(
@@ -488,7 +488,9 @@ class Peer:
         members = self.gossip.queries.members.draw(self._rng, count)
         addresses = filter(None, (member.address for member in members))
         own_ids = (self._own.node_id,)
-        return [StartSync(ask=address, node_ids=own_ids, offered=offered) for address in addresses]
+        return [
+            StartSync(address=address, node_ids=own_ids, offered=offered) for address in addresses
+        ]
 
 
 def build_sync_request(

@@ -97,16 +97,16 @@ class RecordStore:
     def _bucket_digest(self, number: int) -> bytes:
         return fingerprint_of(b"".join(self._buckets.get(number, ())))
 
-    def keep_chain(self, node_id: NodeId, encoded: bytes) -> None:
+    def add_chain(self, node_id: NodeId, encoded: bytes) -> None:
         """Store a node's certificate chain."""
         self._store(self._of_node.setdefault(node_id, []), encoded)
 
-    def keep_admission(self, node_id: NodeId, admitted_by: NodeId, encoded: bytes) -> None:
+    def add_admission(self, node_id: NodeId, admitted_by: NodeId, encoded: bytes) -> None:
         """Store a node's admission."""
         self._store(self._of_node.setdefault(node_id, []), encoded)
         self._admitters.setdefault(node_id, []).append(admitted_by)
 
-    def keep_record(self, encoded: bytes, sequence: int = 0) -> None:
+    def add_record(self, encoded: bytes, sequence: int = 0) -> None:
         """Store an operator record."""
         mark = fingerprint_of(encoded)
         number = sequence // _BLOCK_RECORDS if sequence else _DETACHED
@@ -142,7 +142,9 @@ class RecordStore:
         stored = [mark for node_id in requested for mark in self._of_node.get(node_id, ())]
         return self._lacking(stored, marks)
 
-    def strangers(self, node_ids: Iterable[NodeId], marks: Iterable[bytes]) -> tuple[NodeId, ...]:
+    def nodes_with_missing_records(
+        self, node_ids: Iterable[NodeId], marks: Iterable[bytes]
+    ) -> tuple[NodeId, ...]:
         """Return the nodes for which `about` would return a record."""
         peer_marks = frozenset(marks)
         requested = self._with_admitters(node_ids) or dict.fromkeys(self._of_node)

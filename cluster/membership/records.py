@@ -49,14 +49,14 @@ class Chain:
 MembershipRecord: TypeAlias = Chain | SignedAdmission | SignedRecord
 
 
-def encode_membership_record(paper: MembershipRecord) -> bytes:
+def encode_membership_record(record: MembershipRecord) -> bytes:
     """Encode a membership record canonically."""
-    match paper:
+    match record:
         case Chain(node_der=node_der, issuer_der=issuer_der):
             return encode_document((_FORMAT, "chain", node_der, issuer_der))
         case SignedAdmission():
-            proof = (b"".join(paper.beside),) if paper.beside else ()
-            return encode_document((_FORMAT, "admission", paper.payload, paper.signature, *proof))
+            proof = (b"".join(record.proof),) if record.proof else ()
+            return encode_document((_FORMAT, "admission", record.payload, record.signature, *proof))
         case SignedRecord(payload=payload, signature=signature):
             return encode_document((_FORMAT, "operator-record", payload, signature))
 
@@ -70,7 +70,7 @@ def decode_membership_record(data: bytes) -> MembershipRecord | None:
             return Chain(node_der=node_der, issuer_der=issuer_der)
         case (1, "admission", bytes() as payload, bytes() as signature, *rest):
             return SignedAdmission(
-                record=decode_admission(payload), signature=signature, beside=_read_proof(rest)
+                record=decode_admission(payload), signature=signature, proof=_read_proof(rest)
             )
         case (1, "operator-record", bytes() as payload, bytes() as signature, *_):
             return read_signed_record(payload, signature)

@@ -92,7 +92,7 @@ class Roster:
         self._admissions = AdmissionStore(
             cluster_id=authority.cluster_id,
             chains=self._chains,
-            dossiers=self._record_store,
+            record_store=self._record_store,
             verifier=self._verifier,
         )
         self._records: dict[bytes, SignedRecord] = {}
@@ -112,8 +112,8 @@ class Roster:
         self._shared_names_inputs: object = None
         self.log = OperatorLog()
         self.limit_log = LimitLog()
-        self.settlement = AdmissionResults()
-        self.chain_named_by: Callable[[NodeId], bytes] = lambda _node_id: b""
+        self.admission_results = AdmissionResults()
+        self.advertised_chain_hash: Callable[[NodeId], bytes] = lambda _node_id: b""
         """Returns the chain hash that a node advertises in gossip."""
 
     def identity_of(self, node_id: NodeId) -> NodeIdentity | None:
@@ -143,9 +143,9 @@ class Roster:
 
     def shared_names(self) -> Mapping[NodeName, tuple[NodeId, ...]]:
         """Return the names that several keys use."""
-        inputs = (self.settlement, self.log.forgotten)
+        inputs = (self.admission_results, self.log.forgotten)
         if self._shared_names_inputs != inputs:
-            self._shared_names = self.settlement.shared_names(self.log.forgotten)
+            self._shared_names = self.admission_results.shared_names(self.log.forgotten)
             self._shared_names_inputs = inputs
         return self._shared_names
 
@@ -167,14 +167,14 @@ class Roster:
         """Return excluded nodes and the reasons."""
         return dict(self._excluded)
 
-    def standing_alarms(self) -> tuple[str, ...]:
+    def active_alarms(self) -> tuple[str, ...]:
         """Return alerts for unresolved log forks and rejected admissions."""
         forks = (fork.line for fork in self.log.open_forks)
-        flagged = (admission.refused.line for admission in self.settlement.flagged)
+        flagged = (admission.refused.line for admission in self.admission_results.flagged)
         return tuple(dict.fromkeys((*forks, *flagged)))
 
     @property
-    def is_own_in(self) -> bool:
+    def is_local_node_admitted(self) -> bool:
         """Whether the local node is known to be admitted."""
         return self._own.node_id in self._members
 
@@ -187,7 +187,7 @@ class Roster:
         valid, _ = self._valid_chains_of(node_id)
         return any(identity == self._own for _, identity in valid)
 
-    def may_come(self, chain: Chain, *, now_unix_seconds: int) -> bool:
+    def is_admissible(self, chain: Chain, *, now_unix_seconds: int) -> bool:
         """Whether this chain qualifies for a new admission. Raises `Malformed` if unparsable."""
         result = self._validate_chain(chain)
         if isinstance(result, ValidationFailure) or self.identity_by(chain) is not None:
@@ -205,7 +205,7 @@ class Roster:
                 return failure
         return None
 
-    def introductions(self) -> tuple[MemberIdentity, ...]:
+    def member_identities(self) -> tuple[MemberIdentity, ...]:
         """Return the gossip identities of all members."""
         return tuple(
             to_member_identity(_newest_identity(valid)) for valid in self._members.values()
@@ -220,7 +220,7 @@ class Roster:
         """The store of encoded records."""
         return self._record_store
 
-    def give(
+    def records_for(
         self, node_ids: Iterable[NodeId], marks: Iterable[bytes] = (), digests: Sequence[bytes] = ()
     ) -> tuple[bytes, ...]:
         """Return records not in `marks` for these nodes, or for all nodes if none is given.
@@ -229,11 +229,11 @@ class Roster:
         """
         peer_marks = tuple(marks)
         return (
-            *self.give_records(peer_marks, digests),
+            *self.operator_records(peer_marks, digests),
             *self._record_store.about(node_ids, peer_marks),
         )
 
-    def give_records(
+    def operator_records(
         self, marks: Iterable[bytes] = (), digests: Sequence[bytes] = ()
     ) -> tuple[bytes, ...]:
         """Return operator records not in `marks`. Excluded nodes may receive these too."""
@@ -270,9 +270,9 @@ class Roster:
             ):
                 change.records.append(record)
         for encoded, admission in admissions.items():
-            if self._admissions.take(admission, encoded):
+            if self._admissions.add(admission, encoded):
                 change.records.append(admission)
-        change.records.extend(self._admissions.take_waiting())
+        change.records.extend(self._admissions.retry_waiting())
 
         signed = [record for record in new.values() if isinstance(record, SignedRecord)]
         logged = self._update_log([record for record in signed if not record.is_detached], change)
@@ -285,7 +285,7 @@ class Roster:
             delta = delta.joined(RosterDelta(membership_records=limits, records=limits))
         return delta
 
-    def welcome(
+    def admit(
         self, chains: Iterable[Chain], *, now_unix_seconds: int
     ) -> tuple[RosterDelta, dict[Chain, ValidationFailure]]:
         """Admit eligible nodes with a batch signature; return the changes and rejections.
@@ -322,9 +322,9 @@ class Roster:
             delta = delta.joined(self.learn(sign_admissions(records, self._signer)))
         return delta, refused
 
-    def found(self, *, now_unix_seconds: int) -> RosterDelta:
+    def admit_founder(self, *, now_unix_seconds: int) -> RosterDelta:
         """Self-admit if the local node holds a founding invite."""
-        if self.is_own_in or not self._own.rights.terms.may_found:
+        if self.is_local_node_admitted or not self._own.rights.terms.may_found:
             return EMPTY_DELTA
         record = record_admission(
             self._own, 1, admitted_by=self._own.node_id, now_unix_seconds=now_unix_seconds
@@ -336,7 +336,7 @@ class Roster:
     ) -> tuple[list[AdmissionRecord], dict[NodeIdentity, ValidationFailure]]:
         return decide_admissions(
             newcomers,
-            self.settlement,
+            self.admission_results,
             self.log,
             admitted_by=self._own.node_id,
             now_unix_seconds=now_unix_seconds,
@@ -359,12 +359,12 @@ class Roster:
                 for admission in admissions
             )
 
-        identity = self._certificate_store.take(
+        identity = self._certificate_store.add(
             chain, known_as=self.identity_of, is_vouched=is_vouched
         )
         if identity is not None:
             self._new_chains.add(identity.node_id)
-            self._record_store.keep_chain(identity.node_id, encoded)
+            self._record_store.add_chain(identity.node_id, encoded)
         return identity is not None
 
     def _update_log(self, records: list[SignedRecord], change: _Change) -> list[SignedRecord]:
@@ -407,7 +407,7 @@ class Roster:
 
     def _store(self, record: SignedRecord) -> None:
         self._records[record.hash] = record
-        self._record_store.keep_record(encode_membership_record(record), record.record.sequence)
+        self._record_store.add_record(encode_membership_record(record), record.record.sequence)
 
     def _store_limits(self, records: Sequence[SignedRecord]) -> tuple[SignedRecord, ...]:
         """Store and return the valid new limit records. Discard displaced and revoked ones."""
@@ -417,7 +417,7 @@ class Roster:
             self._record_store.discard_record(encode_membership_record(record))
         added = tuple(record for record in self.limit_log.records if record not in before)
         for record in added:
-            self._record_store.keep_record(encode_membership_record(record))
+            self._record_store.add_record(encode_membership_record(record))
         return added
 
     def _read_limits(self, new: Sequence[SignedRecord]) -> LimitLog:
@@ -457,7 +457,7 @@ class Roster:
         inputs = (admissions, len(invites), self.log.approved)
         if inputs != self._admission_inputs:
             self._admission_inputs = inputs
-            self.settlement = evaluate_admissions(
+            self.admission_results = evaluate_admissions(
                 admissions, invites=invites, approved=self.log.approved
             )
 
@@ -496,13 +496,13 @@ class Roster:
             self._excluded[node_id] = "revoked by an operator"
             if node_id not in old_excluded:
                 excluded.append((node_id, self._excluded[node_id]))
-        self._certificate_store.count_strangers(self._members.keys())
+        self._certificate_store.recount_unadmitted(self._members.keys())
         return _MemberChanges(tuple(introduced), tuple(readmitted), tuple(excluded))
 
     def _changed_nodes(self) -> Collection[NodeId]:
         """Return the nodes whose valid chains may have changed since the last call."""
         old = self._last_results
-        new = self.settlement
+        new = self.admission_results
         have_revocations_changed = self._last_revocations != self.log.revocations
         changed = self._new_chains
         self._new_chains = set()
@@ -523,7 +523,7 @@ class Roster:
         """Return a node's valid chains, and any revocation reason if there are none."""
         stored = [entry for _, entry in sorted(self._chains[node_id].items())]
         valid, reason = valid_identities(
-            (identity for _, identity in stored), self.log.revocations, self.settlement
+            (identity for _, identity in stored), self.log.revocations, self.admission_results
         )
         chains = tuple(
             (chain, identity)
@@ -536,14 +536,14 @@ class Roster:
     def _preferred_identity(self, node_id: NodeId, valid: Sequence[ValidatedChain]) -> NodeIdentity:
         """Prefer the chain that the node advertises (rule 1)."""
         if len(valid) > 1:
-            advertised_hash = self.chain_named_by(node_id)
+            advertised_hash = self.advertised_chain_hash(node_id)
             for chain, identity in valid:
                 if identity == self._own or chain.hash == advertised_hash:
                     return identity
         return _newest_identity(valid)
 
     def _new_alarms(self) -> tuple[str, ...]:
-        new = tuple(line for line in self.standing_alarms() if line not in self._alarmed)
+        new = tuple(line for line in self.active_alarms() if line not in self._alarmed)
         self._alarmed.update(dict.fromkeys(new))
         return new
 

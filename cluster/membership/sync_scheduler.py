@@ -34,7 +34,7 @@ def merge_syncs(first: StartSync, second: StartSync) -> StartSync:
     is_all = not first.node_ids or not second.node_ids
     ids = () if is_all else tuple(dict.fromkeys((*first.node_ids, *second.node_ids)))
     return StartSync(
-        ask=first.ask,
+        address=first.address,
         node_ids=ids if len(ids) <= IDS_MAX else (),
         offered=tuple(dict.fromkeys((*first.offered, *second.offered))),
     )
@@ -50,7 +50,7 @@ def narrow_sync(request: StartSync, peer: Peer, own_id: NodeId) -> StartSync | N
     roster = peer.roster
     if not request.node_ids:
         # Gossip contact is not enough: certificates are presented only over a stream.
-        is_done = peer.gossip.reconnector.is_here_at(request.ask) and roster.is_own_accepted
+        is_done = peer.gossip.reconnector.is_live_at(request.address) and roster.is_own_accepted
         return None if is_done else request
     missing = tuple(
         node_id
@@ -70,11 +70,11 @@ def pop_next_sync(
     running: Mapping[Address, StartSync],
     narrow: Narrow,
     *,
-    is_patient: bool = False,
+    prefers_full_sync: bool = False,
 ) -> StartSync | None:
     """Pop the next runnable sync: pushes first, then the largest pull.
 
-    `is_patient` defers partial pulls while a full sync runs; see `PATIENCE_SECONDS`.
+    `prefers_full_sync` defers partial pulls while a full sync runs; see `PATIENCE_SECONDS`.
     """
     for address, request in list(wanted.items()):
         remaining = narrow(request)
@@ -82,12 +82,14 @@ def pop_next_sync(
             del wanted[address]
         else:
             wanted[address] = remaining
-    is_patient = is_patient and any(is_full_sync(request) for request in running.values())
+    prefers_full_sync = prefers_full_sync and any(
+        is_full_sync(request) for request in running.values()
+    )
     runnable = [
         request
         for request in wanted.values()
-        if request.ask not in running
-        and not (is_patient and request.node_ids and not request.offered)
+        if request.address not in running
+        and not (prefers_full_sync and request.node_ids and not request.offered)
     ]
     if not runnable:
         return None
@@ -95,7 +97,7 @@ def pop_next_sync(
         runnable,
         key=lambda request: (bool(request.offered), not request.node_ids, len(request.node_ids)),
     )
-    del wanted[chosen.ask]
+    del wanted[chosen.address]
     if chosen.node_ids:
         # The chosen peer may also know the nodes that other pending syncs ask for.
         for other in wanted.values():

@@ -32,7 +32,7 @@ def chain_of(keys: NodeKeys) -> Chain:
 
 def make_peer(
     keys: NodeKeys,
-    remembered: PersistedClusterState,
+    stored: PersistedClusterState,
     *,
     address: Address,
     seeds: Sequence[Address],
@@ -42,24 +42,24 @@ def make_peer(
     """Build a peer that is ready to start."""
     identity = keys.identity
     verifier = Ed25519Verifier()
-    roster = make_roster(keys, remembered.records)
+    roster = make_roster(keys, stored.records)
     swim = Swim(
         identity=LocalIdentity(
             cluster_id=identity.cluster_id,
-            introduction=to_member_identity(identity),
+            member_identity=to_member_identity(identity),
             addresses=(address,),
             chain_hash=chain_of(keys).hash,
-            epoch=remembered.epoch,
+            epoch=stored.epoch,
         ),
         signer=keys.signer,
         verifier=verifier,
         rng=random.Random(rng.getrandbits(64)),
         settings=settings,
         seeds=seeds,
-        heads=remembered.heads,
+        marks=stored.marks,
     )
     peer = Peer(swim=swim, roster=roster, own=identity, rng=rng)
-    peer.sync_timer.has_lost_records = remembered.is_cut
+    peer.sync_timer.has_lost_records = stored.has_lost_records
     return peer
 
 
@@ -84,7 +84,7 @@ def make_chain_validator(keys: NodeKeys) -> ChainValidator:
     # Many nodes share an invite, so parse and validate it once.
     read_issuer = lru_cache(maxsize=64)(keyring.read_certificate)
     issuers = IssuerCache(authority)
-    issuers.keep(keys.chain[1], keys.identity.rights)  # validated when it was loaded
+    issuers.add(keys.chain[1], keys.identity.rights)  # validated when it was loaded
 
     @lru_cache(maxsize=_NEWCOMERS_MAX)
     def validate_chain(chain: Chain) -> NodeIdentity | ValidationFailure:

@@ -89,9 +89,9 @@ class EpochGate:
     Gossip repairs dropped datagrams, whereas reusing a number after a crash would be equivocation.
     """
 
-    def __init__(self, peer: Peer, writing: ClusterStateWriter) -> None:
+    def __init__(self, peer: Peer, writer: ClusterStateWriter) -> None:
         self._peer = peer
-        self._writer = writing
+        self._writer = writer
 
     def receive(self, came: Input, now: float) -> list[Effect]:
         """Handle a network input."""
@@ -106,10 +106,10 @@ class EpochGate:
         return self._peer.deadline()
 
 
-def drop_blocked_sends(effects: Iterable[Effect], writing: ClusterStateWriter) -> list[Effect]:
+def drop_blocked_sends(effects: Iterable[Effect], writer: ClusterStateWriter) -> list[Effect]:
     """Filter out sends that would use an unpersisted incarnation number."""
     allowed: list[Effect] = []
-    is_blocked = writing.is_mute
+    is_blocked = writer.blocks_sends
     for effect in effects:
         is_blocked = is_blocked or isinstance(effect, PersistEpoch)
         if not (is_blocked and isinstance(effect, Send)):
@@ -153,7 +153,7 @@ class ClusterHost:
         unix_clock: Callable[[], float],
         rng: random.Random,
         on_effect: Callable[[Effect], None],
-        answers: Mapping[str, MemberRpcHandler] | None = None,
+        rpc_handlers: Mapping[str, MemberRpcHandler] | None = None,
     ) -> None:
         """`sockets` is the (UDP, TCP) pair; `on_effect` observes effects."""
         self.keys = keys
@@ -162,7 +162,7 @@ class ClusterHost:
         self._unix_clock = unix_clock
         self._rng = rng
         self._on_effect = on_effect
-        self._rpc_handlers = dict(answers or {})
+        self._rpc_handlers = dict(rpc_handlers or {})
         self._udp_socket, self._tcp_socket = sockets
         self._state_store = ClusterStateStore(state_folder)
         self._seeds = Seeds((*settings.seeds, *keys.seeds))
@@ -182,7 +182,9 @@ class ClusterHost:
             context=tls.server_context(folder, keys.authority),
             introduce=self._introduce,
             answer=self._handle_rpc,
-            is_at_member=MemberHosts(lambda: self._seeds.places(self._member_addresses()).values()),
+            is_at_member=MemberHosts(
+                lambda: self._seeds.with_stored(self._member_addresses()).values()
+            ),
         )
         self._join_batcher = JoinBatcher(self._admit, clock, lambda: self.stream_server.has_room)
         bind_host, _ = split_address(_bound_address(self._udp_socket))
@@ -192,7 +194,7 @@ class ClusterHost:
             bind_host=bind_host,
         )
         self._sync_runner = SyncRunner(
-            self._sync, self._narrow, lambda: self.stream_client.kept_address
+            self._sync, self._narrow, lambda: self.stream_client.pooled_address
         )
         self._advertised = AdvertisedAddress(_bound_address(self._udp_socket), settings.advertise)
         self._address = own_address(_bound_address(self._udp_socket), None, ())
@@ -283,9 +285,9 @@ class ClusterHost:
         """The current persistence error, if any."""
         return self._writer.error
 
-    async def kept(self) -> str | None:
+    async def wait_persisted(self) -> str | None:
         """Wait until queued records are persisted; return the error if that fails."""
-        return await self._writer.kept()
+        return await self._writer.wait_persisted()
 
     def view(self) -> PeerView:
         """Return a snapshot of cluster membership."""
@@ -295,9 +297,9 @@ class ClusterHost:
         """Return the local rack's members, more cheaply than `view`."""
         return self.peer.gossip.queries.rack_peers(self._clock())
 
-    def standing(self) -> LocalGossipStatus:
+    def local_status(self) -> LocalGossipStatus:
         """Return the local node's gossip status."""
-        return self.peer.gossip.queries.standing(self._clock())
+        return self.peer.gossip.queries.local_status(self._clock())
 
     def observed_elsewhere(self) -> str | None:
         """Return the source host that most peers see, if it differs from the advertised host."""
@@ -315,7 +317,7 @@ class ClusterHost:
         if summary is not None:
             self.submit(self.peer.publish_summary(summary, now))
 
-    def show(self, records: Iterable[MembershipRecord]) -> None:
+    def push_records(self, records: Iterable[MembershipRecord]) -> None:
         """Push local records, such as a renewed certificate, to peers."""
         self.submit(self.peer.push_records(records, self._clock()))
 
@@ -333,7 +335,7 @@ class ClusterHost:
     async def node_at(self, address: Address) -> NodeId | None:
         """Return the node that answers on TCP at an address. Raises `StreamFailed` if none does."""
         request = self.peer.request_for(
-            StartSync(ask=address, node_ids=(self.keys.identity.node_id,))
+            StartSync(address=address, node_ids=(self.keys.identity.node_id,))
         )
         response = await self.stream_client.ask(address, SYNC_RPC, encode_request(request))
         return tls.node_id_of(response.peer.hello.certificate)
@@ -345,13 +347,13 @@ class ClusterHost:
     def _execute(self, effect: Effect) -> None:
         match effect:
             case StartSync():
-                self._sync_runner.want(effect)
+                self._sync_runner.enqueue(effect)
             case PersistRecords(records=records):
                 self._writer.persist_records(records)
-            case PersistHighWaterMarks(heads=heads):
-                self._writer.keep_heads(heads, self._seeds.places(self._member_addresses()))
+            case PersistHighWaterMarks(marks=heads):
+                self._writer.persist_marks(heads, self._seeds.with_stored(self._member_addresses()))
             case PersistEpoch(epoch=epoch):
-                self._writer.keep_epoch(epoch)
+                self._writer.persist_epoch(epoch)
             case LeaveEnded(informed_count=count):
                 self.informed_count = count
                 self._left.set()
@@ -404,7 +406,7 @@ class ClusterHost:
         return refused
 
     def _is_admissible(self, chain: Chain) -> bool:
-        return self.peer.roster.may_come(chain, now_unix_seconds=int(self._unix_clock()))
+        return self.peer.roster.is_admissible(chain, now_unix_seconds=int(self._unix_clock()))
 
     def _narrow(self, request: StartSync) -> StartSync | None:
         return narrow_sync(request, self.peer, self.keys.identity.node_id)
@@ -413,7 +415,7 @@ class ClusterHost:
         request = replace(self.peer.request_for(sync), offset=0)
         parts: list[bytes] = []
         for _ in range(PAGES_MAX):
-            response = await self.stream_client.ask(sync.ask, SYNC_RPC, encode_request(request))
+            response = await self.stream_client.ask(sync.address, SYNC_RPC, encode_request(request))
             parts += response.parts
             request = replace(request, offset=next_offset(response.parts))
             if request.offset is None:
@@ -426,11 +428,11 @@ class ClusterHost:
 
     async def _sync(self, sync: StartSync) -> None:
         """Run one membership sync as the client."""
-        if sync.ask == self._address:
+        if sync.address == self._address:
             return
         response = await self._fetch_pages(sync)
         hello = response.peer.hello
-        self._observed.note(sync.ask, hello.seen)
+        self._observed.note(sync.address, hello.seen)
         chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
         parts = (encode_membership_record(chain), *response.parts)
         end = 0
@@ -439,7 +441,7 @@ class ClusterHost:
             begin = end
             end = end + min(SYNC_BATCH_MAX, max(SYNC_BATCH_MIN, known_count))
             # The source is given only with the last batch, which completes the sync.
-            source = sync.ask if end >= len(parts) else None
+            source = sync.address if end >= len(parts) else None
             effects = self.peer.merge_records(
                 parts[begin:end], source, self._clock(), are_news=bool(sync.node_ids)
             )
@@ -447,12 +449,12 @@ class ClusterHost:
             await trio.lowlevel.checkpoint()
         node_id = tls.node_id_of(hello.certificate)
         if node_id is not None:
-            self.peer.gossip.reconnector.meet_at(sync.ask, node_id)
+            self.peer.gossip.reconnector.record_seed_answer(sync.address, node_id)
         for offer in self.peer.offers_for(response.parts):
-            await self.stream_client.ask(sync.ask, SYNC_RPC, encode_request(offer))
+            await self.stream_client.ask(sync.address, SYNC_RPC, encode_request(offer))
 
     def _member_addresses(self) -> Mapping[NodeId, Address]:
-        return self.peer.gossip.reconnector.places()
+        return self.peer.gossip.reconnector.addresses()
 
     async def _find_address(self) -> Address:
         previous_error = self._advertised.error

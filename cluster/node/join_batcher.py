@@ -29,12 +29,12 @@ class JoinBatcher:
 
     def __init__(
         self,
-        meet: Callable[[Sequence[Caller]], Mapping[Chain, ValidationFailure]],
+        admit: Callable[[Sequence[Caller]], Mapping[Chain, ValidationFailure]],
         clock: Callable[[], float],
         has_room: Callable[[], bool],
     ) -> None:
-        """`meet` admits a batch and returns rejections. Nodes wait only while `has_room`."""
-        self._admit = meet
+        """`admit` admits a batch and returns rejections. Nodes wait only while `has_room`."""
+        self._admit = admit
         self._clock = clock
         self._has_room = has_room
         self._timer = JoinBatchTimer()

@@ -55,7 +55,7 @@ class PersistedClusterState:
 
     epoch: int
     """The new incarnation number, already persisted."""
-    heads: Mapping[NodeId, HighWaterMark] = field(repr=False)
+    marks: Mapping[NodeId, HighWaterMark] = field(repr=False)
     addresses: Mapping[NodeId, Address] = field(repr=False)
     """Last known member addresses, used as fallback seeds."""
     records: tuple[MembershipRecord, ...] = field(repr=False)
@@ -63,7 +63,7 @@ class PersistedClusterState:
     """Messages about recoverable damage."""
     losses: tuple[str, ...] = ()
     """Messages about lost committed records; excludes torn writes."""
-    is_cut: bool = False
+    has_lost_records: bool = False
     """Whether any record was lost, including by a torn write, so a sync is needed."""
 
 
@@ -78,7 +78,7 @@ class ClusterStateStore:
         self._limits = _log(folder, _LIMITS_LOG, "limits")
         self._limit_records: tuple[SignedRecord, ...] = ()
 
-    def begin(self, own: NodeId) -> PersistedClusterState:
+    def begin(self, own_id: NodeId) -> PersistedClusterState:
         """Load state and persist a new incarnation number. Nothing may be sent if this fails."""
         record_logs = (self._operators, self._roster, self._limits)
         loaded = {log: log.load(may_lose_records=True) for log in (*record_logs, self._marks_log)}
@@ -102,20 +102,20 @@ class ClusterStateStore:
         if self._epoch.is_damaged():
             notes.append(f"{self._epoch.path}: is damaged; recovering the incarnation from peers")
 
-        own_mark = marks.pop(own, None)
-        addresses.pop(own, None)
+        own_mark = marks.pop(own_id, None)
+        addresses.pop(own_id, None)
         epoch = max(self._epoch.read(), 0 if own_mark is None else own_mark.member.epoch) + 1
         self._epoch.write(epoch)
 
         damaged = [log for log in record_logs if loaded[log].damaged_bytes]
         return PersistedClusterState(
             epoch=epoch,
-            heads=marks,
+            marks=marks,
             addresses=addresses,
             records=records,
             notes=tuple(notes),
             losses=tuple(_repair(log, loaded[log]) for log in damaged),
-            is_cut=bool(damaged) or any(loaded[log].cut_bytes for log in record_logs),
+            has_lost_records=bool(damaged) or any(loaded[log].cut_bytes for log in record_logs),
         )
 
     def read_records(self) -> tuple[MembershipRecord, ...]:
@@ -131,7 +131,7 @@ class ClusterStateStore:
         present = {node: address for node, address in addresses.items() if not marks[node].has_left}
         return present, decode_membership_records(self._roster.peek())
 
-    def keep_epoch(self, epoch: int) -> None:
+    def persist_epoch(self, epoch: int) -> None:
         """Persist an incarnation number, which must not be used unless this succeeds."""
         self._epoch.write(epoch)
 
@@ -153,11 +153,11 @@ class ClusterStateStore:
             if not isinstance(record, SignedRecord)
         )
 
-    def keep_heads(
-        self, heads: Iterable[HighWaterMark], addresses: Mapping[NodeId, Address]
+    def persist_marks(
+        self, marks: Iterable[HighWaterMark], addresses: Mapping[NodeId, Address]
     ) -> None:
         """Atomically replace the stored high-water marks and addresses."""
-        self._marks_log.replace(_encode_mark(mark, addresses.get(mark.node_id)) for mark in heads)
+        self._marks_log.replace(_encode_mark(mark, addresses.get(mark.node_id)) for mark in marks)
 
 
 def _log(folder: Path, name: str, kind: str) -> RecordLog:
@@ -167,7 +167,7 @@ def _log(folder: Path, name: str, kind: str) -> RecordLog:
 def _repair(log: RecordLog, stored: LoadedLog) -> str:
     """Repair a log and return a message describing the loss."""
     with contextlib.suppress(StorageError):  # on a full disk, salvage again at the next start
-        log.mend(stored)
+        log.repair(stored)
     return (
         f"{log.path}: {stored.damaged_bytes} bytes were damaged and their records are lost. They "
         f"are recovered automatically from members that have them; {_LOSS_ADVICE[log.path.name]}"

@@ -27,10 +27,10 @@ QUEUED_RECORDS_MAX = 100_000
 class ClusterStateWriter:
     """Queues and retries cluster state writes."""
 
-    def __init__(self, keeping: ClusterStateStore, complain: Callable[[str], None]) -> None:
-        """`complain` is called once when writes start failing."""
-        self._state_store = keeping
-        self._on_error = complain
+    def __init__(self, store: ClusterStateStore, on_error: Callable[[str], None]) -> None:
+        """`on_error` is called once when writes start failing."""
+        self._state_store = store
+        self._on_error = on_error
         # One queue for each log, so that a retry after one has failed cannot duplicate the other.
         self._operator_records: list[MembershipRecord] = []
         self._roster_records: list[MembershipRecord] = []
@@ -43,7 +43,7 @@ class ClusterStateWriter:
         """The current write error, if any."""
 
     @property
-    def is_mute(self) -> bool:
+    def blocks_sends(self) -> bool:
         """Whether sends are blocked by a pending incarnation write."""
         return self._epoch is not None
 
@@ -60,7 +60,7 @@ class ClusterStateWriter:
         if self._operator_records or len(self._roster_records) - count_before < MASS_JOIN_COUNT:
             self._is_urgent.set()
 
-    async def kept(self) -> str | None:
+    async def wait_persisted(self) -> str | None:
         """Wait until queued records are persisted; return the error if that fails."""
         while self._operator_records or self._roster_records:
             if self.error is not None:
@@ -69,14 +69,14 @@ class ClusterStateWriter:
             await self._attempted.wait()
         return None
 
-    def keep_heads(
-        self, heads: tuple[HighWaterMark, ...], addresses: Mapping[NodeId, Address]
+    def persist_marks(
+        self, marks: tuple[HighWaterMark, ...], addresses: Mapping[NodeId, Address]
     ) -> None:
         """Queue new high-water marks, replacing any pending ones."""
-        self._marks = heads, addresses
+        self._marks = marks, addresses
         self._write_now()
 
-    def keep_epoch(self, epoch: int) -> None:
+    def persist_epoch(self, epoch: int) -> None:
         """Queue a new incarnation number and block sends until it is persisted."""
         self._epoch = epoch
         self._write_now()
@@ -116,7 +116,7 @@ class ClusterStateWriter:
         """Run in a worker thread. Items are dequeued only after they are persisted."""
         epoch = self._epoch
         if epoch is not None:
-            self._state_store.keep_epoch(epoch)
+            self._state_store.persist_epoch(epoch)
             if self._epoch == epoch:  # otherwise a newer one was queued meanwhile
                 self._epoch = None
         for queue in (self._operator_records, self._roster_records):
@@ -125,6 +125,6 @@ class ClusterStateWriter:
             del queue[: len(records)]
         marks = self._marks
         if marks is not None:
-            self._state_store.keep_heads(*marks)
+            self._state_store.persist_marks(*marks)
             if self._marks is marks:
                 self._marks = None

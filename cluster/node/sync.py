@@ -43,13 +43,14 @@ class SyncRunner:
         self,
         run_one: Callable[[StartSync], Awaitable[None]],
         narrow: Narrow,
-        near: Callable[[], "Address | None"] = lambda: None,
+        connected_peer: Callable[[], "Address | None"] = lambda: None,
     ) -> None:
         """`narrow` reduces a sync to what is still missing.
 
-        `near` returns an already connected peer, which is tried first to save a TLS handshake.
+        `connected_peer` returns an already connected peer, which is tried first to save a TLS
+        handshake.
         """
-        self._connected_peer = near
+        self._connected_peer = connected_peer
         self._avoided: Address | None = None
         """A connected peer that could not satisfy a redirected sync."""
         self._run_one = run_one
@@ -66,18 +67,16 @@ class SyncRunner:
         self.last_failure: str | None = None
         """The latest sync's error, or None if it succeeded."""
 
-    def want(self, exchange: StartSync) -> None:
+    def enqueue(self, sync: StartSync) -> None:
         """Queue a sync."""
-        running = self._running.get(exchange.ask)
-        if running is not None and is_covered_by(running, exchange):
+        running = self._running.get(sync.address)
+        if running is not None and is_covered_by(running, sync):
             return
-        pending = self._pending.get(exchange.ask)
+        pending = self._pending.get(sync.address)
         if pending is None and len(self._pending) >= WANTED_MAX:
             self.dropped_total += 1
             return
-        self._pending[exchange.ask] = (
-            exchange if pending is None else merge_syncs(pending, exchange)
-        )
+        self._pending[sync.address] = sync if pending is None else merge_syncs(pending, sync)
         self._has_more.set()
 
     async def run(self) -> None:
@@ -92,14 +91,17 @@ class SyncRunner:
                 await self._wait_for_token()
                 await self._slots.acquire()
                 request = pop_next_sync(
-                    self._pending, self._running, self._narrow, is_patient=self._prefers_full_sync
+                    self._pending,
+                    self._running,
+                    self._narrow,
+                    prefers_full_sync=self._prefers_full_sync,
                 )
                 if request is None:
                     self._slots.release()
                     continue
                 self._tokens -= 1.0
                 address = self._choose_address(request)
-                started = replace(request, ask=address)
+                started = replace(request, address=address)
                 self._running[address] = started
                 nursery.start_soon(self._run_sync, started, request)
                 if self._pending:
@@ -125,7 +127,7 @@ class SyncRunner:
     def _choose_address(self, request: StartSync) -> "Address":
         connected = self._connected_peer() if can_redirect(request) else None
         if connected is None or connected in self._running or connected == self._avoided:
-            return request.ask
+            return request.address
         return connected
 
     async def _run_sync(self, request: StartSync, original: StartSync) -> None:
@@ -140,17 +142,17 @@ class SyncRunner:
             self.last_failure = str(error)
         finally:
             self._slots.release()
-            self._running.pop(request.ask, None)
+            self._running.pop(request.address, None)
             if self._pending:
                 self._has_more.set()
 
     def _requeue_remainder(self, request: StartSync, original: StartSync) -> None:
         """Requeue what a redirected sync did not fetch, for its original target."""
-        if request.ask == original.ask:
+        if request.address == original.address:
             self._avoided = None
             return
         remainder = self._narrow(original)
         if remainder is not None:
-            self._avoided = request.ask
+            self._avoided = request.address
             self._tokens += 1.0  # refund the redirected attempt
-            self.want(remainder)
+            self.enqueue(remainder)

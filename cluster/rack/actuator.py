@@ -171,7 +171,7 @@ class Actuator:
             self._failure_count = 0
         self._is_driver_busy = is_busy
 
-    def want(self, watts: int, now: float) -> list[Effect]:
+    def set_target(self, watts: int, now: float) -> list[Effect]:
         """Set the target cap, clamped to the hardware maximum."""
         watts = min(watts, self._maximum_watts)
         if self._target_watts is not None and watts < self._target_watts:
@@ -179,7 +179,7 @@ class Actuator:
         self._target_watts = watts
         return self.advance(now)
 
-    def written(
+    def handle_write_result(
         self, in_force_watts: int | None, now: float, *, taken_seconds: float | None = None
     ) -> list[Effect]:
         """Handle a finished write and its read-back (None if unreadable).
@@ -255,7 +255,7 @@ class Actuator:
         """Return the earlier caps that no poll has cleared yet."""
         return [cap.watts for cap in self._unsettled if cap.deadline > self._polled_seconds]
 
-    def observed(
+    def handle_poll(
         self,
         in_force_watts: int | None,
         now: float,

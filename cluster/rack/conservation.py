@@ -15,7 +15,7 @@ from cluster.rack.units import SHARES_TOTAL, Epoch
 
 WINDOW_SECONDS = ROW_ALIVE_SECONDS + 4.0
 """Longer than the maximum age of a live member's report."""
-SURE_SECONDS = 10.0
+SUSTAINED_SECONDS = 10.0
 """A shorter excess is attributed to lost reports."""
 
 
@@ -68,7 +68,7 @@ class ConservationMonitor:
             return 0
         if self._over_since_seconds is None:
             self._over_since_seconds = now
-        is_sure = now - self._over_since_seconds >= SURE_SECONDS
+        is_sure = now - self._over_since_seconds >= SUSTAINED_SECONDS
         return total - SHARES_TOTAL if is_sure else 0
 
 

@@ -47,7 +47,7 @@ def allowance_ratio(
 
 
 def scaled_demand(
-    wants: PowerDemand, *, floor_watts: int, slack_watts: int, busy_slack_watts: int, ratio: float
+    demand: PowerDemand, *, floor_watts: int, slack_watts: int, busy_slack_watts: int, ratio: float
 ) -> PowerDemand:
     """Convert the caps that a node needs into shares whose allowance permits those caps.
 
@@ -59,10 +59,10 @@ def scaled_demand(
         return max(watts, ceil((floor_watts + watts - slack) / ratio) - floor_watts)
 
     return replace(
-        wants,
-        demand_watts=needed(wants.demand_watts, busy_slack_watts),
-        minimum_watts=needed(wants.minimum_watts, max(0, slack_watts)),
-        maximum_watts=needed(wants.maximum_watts, busy_slack_watts),
+        demand,
+        demand_watts=needed(demand.demand_watts, busy_slack_watts),
+        minimum_watts=needed(demand.minimum_watts, max(0, slack_watts)),
+        maximum_watts=needed(demand.maximum_watts, busy_slack_watts),
     )
 
 

@@ -142,7 +142,7 @@ class EmergencyThrottle:
         self._metered_until = inf
         """Cap changes before this time show in the rack's meters."""
 
-    def measured(
+    def handle_summed_draw(
         self,
         watts: float | None,
         age_seconds: float,
@@ -168,7 +168,7 @@ class EmergencyThrottle:
         cut_parts = self._deeper_cut(excess, budget_watts)
         return self._request(cut_parts, reason, now, is_only_reader=is_only_reader)
 
-    def metered(
+    def handle_metered_draw(
         self,
         draw: MeteredDraw | None,
         budget_total_watts: int,

@@ -71,19 +71,19 @@ class EnforcementStatus:
     """How far the last reported caps are above what the budget lets them total."""
 
 
-def slot_state(fact: SlotObservation) -> SlotState:
+def slot_state(observation: SlotObservation) -> SlotState:
     """Classify a slot's enforcement state."""
-    if fact.is_proven_off:
+    if observation.is_proven_off:
         return "proven_off"
-    if fact.floor_watts is None or fact.rack_grade in ("", "C"):
+    if observation.floor_watts is None or observation.rack_grade in ("", "C"):
         return "missing"
-    if fact.is_static:
+    if observation.is_static:
         return "static"
     if (
-        fact.is_unset
-        or fact.node_id is None
-        or fact.complied is None
-        or fact.row_age_seconds is None
+        observation.is_unset
+        or observation.node_id is None
+        or observation.complied is None
+        or observation.row_age_seconds is None
     ):
         return "missing"
     return "enforcing"

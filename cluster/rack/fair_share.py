@@ -46,13 +46,13 @@ class Claimant:
 
     members: tuple[NodeId, ...]
     """Sorted by ID."""
-    rooms: tuple[ShareRange, ...]
+    ranges: tuple[ShareRange, ...]
     weight: int
     priority: int
 
     def bounds(self) -> tuple[list[int], list[int]]:
         """Minimum and demand of each member."""
-        return [limits.minimum for limits in self.rooms], [limits.demand for limits in self.rooms]
+        return [limits.minimum for limits in self.ranges], [limits.demand for limits in self.ranges]
 
     def claim(self, low: Sequence[int], high: Sequence[int]) -> ShareClaim:
         """Sum per-member bounds into one claim."""
@@ -129,7 +129,7 @@ def split(total: int, weights: Sequence[int]) -> tuple[int, ...]:
 
 
 def target(
-    total_shares: int, wants: Mapping[NodeId, PowerDemand], budget_watts: int
+    total_shares: int, demands: Mapping[NodeId, PowerDemand], budget_watts: int
 ) -> dict[NodeId, int]:
     """Return each node's target, summing to exactly `total_shares`.
 
@@ -137,7 +137,7 @@ def target(
     nodes get only a part of that rest. A gang has the combined weight of its ranks, and each rank
     gets the same fraction of its range, so that none outruns the slowest.
     """
-    claimants = claimants_of(wants, budget_watts)
+    claimants = claimants_of(demands, budget_watts)
     parked_nodes = parked_of(total_shares, claimants)
     running = [claimant for claimant in claimants if claimant.members[0] not in parked_nodes]
     targets = dict.fromkeys((node for claimant in claimants for node in claimant.members), 0)
@@ -148,20 +148,20 @@ def target(
     return targets
 
 
-def claimants_of(wants: Mapping[NodeId, PowerDemand], budget_watts: int) -> tuple[Claimant, ...]:
+def claimants_of(demands: Mapping[NodeId, PowerDemand], budget_watts: int) -> tuple[Claimant, ...]:
     """Group nodes by gang, ordered by lowest node ID."""
     gangs: dict[tuple[str, bytes], list[NodeId]] = {}
-    for node_id in sorted(wants):
-        gang = wants[node_id].gang
+    for node_id in sorted(demands):
+        gang = demands[node_id].gang
         # A node without a gang is a group of its own.
         gangs.setdefault((gang, b"" if gang else node_id), []).append(node_id)
     claimants = []
     for members in gangs.values():
-        node_claims = [_node_claim(wants[node_id], budget_watts) for node_id in members]
+        node_claims = [_node_claim(demands[node_id], budget_watts) for node_id in members]
         claimants.append(
             Claimant(
                 members=tuple(members),
-                rooms=tuple(claimant.room for claimant in node_claims),
+                ranges=tuple(claimant.room for claimant in node_claims),
                 weight=sum(claimant.weight for claimant in node_claims),
                 priority=min(claimant.priority for claimant in node_claims),
             )
@@ -170,7 +170,7 @@ def claimants_of(wants: Mapping[NodeId, PowerDemand], budget_watts: int) -> tupl
 
 
 def parked(
-    total_shares: int, wants: Mapping[NodeId, PowerDemand], budget_watts: int
+    total_shares: int, demands: Mapping[NodeId, PowerDemand], budget_watts: int
 ) -> tuple[NodeId, ...]:
     """Return the nodes that must stop their jobs so that the remaining minima fit.
 
@@ -178,38 +178,38 @@ def parked(
     highest priority and lowest ID. A parked node must keep reporting its minimum, or it would be
     unparked at once.
     """
-    stopped = parked_of(total_shares, claimants_of(wants, budget_watts))
+    stopped = parked_of(total_shares, claimants_of(demands, budget_watts))
     return tuple(sorted(stopped))
 
 
 def parked_of(total_shares: int, claimants: Iterable[Claimant]) -> dict[NodeId, None]:
     """Like `parked`, for grouped claimants."""
     with_jobs = [
-        claimant for claimant in claimants if any(limits.minimum for limits in claimant.rooms)
+        claimant for claimant in claimants if any(limits.minimum for limits in claimant.ranges)
     ]
-    needed = sum(limits.minimum for claimant in with_jobs for limits in claimant.rooms)
+    needed = sum(limits.minimum for claimant in with_jobs for limits in claimant.ranges)
     parked_nodes: dict[NodeId, None] = {}
     for claimant in sorted(
         with_jobs, key=lambda claimant: (-claimant.priority, claimant.members[0])
     ):
         if needed <= total_shares:
             break
-        needed -= sum(limits.minimum for limits in claimant.rooms)
+        needed -= sum(limits.minimum for limits in claimant.ranges)
         parked_nodes.update(dict.fromkeys(claimant.members))
     return parked_nodes
 
 
 def distribute_surplus(
-    total_shares: int, running: Sequence[Claimant], owned: dict[NodeId, int]
+    total_shares: int, running: Sequence[Claimant], targets: dict[NodeId, int]
 ) -> None:
     """Distribute surplus shares as burst headroom, then equally."""
-    surplus = total_shares - sum(owned.values())
+    surplus = total_shares - sum(targets.values())
     if surplus <= 0:
         return
     headrooms = [
         [
-            limits.maximum - owned[node]
-            for node, limits in zip(claimant.members, claimant.rooms, strict=True)
+            limits.maximum - targets[node]
+            for node, limits in zip(claimant.members, claimant.ranges, strict=True)
         ]
         for claimant in running
     ]
@@ -220,28 +220,28 @@ def distribute_surplus(
     ]
     filled = water_fill(surplus, claims)
     for claimant, part, headroom in zip(running, filled, headrooms, strict=True):
-        split_among_members(claimant, part, [0] * len(headroom), headroom, owned)
+        split_among_members(claimant, part, [0] * len(headroom), headroom, targets)
     surplus -= sum(filled)
     if surplus > 0:
-        for node, part in zip(owned, split(surplus, [1] * len(owned)), strict=True):
-            owned[node] += part
+        for node, part in zip(targets, split(surplus, [1] * len(targets)), strict=True):
+            targets[node] += part
 
 
 def split_among_members(
-    one: Claimant,
+    claimant: Claimant,
     part: int,
     low: Sequence[int],
     high: Sequence[int],
-    owned: dict[NodeId, int],
+    targets: dict[NodeId, int],
 ) -> None:
     """Split `part` so that each member gets the same fraction of its range."""
-    if len(one.members) == 1:
-        owned[one.members[0]] += part
+    if len(claimant.members) == 1:
+        targets[claimant.members[0]] += part
         return
     ranges = [upper - lower for lower, upper in zip(low, high, strict=True)]
     extras = split(part - sum(low), ranges)
-    for node, lower, extra in zip(one.members, low, extras, strict=True):
-        owned[node] += lower + extra
+    for node, lower, extra in zip(claimant.members, low, extras, strict=True):
+        targets[node] += lower + extra
 
 
 class _NodeClaim(NamedTuple):

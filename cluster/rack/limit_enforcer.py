@@ -121,9 +121,9 @@ class LimitEnforcer:
         self._unix_offset = unix_seconds - now
 
     def update(
-        self, config: DomainConfig, state: LedgerState, own: AccountReport | None, now: float
+        self, config: DomainConfig, state: LedgerState, own_row: AccountReport | None, now: float
     ) -> None:
-        """Recompute the levels. Without `own`, peers have had no time to report."""
+        """Recompute the levels. Without `own_row`, peers have had no time to report."""
         upcoming, required = self._limits_ahead(config, now)
         if upcoming:
             self.is_fallback = upcoming.get(FALLBACK_ID) == min(upcoming.values())
@@ -134,11 +134,11 @@ class LimitEnforcer:
         self.is_covering = False
         level = _shared_watts(config, upcoming)
         required_level = _shared_watts(config, required)
-        if level is not None and required_level is not None and own is not None:
-            level = min(level, self._cover(config, state, own, required_level, now))
+        if level is not None and required_level is not None and own_row is not None:
+            level = min(level, self._cover(config, state, own_row, required_level, now))
         self.announced_watts = level
         self._hold_level(level, now)
-        if own is None or not self._held_levels:
+        if own_row is None or not self._held_levels:
             self.compliance = None
 
     def _limits_ahead(

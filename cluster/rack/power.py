@@ -80,10 +80,10 @@ class RackPower:
     def __init__(
         self,
         *,
-        own: NodeId,
+        own_id: NodeId,
         rack_domain_id: PowerDomainId,
         ledgers: Mapping[PowerDomainId, LedgerState],
-        may_found: bool,
+        may_open: bool,
         actuator: Actuator,
         signer: Signer,
         verifier: Verifier,
@@ -96,13 +96,13 @@ class RackPower:
         """Start from the persisted ledgers.
 
         `decide_seconds` batches demand changes. `rack_domain_id` applies to every machine in the
-        rack, member or not. `may_found` is False if an expected ledger is missing. With
+        rack, member or not. `may_open` is False if an expected ledger is missing. With
         `awaits_configs`, no cap is chosen until `apply_configs`: the ledgers alone do not show a
         domain that has yet to admit this node. `confirmations` were persisted before this start.
         """
-        self._own = own
+        self._own = own_id
         self._rack_domain_id = rack_domain_id
-        self._may_open = may_found
+        self._may_open = may_open
         self._actuator = actuator
         self._signer = signer
         self._verifier = verifier
@@ -180,13 +180,13 @@ class RackPower:
                 self._borrowing.receive(self._regulated_domains, sender, message, now)
             return []  # a loan changes nothing before the next reading, and a row sends many
         elif isinstance(message, RackReport):
-            was_checking = domain.ledger.is_asking
+            was_checking = domain.ledger.is_checking_rollback
             domain.handle_rack_report(sender, message, now)
             if was_checking:
                 domain.enforce_limits(now)
         else:
-            was_checking = domain.ledger.is_asking
-            domain.take(domain.ledger.receive(sender, message, now))
+            was_checking = domain.ledger.is_checking_rollback
+            domain.queue_ledger_effects(domain.ledger.receive(sender, message, now))
             if was_checking:  # the cap may rise from now on
                 domain.enforce_limits(now)
         return self._settle(now)
@@ -194,7 +194,7 @@ class RackPower:
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
         for domain in self._domains.values():
-            was_checking = domain.ledger.is_asking
+            was_checking = domain.ledger.is_checking_rollback
             domain.advance(now)
             if was_checking:
                 domain.enforce_limits(now)
@@ -226,7 +226,7 @@ class RackPower:
         return PowerView(
             ledgers=tuple(domain.ledger.view() for domain in self._domains.values()),
             actuator=self._actuator.view(now),
-            wants=self._demand,
+            demand=self._demand,
             reason=self._reason,
             cover_watts=max((domain.cover_watts for domain in self._domains.values()), default=0),
             throttle_watts=max(
@@ -456,7 +456,7 @@ class RackPower:
                 domain.ledger.handle_report(row, now)
                 updated[domain_id] = domain
         for domain in updated.values():
-            domain.take(domain.ledger.advance(now))
+            domain.queue_ledger_effects(domain.ledger.advance(now))
         return self._settle(now)
 
     def apply_configs(
@@ -528,12 +528,12 @@ class RackPower:
             self._report_demand(now)
         return self._settle(now)
 
-    def kept(self, domain_id: PowerDomainId, number: int, now: float) -> list[Effect]:
+    def confirm_persisted(self, domain_id: PowerDomainId, number: int, now: float) -> list[Effect]:
         """Confirm that a ledger entry is durable."""
         domain = self._domains[domain_id]
-        entry, effects = domain.ledger.kept(number, now)
+        entry, effects = domain.ledger.confirm_persisted(number, now)
         self._effects.append(EntryPersisted(domain_id=domain_id, entry=entry))
-        domain.take(effects)
+        domain.queue_ledger_effects(effects)
         if isinstance(entry, Credited | Switched | BudgetTaken | Opened):
             domain.announce_soon(now)
         return self._settle(now)
@@ -541,12 +541,12 @@ class RackPower:
     def recheck_rollback(self, now: float) -> list[Effect]:
         """Restart rollback checks after gossip detects a possible restore of memory and disk."""
         for domain in self._domains.values():
-            domain.take(domain.ledger.recheck_rollback(now))
+            domain.queue_ledger_effects(domain.ledger.recheck_rollback(now))
         return self._settle(now)
 
-    def want(self, wants: PowerDemand, now: float) -> list[Effect]:
+    def set_demand(self, demand: PowerDemand, now: float) -> list[Effect]:
         """Update local demand, announcing significant changes immediately."""
-        self._demand = wants
+        self._demand = demand
         self._report_demand(now)
         return self._settle(now)
 
@@ -573,7 +573,7 @@ class RackPower:
             )
             previous = self._reported_demands.get(domain_id, NO_DEMAND)
             self._reported_demands[domain_id] = reported
-            domain.ledger.want(reported)
+            domain.ledger.set_demand(reported)
             if change_watts > deadband_watts(reported) or reported.weight != previous.weight:
                 domain.announce(now, is_urgent=True)
                 self._reported_demand_watts[domain_id] = reported.demand_watts
@@ -609,7 +609,7 @@ class RackPower:
         """Record the devices' draw plus the whole reserve, before the meter's reading."""
         self._draw_bound_watts = watts
 
-    def node_metered(
+    def handle_node_draw(
         self, draw_watts: float | None, now: float, *, reserve_watts: int = 0
     ) -> list[Effect]:
         """Handle this node's total draw, once a second; None if its meter cannot be trusted.
@@ -663,7 +663,7 @@ class RackPower:
         if bound is None or self._actuator.is_lower_wanted(bound):
             for domain in self._domains.values():
                 if domain.is_regulated:
-                    domain.take(domain.ledger.refused(now))
+                    domain.queue_ledger_effects(domain.ledger.handle_cap_refused(now))
 
     def _check_floor(self, now: float) -> None:
         """Note whether the allowance covers the floor. That matters only without a meter."""
@@ -712,22 +712,22 @@ class RackPower:
         domain = self._domains.get(domain_id)
         return domain is not None and domain.is_witness(now)
 
-    def measured(
+    def handle_summed_draw(
         self, domain_id: PowerDomainId, watts: float | None, age_seconds: float, now: float
     ) -> list[Effect]:
         """Handle a reading of total rack draw, including floors; None if unavailable."""
         domain = self._domains.get(domain_id)
         if domain is not None:
-            domain.measured(watts, age_seconds, now)
+            domain.handle_summed_draw(watts, age_seconds, now)
         return self._settle(now)
 
-    def metered(
+    def handle_metered_draw(
         self, draw: MeteredDraw | None, now: float, *, domain_id: PowerDomainId | None = None
     ) -> list[Effect]:
         """Handle the result of a domain's meters, by default the rack's; None if there are none."""
         domain = self._domains.get(domain_id or self._rack_domain_id)
         if domain is not None:
-            domain.metered(draw, now)
+            domain.handle_metered_draw(draw, now)
         return self._settle(now)
 
     def constrain(self, constraint: Constraint | None, now: float) -> list[Effect]:
@@ -735,16 +735,18 @@ class RackPower:
         self._constraint = constraint
         return self._settle(now)
 
-    def written(
+    def handle_write_result(
         self, in_force_watts: int | None, now: float, *, taken_seconds: float | None = None
     ) -> list[Effect]:
         """Handle a finished `SetCap` and its read-back; see `Actuator.written`."""
-        effects = self._actuator.written(in_force_watts, now, taken_seconds=taken_seconds)
+        effects = self._actuator.handle_write_result(
+            in_force_watts, now, taken_seconds=taken_seconds
+        )
         self._queue_hardware_effects(effects)
         self._is_refused = self._is_refused or self._actuator.is_refusing
         return self._settle(now)
 
-    def observed(
+    def handle_poll(
         self,
         in_force_watts: int | None,
         now: float,
@@ -754,7 +756,7 @@ class RackPower:
     ) -> list[Effect]:
         """Handle a poll of the enforced cap; see `Actuator.observed`."""
         self._queue_hardware_effects(
-            self._actuator.observed(in_force_watts, now, begun=begun, drawn_watts=drawn_watts)
+            self._actuator.handle_poll(in_force_watts, now, begun=begun, drawn_watts=drawn_watts)
         )
         return self._settle(now)
 
@@ -762,7 +764,7 @@ class RackPower:
         """Update the cap target, then pass the draw bound to each ledger, until stable."""
         if self._was_refusing and not self._actuator.is_refusing:
             for domain in self._domains.values():  # the hardware has recovered
-                domain.ledger.nothing_asked()
+                domain.ledger.clear_refusal()
                 domain.announce_soon(now)
         self._was_refusing = self._actuator.is_refusing
         self._repeat_refusal(now)
@@ -770,15 +772,15 @@ class RackPower:
         for _ in range(ROUNDS_MAX):
             target_watts = self._target_watts(now)
             if target_watts is not None:
-                self._queue_hardware_effects(self._actuator.want(target_watts, now))
+                self._queue_hardware_effects(self._actuator.set_target(target_watts, now))
             bound = self._actuator.bound_watts(now)
             is_refused = self._is_refused
             self._is_refused = False
             has_changed = is_refused
             for domain in self._domains.values():
                 if is_refused:
-                    domain.take(domain.ledger.refused(now))
-                if domain.take(domain.ledger.bounded(bound, now)):
+                    domain.queue_ledger_effects(domain.ledger.handle_cap_refused(now))
+                if domain.queue_ledger_effects(domain.ledger.set_bound(bound, now)):
                     has_changed = True
             if not has_changed:
                 break
@@ -812,7 +814,7 @@ class RackPower:
             claims.append((0, f"it has no slot in {self._unlisted_in}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
-        if any(domain.ledger.is_asking for domain in self._domains.values()):
+        if any(domain.ledger.is_checking_rollback for domain in self._domains.values()):
             # The ledger may be an old copy, so its shares must not raise the cap yet.
             view = self._actuator.view(now)
             if view.in_force_watts is None:
@@ -877,7 +879,7 @@ class RackPower:
             domain_id, LedgerState(node_id=self._own, domain_id=domain_id)
         )
         ledger = self._open_ledger(state)
-        ledger.want(self._demand)
+        ledger.set_demand(self._demand)
         self._reported_demands[domain_id] = self._demand
         self._reported_demand_watts[domain_id] = self._demand.demand_watts
         domain = PowerDomain(
@@ -891,7 +893,7 @@ class RackPower:
         domain.exchange.racks = self._racks
         domain.rebalancer.confirmed_sequences = self._confirmations.get(domain_id, {})
         self._domains[domain_id] = domain
-        domain.take(ledger.start(now))
+        domain.queue_ledger_effects(ledger.start(now))
 
     def _open_ledger(self, state: LedgerState) -> Ledger:
         return Ledger(
@@ -900,7 +902,7 @@ class RackPower:
             verifier=self._verifier,
             public_key_of=self._public_key_of,
             rng=self._rng,
-            may_found=self._may_open,
+            may_open=self._may_open,
         )
 
     def _trade_soon(self, now: float) -> None:

@@ -175,7 +175,7 @@ class PowerDomain:
         self._transfer_started_seconds: dict[NodeId, float] = {}
         """Start time of each transfer, by recipient."""
 
-    def take(self, effects: Iterable[LedgerEffect]) -> bool:
+    def queue_ledger_effects(self, effects: Iterable[LedgerEffect]) -> bool:
         """Translate and queue ledger effects; return whether there were any."""
         has_effects = False
         for effect in effects:
@@ -231,7 +231,7 @@ class PowerDomain:
             self.announce(now)
         due = self.ledger.deadline()
         if due is not None and now >= due:
-            self.take(self.ledger.advance(now))
+            self.queue_ledger_effects(self.ledger.advance(now))
         self._queue_emergency_effects(self.emergency.advance(now))
 
     def deadlines(self) -> tuple[float | None, ...]:
@@ -245,7 +245,7 @@ class PowerDomain:
             self._is_resumed = self.config is None and config.version == self.ledger.state.complied
             self._note_planned_cut(config, now)
         self.config = config
-        self.take(self.ledger.apply_config(config, now, is_kept=is_kept))
+        self.queue_ledger_effects(self.ledger.apply_config(config, now, is_kept=is_kept))
         for line in config.alarms:
             if line not in self._alarmed:
                 self._alarmed[line] = None
@@ -258,12 +258,14 @@ class PowerDomain:
         if self.config is None or limits.is_idle:
             return
         # During the rollback check after a start, the peers have had no time to report.
-        own_row = None if ledger.is_asking else ledger.row(now)
+        own_row = None if ledger.is_checking_rollback else ledger.row(now)
         limits.update(self.config, ledger.state, own_row, now)
         applied = (limits.enforced_watts, limits.announced_watts)
         if applied != self._applied_limit:
             self._applied_limit = applied
-            self.take(ledger.limit(limits.enforced_watts, limits.announced_watts, now))
+            self.queue_ledger_effects(
+                ledger.set_limit(limits.enforced_watts, limits.announced_watts, now)
+            )
 
     def announce_limit(self, now: float) -> None:
         """Tell the peers at once when this node has confirmed a limit, or is about to lift one."""
@@ -347,13 +349,13 @@ class PowerDomain:
             if node.row is not None and self.rebalancer.is_alive(node.node_id, now):
                 # Only a node's own messages count as evidence of incarnations and credits.
                 self.ledger.handle_report(replace(row, stamp=0, credits=()), now)
-        self.take(self.ledger.advance(now))
+        self.queue_ledger_effects(self.ledger.advance(now))
 
-    def handle_overload(self, witness: NodeId, excess: OverloadReport, now: float) -> None:
+    def handle_overload(self, witness: NodeId, report: OverloadReport, now: float) -> None:
         """Handle an overload report, if it comes from a designated meter reader."""
         if witness in self._witnesses(now):
             message = EmergencyMessage(
-                witness=witness, stamp=excess.stamp, cut_parts_per_million=excess.cut_ppm
+                witness=witness, stamp=report.stamp, cut_parts_per_million=report.cut_ppm
             )
             self._queue_emergency_effects(self.emergency.receive(message, now))
 
@@ -374,7 +376,7 @@ class PowerDomain:
         ]
         return live[:WITNESSES]
 
-    def measured(self, watts: float | None, age_seconds: float, now: float) -> None:
+    def handle_summed_draw(self, watts: float | None, age_seconds: float, now: float) -> None:
         """Handle a rack meter reading."""
         config = self.config
         if config is None or watts is None or self._is_planned_excess(config, watts, now):
@@ -383,7 +385,7 @@ class PowerDomain:
             watts = self._lasting_watts(watts, now)
         watts, limit_watts = self._summed_window.compare(config, watts, now)
         self._queue_emergency_effects(
-            self.emergency.measured(
+            self.emergency.handle_summed_draw(
                 watts,
                 age_seconds,
                 limit_watts,
@@ -401,7 +403,7 @@ class PowerDomain:
             readings.popleft()
         return min(reading.watts for reading in readings)
 
-    def metered(self, draw: MeteredDraw | None, now: float) -> None:
+    def handle_metered_draw(self, draw: MeteredDraw | None, now: float) -> None:
         """Handle the result of the rack's independent meters. Only witnesses broadcast a cut."""
         if self.config is None:
             return
@@ -415,7 +417,7 @@ class PowerDomain:
         if draw and draw.assumed_watts is not None:  # it must fit the budget, not only a peak
             above_budget_watts = limit_watts - self.config.budget_watts
             draw = replace(draw, assumed_watts=draw.assumed_watts + above_budget_watts)
-        effects = self.emergency.metered(
+        effects = self.emergency.handle_metered_draw(
             draw,
             limit_watts,
             now,
@@ -433,10 +435,10 @@ class PowerDomain:
             self.announce(now)  # the member accepts a cut only from a witness known to be live
             self._queue_emergency_effects(self._metered_cut)
 
-    def ceiling_watts(self, wants: PowerDemand) -> int:
+    def ceiling_watts(self, demand: PowerDemand) -> int:
         """Return the highest cap above the floor that this domain allows."""
         allowed = self.ledger.allowance_watts
-        return max(0, allowed - self.cover_watts - self.throttle_watts(wants))
+        return max(0, allowed - self.cover_watts - self.throttle_watts(demand))
 
     @property
     def is_capped_by_peak(self) -> bool:
@@ -451,12 +453,12 @@ class PowerDomain:
         bound = "peak" if self.is_capped_by_peak else "budget"
         return f"its part of the {bound} of {self.domain_id}{limited}"
 
-    def allowance_watts(self, floor_watts: int, wants: PowerDemand) -> int:
+    def allowance_watts(self, floor_watts: int, demand: PowerDemand) -> int:
         """Return the node's part of the continuous budget, at the inlet.
 
         Coverage is subtracted in full, because the node that it covers does not regulate.
         """
-        above_floor = max(0, self.ledger.allowance_watts - self.throttle_watts(wants))
+        above_floor = max(0, self.ledger.allowance_watts - self.throttle_watts(demand))
         if self._minimum_watts is not None:
             above_floor = min(above_floor, self._minimum_watts)
         return max(1, int(self.allowance_ratio * (floor_watts + above_floor)) - self.cover_watts)
@@ -496,14 +498,14 @@ class PowerDomain:
     def _may_lend_or_borrow(self) -> bool:
         """False while the allowances may total more than the budget."""
         is_cut = self.cover_watts or self.emergency.deadline() is not None
-        return not (is_cut or self.ledger.is_asking) and self._minimum_watts is None
+        return not (is_cut or self.ledger.is_checking_rollback) and self._minimum_watts is None
 
-    def throttle_watts(self, wants: PowerDemand) -> int:
+    def throttle_watts(self, demand: PowerDemand) -> int:
         """Return the emergency reduction of the cap."""
         if self.emergency.deadline() is None:
             return 0
         return self.emergency.throttle_watts(
-            self.ledger.allowance_watts, wants.priority, self._watts_by_class(wants)
+            self.ledger.allowance_watts, demand.priority, self._watts_by_class(demand)
         )
 
     def _watts_by_class(self, demand: PowerDemand) -> tuple[int, ...]:
@@ -534,7 +536,7 @@ class PowerDomain:
             row, members, shared_watts, now, last_in=state.last_in
         ):
             # The reserved shares are needed here after all, and have not been debited yet.
-            self.take(ledger.withdraw(now))
+            self.queue_ledger_effects(ledger.cancel_reservations(now))
             self.announce(now, is_urgent=True)
             row = ledger.row(now) or row
         self.find_short(now)
@@ -553,7 +555,7 @@ class PowerDomain:
             for to, started_at in self._transfer_started_seconds.items()
             if started_at >= growing_since
         }
-        transfers = self.rebalancer.gives(
+        transfers = self.rebalancer.propose_transfers(
             row,
             members,
             shared_watts,
@@ -565,13 +567,13 @@ class PowerDomain:
         if is_leaving:
             transfers = self._handover_transfers(row, now) or transfers
         if row.is_refusing and not transfers:
-            ledger.nothing_asked()
+            ledger.clear_refusal()
         settling_shares = 0 if growing else ledger.view().reserved_shares
         if sum(transfer.shares for transfer in transfers) < _RESTART_RATIO * settling_shares:
             return
         for transfer in transfers:
-            is_reserved, effects = ledger.give(transfer.to, transfer.shares, now)
-            self.take(effects)
+            is_reserved, effects = ledger.reserve(transfer.to, transfer.shares, now)
+            self.queue_ledger_effects(effects)
             if is_reserved:
                 if transfer.to not in growing:
                     self._transfer_started_seconds[transfer.to] = now
@@ -596,7 +598,7 @@ class PowerDomain:
         members = self._trading_members
         if not self.ledger.may_trade or row.node_id not in members or not self._shared_watts:
             return ()
-        return self.rebalancer.parting_gifts(
+        return self.rebalancer.propose_handover(
             row, members, self._shared_watts, now, last_in=self.ledger.state.last_in
         )
 
@@ -608,15 +610,15 @@ class PowerDomain:
         is_giving = any(self.rebalancer.is_alive(transfer.to, now) for transfer in row.promises)
         return is_giving or bool(self._handover_transfers(row, now))
 
-    def usable_watts(self, wants: PowerDemand) -> int | None:
+    def usable_watts(self, demand: PowerDemand) -> int | None:
         """Return the most that this domain would give the node; None if it meets all demand.
 
         The deadband on top lets the node's other domains follow when this one gives more.
         """
-        if self.level_watts is None or wants.is_fixed:
+        if self.level_watts is None or demand.is_fixed:
             return None
-        watts = max(self._target_watts, round(self.level_watts * wants.weight))
-        return max(wants.minimum_watts, watts) + deadband_watts(wants)
+        watts = max(self._target_watts, round(self.level_watts * demand.weight))
+        return max(demand.minimum_watts, watts) + deadband_watts(demand)
 
     def find_short(self, now: float) -> None:
         """Update whether any member has unmet demand."""

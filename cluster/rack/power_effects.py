@@ -98,7 +98,7 @@ class PowerView:
 
     ledgers: tuple[LedgerView, ...]
     actuator: ActuatorView
-    wants: PowerDemand
+    demand: PowerDemand
     reason: str
     """The limit that determines the target cap."""
     cover_watts: int

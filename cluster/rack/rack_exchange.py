@@ -53,8 +53,8 @@ class _Change(NamedTuple):
 class RackExchange:
     """One node's part in the exchange: `reports` sends, and `record` receives."""
 
-    def __init__(self, own: NodeId, rebalancer: Rebalancer) -> None:
-        self._own = own
+    def __init__(self, own_id: NodeId, rebalancer: Rebalancer) -> None:
+        self._own = own_id
         self._rebalancer = rebalancer
         self.racks: Mapping[NodeId, str] = {}
         """Each node's rack. A node that is not listed counts as a rack peer."""

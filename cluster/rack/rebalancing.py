@@ -95,8 +95,8 @@ class Rebalancer:
     same reports to compensate for members that have not confirmed a budget cut.
     """
 
-    def __init__(self, aim: AllocationPolicy = target) -> None:
-        self._policy = aim
+    def __init__(self, policy: AllocationPolicy = target) -> None:
+        self._policy = policy
         self._rows: dict[NodeId, AccountReport] = {}
         self._received_at: dict[NodeId, float] = {}
         self._observers: dict[NodeId, int] = {}
@@ -171,7 +171,7 @@ class Rebalancer:
         """Return members without a recent report, which includes the local node if listed."""
         return tuple(node_id for node_id in members if not self.is_alive(node_id, now))
 
-    def gives(
+    def propose_transfers(
         self,
         own_row: AccountReport,
         members: Sequence[NodeId],
@@ -210,7 +210,7 @@ class Rebalancer:
         least_shares = shares_of(TRANSFER_WATTS_MIN, budget_watts)
         return _own_transfers(own_row, donors, recipients, least_shares, growing)
 
-    def parting_gifts(
+    def propose_handover(
         self,
         own_row: AccountReport,
         members: Sequence[NodeId],
@@ -323,7 +323,7 @@ class Rebalancer:
         budget_watts: int,
     ) -> Mapping[NodeId, int]:
         demands = {
-            node: bounded_wants(row.demand, budget_watts, members_count)
+            node: bounded_demand(row.demand, budget_watts, members_count)
             for node, row in rows.items()
         }
         total_shares = sum(balances.values())
@@ -421,7 +421,7 @@ class Rebalancer:
 
 
 def holdings(
-    rows: Mapping[NodeId, AccountReport], me: NodeId, last_in: Mapping[NodeId, int]
+    rows: Mapping[NodeId, AccountReport], own_id: NodeId, last_in: Mapping[NodeId, int]
 ) -> dict[NodeId, int]:
     """Return each node's balance plus uncredited transfers from the other given nodes."""
     balances = {node_id: row.shares for node_id, row in rows.items()}
@@ -430,7 +430,7 @@ def holdings(
             recipient = rows.get(transfer.to)
             if recipient is None:
                 continue
-            if transfer.to == me:
+            if transfer.to == own_id:
                 last_credited = last_in.get(donor, 0)
             else:
                 last_credited = next(
@@ -441,29 +441,29 @@ def holdings(
     return balances
 
 
-def bounded_wants(wants: PowerDemand, budget_watts: int, members_count: int) -> PowerDemand:
+def bounded_demand(unbounded: PowerDemand, budget_watts: int, members_count: int) -> PowerDemand:
     """Clamp a node's demand to the budget, and its minimum by `MINIMUM_PARTS_MAX`."""
-    maximum = min(wants.maximum_watts, budget_watts)
+    maximum = min(unbounded.maximum_watts, budget_watts)
     guaranteed = MINIMUM_PARTS_MAX * budget_watts // max(1, members_count)
     bounded = (
-        min(wants.demand_watts, budget_watts),
-        min(wants.minimum_watts, maximum, guaranteed),
+        min(unbounded.demand_watts, budget_watts),
+        min(unbounded.minimum_watts, maximum, guaranteed),
         maximum,
     )
-    if bounded == (wants.demand_watts, wants.minimum_watts, wants.maximum_watts):
-        return wants
+    if bounded == (unbounded.demand_watts, unbounded.minimum_watts, unbounded.maximum_watts):
+        return unbounded
     demand, minimum, maximum = bounded
-    return replace(wants, demand_watts=demand, minimum_watts=minimum, maximum_watts=maximum)
+    return replace(unbounded, demand_watts=demand, minimum_watts=minimum, maximum_watts=maximum)
 
 
-def deadband_watts(wants: PowerDemand) -> int:
+def deadband_watts(demand: PowerDemand) -> int:
     """Return the deviation from a node's target that causes no transfer."""
-    return max(DEADBAND_WATTS_MIN, round(wants.maximum_watts * DEADBAND_RATIO))
+    return max(DEADBAND_WATTS_MIN, round(demand.maximum_watts * DEADBAND_RATIO))
 
 
-def burst_deadband_watts(wants: PowerDemand) -> int:
+def burst_deadband_watts(demand: PowerDemand) -> int:
     """Return the wider deadband that applies while all demand is met."""
-    return max(2 * DEADBAND_WATTS_MIN, round(wants.maximum_watts * BURST_DEADBAND_RATIO))
+    return max(2 * DEADBAND_WATTS_MIN, round(demand.maximum_watts * BURST_DEADBAND_RATIO))
 
 
 def _own_transfers(

@@ -54,11 +54,11 @@ def one_host(host: str) -> str | None:
     return host if is_ip(host) and not ipaddress.ip_address(host).is_unspecified else None
 
 
-def read_socket_address(where: SocketAddress) -> Address:
+def read_socket_address(address: SocketAddress) -> Address:
     """Format a socket address, keeping any IPv6 scope ID."""
-    host = where[0]
-    port = where[1]
-    scope_id = where[3] if len(where) == 4 else 0
+    host = address[0]
+    port = address[1]
+    scope_id = address[3] if len(address) == 4 else 0
     if scope_id and "%" not in host:
         host = f"{host}%{scope_id}"
     return join_address(host, port)

@@ -122,7 +122,7 @@ class PeerConnection:
             self._traffic.received_bytes_total += len(data)
             self._reader.feed(bytes(data))
 
-    async def cut(self) -> None:
+    async def abort(self) -> None:
         """Close immediately, even under cancellation."""
         with trio.CancelScope(shield=True):
             await trio.aclose_forcefully(self._stream)

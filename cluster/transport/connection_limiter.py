@@ -117,7 +117,7 @@ class ConnectionLimiter:
         return False
 
     @contextmanager
-    def stand(self, host: str, seconds: float) -> Iterator[None]:
+    def handshake_slot(self, host: str, seconds: float) -> Iterator[None]:
         """Hold a handshake slot. Raises `trio.TooSlowError` on timeout or eviction."""
         with trio.fail_after(seconds) as scope:
             self._handshakes[scope] = self._caller(host)
@@ -127,7 +127,7 @@ class ConnectionLimiter:
                 del self._handshakes[scope]
 
     @contextmanager
-    def know(self, node_id: NodeId | None) -> Iterator[bool]:
+    def authenticated_slot(self, node_id: NodeId | None) -> Iterator[bool]:
         """Hold an authenticated slot, yielding whether the connection may stay.
 
         At the per-node or total limit, the longest-idle connection under that limit is evicted. If
@@ -194,9 +194,9 @@ class ConnectionLimiter:
 class MemberHosts:
     """A lazily refreshed set of the hosts that members advertise."""
 
-    def __init__(self, places: Callable[[], Iterable[Address]]) -> None:
-        """`places` returns all member addresses."""
-        self._addresses = places
+    def __init__(self, addresses: Callable[[], Iterable[Address]]) -> None:
+        """`addresses` returns all member addresses."""
+        self._addresses = addresses
         self._hosts: frozenset[str] = frozenset()
         self._until_seconds = -math.inf
 

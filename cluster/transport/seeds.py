@@ -22,10 +22,10 @@ class Seeds:
         self.named: tuple[Address, ...] = ()
         """The last successfully resolved addresses."""
 
-    def remember(self, places: Mapping[NodeId, Address], rng: random.Random) -> None:
+    def remember(self, addresses: Mapping[NodeId, Address], rng: random.Random) -> None:
         """Load persisted member addresses and sample some as fallback seeds."""
-        self._stored_addresses = dict(places)
-        known = sorted(places.values())
+        self._stored_addresses = dict(addresses)
+        known = sorted(addresses.values())
         self._fallback_seeds = tuple(rng.sample(known, min(REMEMBERED_SEEDS_MAX, len(known))))
 
     async def refresh(self) -> bool:
@@ -41,6 +41,6 @@ class Seeds:
         """Resolved seeds followed by fallback seeds."""
         return tuple(dict.fromkeys((*self.named, *self._fallback_seeds)))
 
-    def places(self, met: Mapping[NodeId, Address]) -> Mapping[NodeId, Address]:
+    def with_stored(self, current: Mapping[NodeId, Address]) -> Mapping[NodeId, Address]:
         """Merge current and previously persisted member addresses, for persistence."""
-        return {**self._stored_addresses, **met}
+        return {**self._stored_addresses, **current}

@@ -58,9 +58,9 @@ class StreamLimits:
     answer_bytes_max: int = 16 * 1024 * 1024
     exchanges_max: int = 16
     """Concurrent client requests, each to a different address."""
-    kept_max: int = 8
+    pool_size_max: int = 8
     """Idle connections kept for reuse."""
-    kept_seconds: float = 10.0
+    pool_idle_seconds: float = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +85,7 @@ class StreamServer:
         introduce: HelloFactory,
         answer: RpcHandler,
         limits: StreamLimits | None = None,
-        note: ErrorCallback = _ignore,
+        on_error: ErrorCallback = _ignore,
         is_at_member: Callable[[str], bool] = lambda _host: False,
     ) -> None:
         """`is_at_member` identifies member hosts, which get a separate handshake pool."""
@@ -93,7 +93,7 @@ class StreamServer:
         self._introduce = introduce
         self._handler = answer
         self._limits = limits or StreamLimits()
-        self._on_error = note
+        self._on_error = on_error
         self._limiter = ConnectionLimiter(self._limits.callers, is_at_member=is_at_member)
         self.traffic = StreamTraffic()
         self.connections_total: Counter[str] = Counter()
@@ -145,17 +145,17 @@ class StreamServer:
         except StreamFailed as error:
             self._count_failure("failed", source, str(error))
         finally:
-            await connection.cut()
+            await connection.abort()
 
     def _count_failure(self, result: str, source: Address, line: str) -> None:
         self.connections_total[result] += 1
         self._on_error(source, line)
 
     async def _serve_requests(self, connection: PeerConnection, host: str) -> None:
-        with self._limiter.stand(host, self._limits.handshake_seconds):
+        with self._limiter.handshake_slot(host, self._limits.handshake_seconds):
             peer = await connection.begin(self._introduce)
         node_id = node_id_of(peer.hello.certificate)
-        with self._limiter.know(node_id) as may_stay:
+        with self._limiter.authenticated_slot(node_id) as may_stay:
             self.connections_total["met" if may_stay else "full"] += 1
             while may_stay:
                 request = await self._next_request(connection, node_id)
@@ -236,8 +236,8 @@ class StreamClient:
         try:
             while True:
                 await self._has_pooled.wait()
-                await trio.sleep(self._limits.kept_seconds / 4)
-                cutoff = trio.current_time() - self._limits.kept_seconds
+                await trio.sleep(self._limits.pool_idle_seconds / 4)
+                cutoff = trio.current_time() - self._limits.pool_idle_seconds
                 expired = [
                     address
                     for address, pooled in self._pool.items()
@@ -249,7 +249,7 @@ class StreamClient:
             await self._drop(list(self._pool))
 
     @property
-    def kept_address(self) -> Address | None:
+    def pooled_address(self) -> Address | None:
         """The address of the most recently used idle connection."""
         return next(reversed(self._pool), None)
 
@@ -322,7 +322,7 @@ class StreamClient:
                 try:
                     return connection, await connection.begin(self._introduce)
                 except BaseException:
-                    await connection.cut()
+                    await connection.abort()
                     raise
         except trio.TooSlowError:
             raise StreamFailed(f"no connection within {seconds:g} s") from None
@@ -351,7 +351,7 @@ class StreamClient:
             is_complete = isinstance(frame, End | Fault)
         finally:
             if not is_complete:
-                await connection.cut()
+                await connection.abort()
         if isinstance(frame, Fault):
             await self._return_to_pool(address, connection, peer)
             raise StreamRefused(frame.line)
@@ -368,10 +368,10 @@ class StreamClient:
         self, address: Address, connection: PeerConnection, peer: PeerHello
     ) -> None:
         if not self._may_pool:
-            await connection.cut()
+            await connection.abort()
             return
         self._pool[address] = _PooledConnection(connection, peer, trio.current_time())
-        if len(self._pool) > self._limits.kept_max:
+        if len(self._pool) > self._limits.pool_size_max:
             await self._drop([next(iter(self._pool))])
         self._has_pooled.set()
 
@@ -379,7 +379,7 @@ class StreamClient:
         for address in addresses:
             pooled = self._pool.pop(address, None)
             if pooled is not None:
-                await pooled.connection.cut()
+                await pooled.connection.abort()
         if not self._pool:
             self._has_pooled = trio.Event()
 

@@ -18,11 +18,30 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.control.capabilities": {
         "HostCapability": {"why_not": "reason"},
     },
+    "esnode.control.claimed_limits": {
+        "ClaimedLimit": {"before_watts": "original_watts"},
+    },
     "esnode.control.conditions": {
         "ConditionMonitor": {"neighbours": "peers"},
     },
     "esnode.control.cooling.policy": {
-        "ThermalDecision": {"look": "sample"},
+        "ThermalDecision": {
+            "away_line": "exclusion_reason",
+            "is_taking_work": "accepts_jobs",
+            "lines": "details",
+            "look": "sample",
+            "must_leave": "must_evict",
+        },
+        "ThermalSettings": {"insistence_seconds": "confirm_seconds", "look_count": "sample_count"},
+    },
+    "esnode.control.cooling.proposals": {
+        "HotJob": {"why_it_stays": "unstoppable_reason"},
+    },
+    "esnode.control.cooling.state_store": {
+        "SavedThermalState": {"befores": "original_limits", "kept": "gpus"},
+    },
+    "esnode.control.guardrails.rules": {
+        "GuardrailState": {"conditions": "rule_states", "spent": "action_times"},
     },
     "esnode.drivers.release": {
         "GpuReleaseStatus": {"trouble": "error"},
@@ -115,10 +134,10 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.power.admin.inventory": {
         "InventoryDomain": {"currency": "domain_id"},
-        "InventoryNode": {"heard_seconds": "last_contact_seconds"},
+        "InventoryNode": {"heard_seconds": "last_contact_seconds", "is_asked": "is_queried"},
     },
     "esnode.power.admin.memberships": {
-        "RetirePlan": {"decree": "command"},
+        "RetirePlan": {"decree": "command", "gone": "retired"},
     },
     "esnode.power.admin.proposal": {
         "RackProposal": {"wish": "spec"},

@@ -20,6 +20,8 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         "ClaimedLimits": {
             "befores": "original_watts",
             "follow": "update_target",
+            "hold": "claim",
+            "holds": "claims",
             "look": "poll",
             "why_none": "node_error",
             "why_not": "gpu_error",
@@ -35,18 +37,52 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         "ThermalLimits": {"dress": "with_applied_limits"},
     },
     "esnode.control.cooling.monitor": {
-        "ThermalMonitor": {"cares": "decisions"},
+        "ThermalMonitor": {
+            "begin": "restore",
+            "cares": "decisions",
+            "keep": "saved_states",
+            "refusals": "excluded_gpus",
+            "settle": "record_applied_limit",
+        },
+    },
+    "esnode.control.cooling.policy": {
+        "ThermalPolicy": {
+            "begin": "restore",
+            "distrust": "record_state_loss",
+            "keep": "saved_states",
+            "settle": "record_applied_limit",
+            "take": "update",
+        },
+    },
+    "esnode.control.cooling.proposals": {
+        "HotJob": {"shown": "label"},
     },
     "esnode.control.executor": {
         "ActionExecutor": {
+            "done": "record_result",
+            "end": "end_lease",
             "judge": "authorize",
+            "lend": "start_lease",
             "look": "reload_pauses",
             "more": "status_sections",
+            "renew": "renew_lease",
+            "rules": "guardrails",
+            "rules_line": "why_cannot_act",
             "trouble": "error",
         },
     },
+    "esnode.control.guardrails.leases": {
+        "Lease": {"line": "description", "line_after": "revert_description"},
+        "Leases": {"put_back": "remove", "take": "add"},
+    },
     "esnode.control.guardrails.rules": {
-        "Guardrails": {"judge": "evaluate"},
+        "Guardrails": {
+            "done": "record_result",
+            "judge": "evaluate",
+            "memory": "state",
+            "standing": "recent_verdicts",
+            "unsettle": "restart_settling",
+        },
     },
     "esnode.control.priority_throttling": {
         "PriorityThrottler": {"look": "reconcile"},
@@ -117,7 +153,12 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         },
     },
     "esnode.power.enforce.cap_writer": {
-        "CapWriter": {"look": "poll", "trouble": "error"},
+        "CapWriter": {
+            "arrange": "rebalance",
+            "look": "poll",
+            "standing": "ongoing_problems",
+            "trouble": "error",
+        },
     },
     "esnode.power.governor": {
         "PowerGovernor": {
@@ -128,24 +169,74 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         },
     },
     "esnode.power.measure.compliance": {
-        "ComplianceMonitor": {"told": "alarms"},
+        "ComplianceMonitor": {
+            "averaged": "record_driver_mean",
+            "drew": "record_draws",
+            "limited": "record_limit",
+            "told": "alarms",
+        },
     },
     "esnode.power.measure.device_draws": {
         "DrawTracker": {
+            "forecast_revision": "demand_revision",
             "has_news": "has_changed",
+            "loaded": "record_loads",
+            "lockstep": "gang_balance",
             "obedience": "compliance",
+            "seen": "record_poll",
             "told": "snapshot_loads",
             "told_watts": "total_watts",
         },
+    },
+    "esnode.power.measure.settling": {
+        "SettleTimeTracker": {
+            "drew": "record_draws",
+            "limited": "record_limit",
+            "seen": "observed",
+        },
+    },
+    "esnode.power.measure.uncapped_bound": {
+        "UncappedLoadBound": {"figure_watts": "nominal_watts", "is_said": "is_configured"},
     },
     "esnode.power.plan._device_states": {
         "DeviceStates": {"foreign": "external_writers", "may_show": "upper_bound_watts"},
     },
     "esnode.power.plan.external_writers": {
-        "ExternalWriters": {"judge": "detect"},
+        "ExternalWriters": {
+            "asked": "record_request",
+            "is_given_up": "is_contested",
+            "is_to_lower": "is_reduction_due",
+            "judge": "detect",
+            "ours_watts": "written_watts",
+            "refused": "record_refusal",
+            "wrote": "record_write",
+        },
+    },
+    "esnode.power.plan.node_demand": {
+        "NodeDemandEstimator": {
+            "promised_watts": "reserved_watts",
+            "take": "record_snapshot",
+            "wants": "demand",
+        },
+    },
+    "esnode.power.plan.originals": {
+        "OriginalLimits": {"asked": "record_request", "seen": "record_poll"},
+    },
+    "esnode.power.plan.rejected_raises": {
+        "RejectedRaises": {
+            "is_resting": "is_backing_off",
+            "is_to_try": "is_probe_due",
+            "refused": "record_rejection",
+            "took": "record_acceptance",
+        },
     },
     "esnode.power.rack.ledger_store": {
-        "LedgerStore": {"trouble": "error"},
+        "LedgerStore": {
+            "begin": "load",
+            "holds_any": "may_hold_shares",
+            "keep": "enqueue",
+            "trouble": "error",
+        },
     },
     "esnode.power.rack.rack_state": {
         "RackStateCache": {

@@ -75,48 +75,11 @@ NAMES: dict[str, dict[str, str]] = {
         "waiting_line": "approval_hint",
     },
     "esnode.cli.cluster.issuer": {"ISSUER_DAYS": "esnode.sdk._authority:ISSUER_DAYS"},
-    "esnode.cli.job.routing": {
-        "JobNode": "esnode.sdk._job_search:JobNode",
-        "LOCATE_SECONDS": "esnode.sdk._job_search:LOCATE_SECONDS",
-        "LocatedJob": "esnode.sdk._job_search:LocatedJob",
-        "OWNED_PHASES": "esnode.sdk._job_search:OWNED_PHASES",
-    },
-    "esnode.cli.job.submit": {
-        "TRIES": "esnode.sdk._job_control:TRIES",
-        "WATCH_SECONDS": "esnode.sdk._jobs:WATCH_SECONDS",
-    },
-    "esnode.cli.job.views": {"SHORT": "esnode.display.jobs:SHORT"},
-    "esnode.cli.power.changes": {
-        "apply_change": "esnode.cli._legacy:apply_change",
-        "fetch_domain": "esnode.cli._legacy:fetch_domain",
-    },
-    "esnode.cli.power.genesis": {"enforcement": "esnode.cli._legacy:enforcement"},
-    "esnode.cli.power.limit_preview": {"shortfalls": "esnode.sdk._limit_warnings:shortfalls"},
-    "esnode.cli.power.limit_report": {
-        "fetch_limits": "esnode.sdk._limit_status:fetch_limits",
-        "find_limit": "esnode.cli._legacy:find_limit",
-    },
-    "esnode.cli.power.rack_reader": {
-        "layout_of": "esnode.sdk._capacity:layout_of",
-        "read_domain": "esnode.sdk._capacity:read_domain",
-    },
-    "esnode.cli.power.shadow": {"predict_period": "esnode.sdk._predictions:predict_period"},
-    "esnode.cli.shared.forwarding": {"STATUS_SECONDS": "esnode.sdk._session:STATUS_SECONDS"},
-    "esnode.console.screens.common": {
-        "is_intended_capping": "esnode.readings.older_agents:is_intended_capping"
-    },
-    "esnode.display.alerts": {
-        "ROUTINE_KINDS": "esnode.sdk._alerts:ROUTINE_KINDS",
-        "list_alerts": "esnode.sdk._alerts:list_alerts",
-        "standalone_alerts": "esnode.sdk._alerts:standalone_alerts",
-    },
-    "esnode.display.filter": {"Order": "SortOrder"},
     "esnode.cli.cluster.screen": {"Wish": "StatusOptions"},
     "esnode.cli.cluster.status": {
         "wish_of": "parse_status_options",
         "with_looks": "with_table_options",
     },
-    "esnode.display.table": {"Look": "TableStyle"},
     "esnode.cli.control": {"word_line": "verdict_line"},
     "esnode.cli.demo": {"OneWish": "SingleNodeOptions", "told_in_one_line": "exit_on_demo_error"},
     "esnode.cli.demo.budget_checker": {
@@ -148,9 +111,24 @@ NAMES: dict[str, dict[str, str]] = {
         "OWNING_PHASES": "esnode.sdk._reclaim:OWNING_PHASES",
         "SCHEMA": "esnode.sdk._reclaim:WHEREABOUTS_SCHEMA",
     },
+    "esnode.cli.job.routing": {
+        "JobNode": "esnode.sdk._job_search:JobNode",
+        "LOCATE_SECONDS": "esnode.sdk._job_search:LOCATE_SECONDS",
+        "LocatedJob": "esnode.sdk._job_search:LocatedJob",
+        "OWNED_PHASES": "esnode.sdk._job_search:OWNED_PHASES",
+    },
+    "esnode.cli.job.submit": {
+        "TRIES": "esnode.sdk._job_control:TRIES",
+        "WATCH_SECONDS": "esnode.sdk._jobs:WATCH_SECONDS",
+    },
+    "esnode.cli.job.views": {"SHORT": "esnode.display.jobs:SHORT"},
     "esnode.cli.power.budget": {
         "budget_progress": "esnode.cli._legacy:budget_progress",
         "obedience": "budget_progress",
+    },
+    "esnode.cli.power.changes": {
+        "apply_change": "esnode.cli._legacy:apply_change",
+        "fetch_domain": "esnode.cli._legacy:fetch_domain",
     },
     "esnode.cli.power.client": {
         "FOLLOW_SECONDS": "esnode.sdk._progress:POLL_SECONDS",
@@ -170,11 +148,17 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.cli.power.gate": {
         "ASK_SECONDS": "POLL_SECONDS",
-        "TOLD_SECONDS": "PROGRESS_DELAY_SECONDS",
         "FREE_STATES": "esnode.power.admin.gate_check:FREE_STATES",
+        "TOLD_SECONDS": "PROGRESS_DELAY_SECONDS",
         "UNSURE_STATES": "esnode.power.admin.gate_check:UNSURE_STATES",
         "judge": "evaluate_gate",
         "look": "query_gate",
+    },
+    "esnode.cli.power.genesis": {"enforcement": "esnode.cli._legacy:enforcement"},
+    "esnode.cli.power.limit_preview": {"shortfalls": "esnode.sdk._limit_warnings:shortfalls"},
+    "esnode.cli.power.limit_report": {
+        "fetch_limits": "esnode.sdk._limit_status:fetch_limits",
+        "find_limit": "esnode.cli._legacy:find_limit",
     },
     "esnode.cli.power.members": {
         "closing": "retire_progress",
@@ -182,9 +166,13 @@ NAMES: dict[str, dict[str, str]] = {
         "join_progress": "esnode.cli._legacy:join_progress",
         "retire_progress": "esnode.cli._legacy:retire_progress",
     },
+    "esnode.cli.power.rack_reader": {
+        "layout_of": "esnode.sdk._capacity:layout_of",
+        "read_domain": "esnode.sdk._capacity:read_domain",
+    },
+    "esnode.cli.power.shadow": {"predict_period": "esnode.sdk._predictions:predict_period"},
     "esnode.cli.power.wizard": {"ask_all": "prompt_rack_spec", "ask_wish": "run_wizard"},
     "esnode.cli.release": {"others_than": "other_gpu_holders"},
-    "esnode.display.cluster_text": {"printable": "cell_text"},
     "esnode.cli.shared.completion": {
         "Names": "NameCompleter",
         "STANDING_FOR": "METAVAR_TYPES",
@@ -197,6 +185,7 @@ NAMES: dict[str, dict[str, str]] = {
         "config_of_asker": "client_config",
         "options_again": "agent_options",
     },
+    "esnode.cli.shared.forwarding": {"STATUS_SECONDS": "esnode.sdk._session:STATUS_SECONDS"},
     "esnode.cli.shared.interrupts": {"saying_what_goes_on": "message_on_interrupt"},
     "esnode.cli.shared.options": {
         "ask_first": "confirm",
@@ -230,6 +219,9 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.config.load": {"PREDECESSORS_MODES": "LEGACY_MODE_KEYS"},
     "esnode.config.values": {"word_duration": "format_duration"},
+    "esnode.console.screens.common": {
+        "is_intended_capping": "esnode.readings.older_agents:is_intended_capping"
+    },
     "esnode.control.audit": {"Entry": "AuditEntry"},
     "esnode.control.audit.entries": {"entry_would": "entry_dry_run"},
     "esnode.control.audit.reader": {"Entry": "AuditEntry", "Verified": "AuditVerification"},
@@ -257,6 +249,7 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.control.cooling.proposals": {
         "PROMISE_SECONDS": "RESTART_DEADLINE_SECONDS",
+        "effect_line": "describe_effect",
         "keep_away": "exclude_gpu",
         "less_power": "lower_power_limit",
     },
@@ -290,6 +283,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Result": "ActionResult",
         "Would": "DryRun",
     },
+    "esnode.control.kill_switch": {"pause_unread": "pauses_while_unreadable"},
     "esnode.control.preemption": {
         "LOOK_SECONDS": "POLL_SECONDS",
         "Yielding": "PreemptionAuthorizer",
@@ -304,6 +298,15 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.daemon._assembly.power": {"make_powering": "make_power_controller"},
     "esnode.daemon._assembly.workloads": {"make_own_acts": "make_local_controllers"},
     "esnode.daemon.node": {"QUICK_SECONDS": "esnode.daemon._collection:QUICK_SECONDS"},
+    "esnode.display.alerts": {
+        "ROUTINE_KINDS": "esnode.sdk._alerts:ROUTINE_KINDS",
+        "list_alerts": "esnode.sdk._alerts:list_alerts",
+        "standalone_alerts": "esnode.sdk._alerts:standalone_alerts",
+    },
+    "esnode.display.cluster_text": {"printable": "cell_text"},
+    "esnode.display.filter": {"Order": "SortOrder"},
+    "esnode.display.site_tree": {"is_in_trouble": "needs_attention"},
+    "esnode.display.table": {"Look": "TableStyle"},
     "esnode.drivers.access": {"SwitchedGpus": "GatedGpuDriver"},
     "esnode.drivers.calls": {"CallHangs": "DeviceCallTimeout"},
     "esnode.drivers.composite": {"SeveralGpus": "CompositeGpuDriver"},
@@ -398,6 +401,58 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.metrics.render": {"KEPT_SELECTIONS": "CACHED_SELECTIONS"},
     "esnode.metrics.system": {"LOST_TRACKS": "CONNTRACK_FAILURES"},
     "esnode.metrics.textfile": {"WRITTEN": "TEXTFILE", "written_blocks": "textfile_blocks"},
+    "esnode.migration._placement.blocked": {
+        "STAYING": "BLOCKED_JOBS_RPC",
+        "Stay": "BlockedJob",
+        "Staying": "BlockedJobs",
+        "TOLD_JOBS_MAX": "RESPONSE_JOBS_MAX",
+    },
+    "esnode.migration._placement.cluster_scheduler": {
+        "AGAIN_SECONDS": "RETRY_SECONDS",
+        "ASKED": "SEARCHING",
+        "LOOKED_MAX": "SEARCH_RESULTS_MAX",
+        "LOOK_SECONDS": "POLL_SECONDS",
+        "Looked": "PlacementSearch",
+        "MACHINE": "CAPACITY_RPC",
+        "Seeker": "ClusterScheduler",
+    },
+    "esnode.migration._placement.evacuation": {
+        "AGAIN_SECONDS": "RETRY_SECONDS",
+        "LOOK_SECONDS": "POLL_SECONDS",
+        "LeavingRules": "EvacuationGuardrails",
+        "OWN_CAUSES": "AUTOMATIC_CAUSES",
+    },
+    "esnode.migration._placement.node_selection": {
+        "ASKED_MAX": "QUERIED_NODES_MAX",
+        "HEAR_SECONDS": "TRIGGER_INTERVAL_SECONDS",
+        "Option": "NodeOption",
+        "better_ones": "better_nodes",
+        "room_makers": "preemption_nodes",
+        "would_make_room": "can_preempt_on",
+    },
+    "esnode.migration._queries.document": {
+        "describe_held": "describe_blocked",
+        "describe_place": "describe_reservation",
+        "describe_trip": "describe_migration",
+    },
+    "esnode.migration._queries.listing": {
+        "KEPT_SECONDS": "CACHE_SECONDS",
+        "Listing": "JobLister",
+        "Told": "NodeJobs",
+    },
+    "esnode.migration._queries.listing_wire": {
+        "TOLD_BYTES_MAX": "RESPONSE_BYTES_MAX",
+        "TOLD_JOBS_MAX": "RESPONSE_JOBS_MAX",
+        "decode_told": "decode_job_list",
+        "each_once": "merge_job_lists",
+        "encode_told": "encode_job_list",
+    },
+    "esnode.migration._recovery.reclaim": {
+        "LOOK_SECONDS": "POLL_SECONDS",
+        "STANDING": "OWNERSHIP_RPC",
+        "Sighting": "PeerJobRecord",
+        "Standing": "OwnershipMonitor",
+    },
     "esnode.migration._transfer.admission": {
         "Account": "LocalAccounts",
         "LOOKED_MAX": "CACHE_ENTRIES_MAX",
@@ -410,12 +465,6 @@ NAMES: dict[str, dict[str, str]] = {
         "PAUSE_SECONDS_MAX": "BACKOFF_SECONDS_MAX",
         "pause_left_seconds": "backoff_remaining_seconds",
     },
-    "esnode.migration._placement.blocked": {
-        "STAYING": "BLOCKED_JOBS_RPC",
-        "Stay": "BlockedJob",
-        "Staying": "BlockedJobs",
-        "TOLD_JOBS_MAX": "RESPONSE_JOBS_MAX",
-    },
     "esnode.migration._transfer.checkpoint_receiver": {
         "KEPT_SECONDS": "RETENTION_SECONDS",
         "Luggage": "CheckpointReceiver",
@@ -427,6 +476,43 @@ NAMES: dict[str, dict[str, str]] = {
         "LOOK_SECONDS": "ESTIMATE_SECONDS",
         "Offers": "CheckpointSender",
     },
+    "esnode.migration._transfer.counters": {"MoveCounts": "MigrationCounters"},
+    "esnode.migration._transfer.inbound": {"Answering": "InboundMigrations"},
+    "esnode.migration._transfer.job_wire": {
+        "TooLarge": "JobTooLarge",
+        "Work": "MigratingJob",
+        "decode_work": "decode_job",
+        "encode_work": "encode_job",
+    },
+    "esnode.migration._transfer.machine_wire": {"T": "esnode.runtime.decoding:T"},
+    "esnode.migration._transfer.outbound": {
+        "CheckpointOf": "CheckpointProvider",
+        "LOOK_SECONDS": "POLL_SECONDS",
+        "Trip": "OutboundMigration",
+        "TripMeans": "MigrationDependencies",
+    },
+    "esnode.migration._transfer.outbound_manager": {
+        "KEPT_TRIPS": "HISTORY_MAX",
+        "Mover": "OutboundManager",
+    },
+    "esnode.migration._transfer.ownership": {
+        "BookRights": "JournalOwnership",
+        "known_of": "ownership_of",
+        "right_of": "ownership_token_for",
+    },
+    "esnode.migration._transfer.replacement": {
+        "LOOK_SECONDS": "POLL_SECONDS",
+        "LOST_LOOKS": "UNPLACED_POLLS_MAX",
+        "SERVING": "READINESS_RPC",
+        "Serving": "ServerStatus",
+        "Stage": "ReplacementStage",
+    },
+    "esnode.migration._transfer.replicas": {
+        "Copies": "ReplacementJobs",
+        "Vain": "FailedReplacement",
+        "heir_of": "replacement_of",
+    },
+    "esnode.migration._transfer.verified_checkpoints": {"Proved": "VerifiedCheckpoints"},
     "esnode.migration.checkpoints.blocking": {
         "DiskSilent": "DiskTimeout",
         "Threads": "DiskThreadPool",
@@ -501,90 +587,7 @@ NAMES: dict[str, dict[str, str]] = {
         "laid_since": "restore_times",
     },
     "esnode.migration.checkpoints.writer": {"Filling": "CheckpointWriter"},
-    "esnode.migration._placement.cluster_scheduler": {
-        "AGAIN_SECONDS": "RETRY_SECONDS",
-        "ASKED": "SEARCHING",
-        "LOOKED_MAX": "SEARCH_RESULTS_MAX",
-        "LOOK_SECONDS": "POLL_SECONDS",
-        "Looked": "PlacementSearch",
-        "MACHINE": "CAPACITY_RPC",
-        "Seeker": "ClusterScheduler",
-    },
-    "esnode.migration._transfer.counters": {"MoveCounts": "MigrationCounters"},
-    "esnode.migration._queries.document": {
-        "describe_held": "describe_blocked",
-        "describe_place": "describe_reservation",
-        "describe_trip": "describe_migration",
-    },
-    "esnode.migration._placement.evacuation": {
-        "AGAIN_SECONDS": "RETRY_SECONDS",
-        "LOOK_SECONDS": "POLL_SECONDS",
-        "LeavingRules": "EvacuationGuardrails",
-        "OWN_CAUSES": "AUTOMATIC_CAUSES",
-    },
-    "esnode.migration._transfer.inbound": {"Answering": "InboundMigrations"},
-    "esnode.migration._transfer.job_wire": {
-        "TooLarge": "JobTooLarge",
-        "Work": "MigratingJob",
-        "decode_work": "decode_job",
-        "encode_work": "encode_job",
-    },
-    "esnode.migration._queries.listing": {
-        "KEPT_SECONDS": "CACHE_SECONDS",
-        "Listing": "JobLister",
-        "Told": "NodeJobs",
-    },
-    "esnode.migration._queries.listing_wire": {
-        "TOLD_BYTES_MAX": "RESPONSE_BYTES_MAX",
-        "TOLD_JOBS_MAX": "RESPONSE_JOBS_MAX",
-        "decode_told": "decode_job_list",
-        "each_once": "merge_job_lists",
-        "encode_told": "encode_job_list",
-    },
-    "esnode.migration._transfer.machine_wire": {"T": "esnode.runtime.decoding:T"},
-    "esnode.migration._placement.node_selection": {
-        "ASKED_MAX": "QUERIED_NODES_MAX",
-        "HEAR_SECONDS": "TRIGGER_INTERVAL_SECONDS",
-        "Option": "NodeOption",
-        "better_ones": "better_nodes",
-        "room_makers": "preemption_nodes",
-        "would_make_room": "can_preempt_on",
-    },
-    "esnode.migration._transfer.outbound": {
-        "CheckpointOf": "CheckpointProvider",
-        "LOOK_SECONDS": "POLL_SECONDS",
-        "Trip": "OutboundMigration",
-        "TripMeans": "MigrationDependencies",
-    },
-    "esnode.migration._transfer.outbound_manager": {
-        "KEPT_TRIPS": "HISTORY_MAX",
-        "Mover": "OutboundManager",
-    },
-    "esnode.migration._transfer.ownership": {
-        "BookRights": "JournalOwnership",
-        "known_of": "ownership_of",
-        "right_of": "ownership_token_for",
-    },
-    "esnode.migration._recovery.reclaim": {
-        "LOOK_SECONDS": "POLL_SECONDS",
-        "STANDING": "OWNERSHIP_RPC",
-        "Sighting": "PeerJobRecord",
-        "Standing": "OwnershipMonitor",
-    },
-    "esnode.migration._transfer.replacement": {
-        "LOOK_SECONDS": "POLL_SECONDS",
-        "LOST_LOOKS": "UNPLACED_POLLS_MAX",
-        "SERVING": "READINESS_RPC",
-        "Serving": "ServerStatus",
-        "Stage": "ReplacementStage",
-    },
-    "esnode.migration._transfer.replicas": {
-        "Copies": "ReplacementJobs",
-        "Vain": "FailedReplacement",
-        "heir_of": "replacement_of",
-    },
     "esnode.migration.service": {"Moves": "MigrationService", "NotMoved": "MigrationRefused"},
-    "esnode.migration._transfer.verified_checkpoints": {"Proved": "VerifiedCheckpoints"},
     "esnode.policy.job_actions": {
         "MIGRATION_COOLDOWN_SECONDS": "cluster.rack.migration.policy:COOL_DOWN_SECONDS"
     },
@@ -612,20 +615,13 @@ NAMES: dict[str, dict[str, str]] = {
         "Proposal": "RackProposal",
         "read_own": "read_local_bounds",
     },
-    "esnode.power.report.audit": {"keep_gate_file": "sync_gate_file"},
-    "esnode.power.enforce.cap_writer": {
-        "OBEY_SECONDS_MIN": "APPLY_SECONDS_MIN",
-        "PowerHardware": "CapWriter",
-        "TOLD_MAX": "RECENT_NOTICES_MAX",
-        "Told": "DeviceNotice",
-    },
     "esnode.power.capacity.demand": {
         "demand_steps": "esnode.power.report._held_demand:demand_steps"
     },
     "esnode.power.controller": {
-        "CAP_NOT_ENFORCED": "esnode.power._mode:CAP_NOT_ENFORCED",
         "ALONE": "OFFLINE",
         "ALONE_SECONDS": "OFFLINE_DELAY_SECONDS",
+        "CAP_NOT_ENFORCED": "esnode.power._mode:CAP_NOT_ENFORCED",
         "FORGETS": "PERSISTENCE_OFF",
         "HOLD_SECONDS": "esnode.power.lifecycle.no_budget:HOLD_SECONDS",
         "LET_GO": "GPUS_RELEASED",
@@ -633,67 +629,84 @@ NAMES: dict[str, dict[str, str]] = {
         "Powering": "PowerController",
         "rack_currency": "rack_domain",
     },
-    "esnode.power.plan.node_demand": {"Wishes": "NodeDemandEstimator"},
     "esnode.power.dependencies": {
         "Hardwareless": "NoPowerHardware",
         "Means": "PowerDependencies",
         "PowerTerms": "NodePowerSettings",
         "STANDING_SECONDS": "ONGOING_ALARM_SECONDS",
     },
-    "esnode.power.plan.device_limits": {
-        "DeviceView": "esnode.power.plan._device_views:DeviceView",
-        "Devices": "PowerDevices",
+    "esnode.power.enforce.cap_writer": {
+        "OBEY_SECONDS_MIN": "APPLY_SECONDS_MIN",
+        "PowerHardware": "CapWriter",
+        "TOLD_MAX": "RECENT_NOTICES_MAX",
+        "Told": "DeviceNotice",
     },
-    "esnode.power.measure.device_draws": {
-        "Draws": "DrawTracker",
-        "LOOK_SECONDS_MAX": "POLL_AGE_SECONDS_MAX",
-        "NEWS_WATTS": "SIGNIFICANT_CHANGE_WATTS",
-    },
-    "esnode.power.gate": {"Gate": "PowerGate"},
-    "esnode.power.plan.split": {
-        "limit_at_value": "esnode.power._legacy:limit_at_value",
-        "Chassis": "esnode.power.measure.supply:Chassis",
-    },
+    "esnode.power.enforce.setter": {"SetterGone": "SetterUnavailable"},
+    "esnode.power.enforce.setter.remote": {"SetterGone": "SetterUnavailable"},
+    "esnode.power.gate": {"Gate": "PowerGate", "closed_line": "why_gate_closed"},
     "esnode.power.governor": {
         "ARRANGE_SECONDS": "REBALANCE_SECONDS",
         "Governed": "PowerGovernor",
         "LOOK_SECONDS": "POLL_SECONDS",
         "tell_of": "report_effect",
     },
-    "esnode.power.rack.ledger_store": {
-        "Kept": "OnPersisted",
-        "Ledgers": "LoadedLedgers",
-        "PowerLogs": "LedgerStore",
-    },
-    "esnode.power.plan.arbiter": {"Claim": "LimitClaim", "Source": "ClaimSource"},
     "esnode.power.measure.compliance": {
         "Obedience": "ComplianceMonitor",
         "TOLD_READINGS": "ALARM_READINGS",
     },
-    "esnode.power.plan.external_writers": {
-        "CameBack": "LimitReset",
-        "ForeignWriters": "ExternalWriters",
-        "GivenUp": "LimitContested",
-        "LowerAgain": "ExternallyRaised",
-        "LowerRespected": "ExternallyLowered",
-        "PEACE_SECONDS": "QUIET_SECONDS",
+    "esnode.power.measure.demand.serving_reserve": {
+        "ServingReserve": "esnode.power.measure.demand._legacy.serving_reserve:ServingReserve"
     },
-    "esnode.power.plan.rejected_raises": {"RefusedRaises": "RejectedRaises"},
+    "esnode.power.measure.device_draws": {
+        "Draws": "DrawTracker",
+        "LOOK_SECONDS_MAX": "POLL_AGE_SECONDS_MAX",
+        "NEWS_WATTS": "SIGNIFICANT_CHANGE_WATTS",
+    },
     "esnode.power.measure.settling": {
         "SettleSeen": "ObservedSettleTime",
         "Settling": "SettleTimeTracker",
         "has_come_down_unheard": "was_lowered_unconfirmed",
     },
-    "esnode.power.measure.uncapped_estimate": {"Rest": "UncappedLoadEstimator"},
-    "esnode.power.measure.demand.serving_reserve": {
-        "ServingReserve": "esnode.power.measure.demand._legacy.serving_reserve:ServingReserve"
-    },
     "esnode.power.measure.snapshot_loads": {
         "Learning": "esnode.power._legacy:UncappedLoadSampler",
         "STILL_RATIO": "esnode.power._legacy:STILL_RATIO",
         "UncappedLoadSampler": "esnode.power._legacy:UncappedLoadSampler",
-        "held_back_watts": "esnode.power._legacy:held_back_watts",
         "gpus_that_forget": "gpus_without_persistence",
+        "held_back_watts": "esnode.power._legacy:held_back_watts",
+    },
+    "esnode.power.measure.uncapped_bound": {"Besides": "UncappedLoadBound"},
+    "esnode.power.measure.uncapped_estimate": {"Rest": "UncappedLoadEstimator"},
+    "esnode.power.plan.arbiter": {"Claim": "LimitClaim", "Source": "ClaimSource"},
+    "esnode.power.plan.device_limits": {
+        "DeviceView": "esnode.power.plan._device_views:DeviceView",
+        "Devices": "PowerDevices",
+    },
+    "esnode.power.plan.external_writers": {
+        "CameBack": "LimitReset",
+        "ForeignWriters": "ExternalWriters",
+        "GivenUp": "LimitContested",
+        "LOWERINGS_MAX": "CORRECTIONS_MAX",
+        "LOWER_GIVEN_UP_SECONDS": "CONTESTED_RETRY_SECONDS",
+        "LowerAgain": "ExternallyRaised",
+        "LowerRespected": "ExternallyLowered",
+        "PEACE_SECONDS": "QUIET_SECONDS",
+    },
+    "esnode.power.plan.node_demand": {"Wishes": "NodeDemandEstimator"},
+    "esnode.power.plan.rejected_raises": {
+        "RefusedRaises": "RejectedRaises",
+        "TRY_POSTPONED_SECONDS": "POSTPONED_PROBE_SECONDS",
+        "TRY_SECONDS": "PROBE_SECONDS",
+        "TRY_SECONDS_MAX": "PROBE_SECONDS_MAX",
+        "TRY_WATTS": "PROBE_WATTS",
+    },
+    "esnode.power.plan.split": {
+        "Chassis": "esnode.power.measure.supply:Chassis",
+        "limit_at_value": "esnode.power._legacy:limit_at_value",
+    },
+    "esnode.power.rack.ledger_store": {
+        "Kept": "OnPersisted",
+        "Ledgers": "LoadedLedgers",
+        "PowerLogs": "LedgerStore",
     },
     "esnode.power.rack.mounts": {
         "FLEETING": "EPHEMERAL_FILE_SYSTEMS",
@@ -705,19 +718,21 @@ NAMES: dict[str, dict[str, str]] = {
         "open_alone": "open_offline_host",
     },
     "esnode.power.rack.rack_state": {"Heard": "RackStateCache"},
-    "esnode.power.enforce.setter": {"SetterGone": "SetterUnavailable"},
-    "esnode.power.enforce.setter.remote": {"SetterGone": "SetterUnavailable"},
+    "esnode.power.report.audit": {"keep_gate_file": "sync_gate_file"},
     "esnode.power.report.status": {
         "MateFact": "PeerPowerReport",
         "PowerKnown": "PowerStatus",
         "Slots": "BudgetConsumers",
+    },
+    "esnode.power.report.status_limits": {
+        "judge_limit": "check_caps_within_limit",
+        "judge_mean_limit": "check_draw_within_limit",
     },
     "esnode.power.report.status_rack": {"describe_currency": "describe_domain"},
     "esnode.power.report.status_remote": {
         "ToldNode": "RemoteNodeReport",
         "describe_power_elsewhere": "describe_remote_rack_power",
     },
-    "esnode.power.measure.uncapped_bound": {"Besides": "UncappedLoadBound"},
     "esnode.power.view": {"known_of": "power_status_of"},
     "esnode.readings.app": {"owner_word": "owner_from_url", "word_endpoint": "display_url"},
     "esnode.readings.events": {"GpuTrouble": "GpuFault"},
@@ -854,80 +869,31 @@ NAMES: dict[str, dict[str, str]] = {
         "PATIENCE_SECONDS": "HANDOFF_SECONDS",
         "Terms": "PollTiming",
     },
-    "esnode.workloads._process.adapters": {"Given": "JobAllocation", "Seen": "AttemptStatus"},
-    "esnode.workloads._placement.decisions": {
-        "Chosen": "ScheduledStart",
-        "Decided": "SchedulingResult",
-        "Leave": "JobActionPermit",
-        "Making": "PreemptionTarget",
-        "Placer": "JobScheduler",
-        "RoomMaking": "PreemptionRequest",
-        "RoomRules": "PreemptionGuardrails",
-    },
-    "esnode.workloads.dependencies": {
-        "WorkMeans": "WorkloadDependencies",
-        "nothing_to_lay_out": "skip_restore",
-    },
     "esnode.workloads._inventory.external": {
         "OLD_LOOKS": "STALE_POLLS",
         "OURS": "esnode.workloads._inventory.workloads:OWN",
         "OtherWork": "ExternalWorkload",
         "Others": "ExternalWorkloads",
     },
-    "esnode.workloads._inventory.workloads": {
-        "scheduled_workloads": "esnode.schedulers.status:scheduled_workloads"
-    },
-    "esnode.workloads._model.job": {"Contradicted": "InvalidJobTransition"},
-    "esnode.workloads._process.launch": {
-        "DAMAGE": "PARSE_ERRORS",
-        "Process": "ProcessIdentity",
-        "State": "SupervisorState",
-        "was_told": "was_launched",
-    },
-    "esnode.workloads._placement.learned_curves": {
-        "BUSY_RATIO": "esnode.power.capacity.uncapped_draw:BUSY_RATIO",
-        "SMOOTHING_RATIO": "esnode.power.capacity.uncapped_draw:SMOOTHING_RATIO",
-        "uncapped_draw_ratio": "esnode.power.capacity.uncapped_draw:uncapped_draw_ratio",
-    },
-    "esnode.workloads._process.leftovers": {
-        "LOOK_SECONDS": "POLL_SECONDS",
-        "Remains": "LeftoverProcesses",
-        "Runs": "JobEpochs",
-    },
-    "esnode.workloads._process.local": {"LOOK_SECONDS": "POLL_SECONDS"},
-    "esnode.workloads._placement.local_scheduler": {"LocalPlacer": "LocalScheduler"},
-    "esnode.workloads._placement.machine": {
-        "PowerRoom": "PowerHeadroom",
-        "need_of": "resource_request_of",
-    },
-    "esnode.workloads.manager": {"Workloads": "WorkloadManager"},
     "esnode.workloads._inventory.metering": {
         "Counted": "UsageAccumulator",
         "Served": "ServedModels",
         "Use": "JobUsage",
     },
+    "esnode.workloads._inventory.usage_store": {
+        "keep_use": "persist_usage",
+        "read_use": "load_usage",
+    },
+    "esnode.workloads._inventory.workloads": {
+        "scheduled_workloads": "esnode.schedulers.status:scheduled_workloads"
+    },
+    "esnode.workloads._model.job": {"Contradicted": "InvalidJobTransition"},
     "esnode.workloads._model.outcome": {
         "AGAIN_SECONDS": "START_RETRY_SECONDS",
         "End": "AttemptEnd",
         "again_in_seconds": "retry_in_seconds",
         "fold_end": "attempt_end_record",
         "may_go_on": "may_restart_after_interruption",
-    },
-    "esnode.workloads._process.output": {"Output": "LogChunk", "TURNS_MAX": "ROTATIONS_MAX"},
-    "esnode.workloads._placement.preemption": {
-        "room_of": "preemption_request_of",
-        "with_yields": "with_preemptible_gpus",
-    },
-    "esnode.workloads._process.process_checks": {"why_untouchable": "why_protected"},
-    "esnode.workloads._process.processes": {
-        "Looked": "ProcessScan",
-        "Named": "TaggedProcess",
-        "find_named": "find_tagged",
-        "look_for_named": "scan_tagged",
-    },
-    "esnode.workloads._process.protected_processes": {
-        "Described": "ProcessAttributes",
-        "forbidden_line": "protection_reason",
     },
     "esnode.workloads._model.records": {
         "Forgotten": "JobExpired",
@@ -943,6 +909,60 @@ NAMES: dict[str, dict[str, str]] = {
         "forget_for_ever": "run_retention",
         "old_ends": "expiry_records",
     },
+    "esnode.workloads._model.state": {
+        "Book": "JobTable",
+        "kept_spec": "encode_stored_spec",
+        "read_kept_spec": "decode_stored_spec",
+    },
+    "esnode.workloads._placement.decisions": {
+        "Chosen": "ScheduledStart",
+        "Decided": "SchedulingResult",
+        "Leave": "JobActionPermit",
+        "Making": "PreemptionTarget",
+        "Placer": "JobScheduler",
+        "RoomMaking": "PreemptionRequest",
+        "RoomRules": "PreemptionGuardrails",
+    },
+    "esnode.workloads._placement.learned_curves": {
+        "BUSY_RATIO": "esnode.power.capacity.uncapped_draw:BUSY_RATIO",
+        "SMOOTHING_RATIO": "esnode.power.capacity.uncapped_draw:SMOOTHING_RATIO",
+        "uncapped_draw_ratio": "esnode.power.capacity.uncapped_draw:uncapped_draw_ratio",
+    },
+    "esnode.workloads._placement.local_scheduler": {"LocalPlacer": "LocalScheduler"},
+    "esnode.workloads._placement.machine": {
+        "PowerRoom": "PowerHeadroom",
+        "need_of": "resource_request_of",
+    },
+    "esnode.workloads._placement.preemption": {
+        "room_of": "preemption_request_of",
+        "with_yields": "with_preemptible_gpus",
+    },
+    "esnode.workloads._placement.topology": {"Groups": "TopologyGroups"},
+    "esnode.workloads._process.adapters": {"Given": "JobAllocation", "Seen": "AttemptStatus"},
+    "esnode.workloads._process.launch": {
+        "DAMAGE": "PARSE_ERRORS",
+        "Process": "ProcessIdentity",
+        "State": "SupervisorState",
+        "was_told": "was_launched",
+    },
+    "esnode.workloads._process.leftovers": {
+        "LOOK_SECONDS": "POLL_SECONDS",
+        "Remains": "LeftoverProcesses",
+        "Runs": "JobEpochs",
+    },
+    "esnode.workloads._process.local": {"LOOK_SECONDS": "POLL_SECONDS"},
+    "esnode.workloads._process.output": {"Output": "LogChunk", "TURNS_MAX": "ROTATIONS_MAX"},
+    "esnode.workloads._process.process_checks": {"why_untouchable": "why_protected"},
+    "esnode.workloads._process.processes": {
+        "Looked": "ProcessScan",
+        "Named": "TaggedProcess",
+        "find_named": "find_tagged",
+        "look_for_named": "scan_tagged",
+    },
+    "esnode.workloads._process.protected_processes": {
+        "Described": "ProcessAttributes",
+        "forbidden_line": "protection_reason",
+    },
     "esnode.workloads._process.runner": {
         "FOR_GOOD": "TERMINAL_PURPOSES",
         "LOOK_AGE_RATIO": "POLL_AGE_RATIO",
@@ -952,6 +972,12 @@ NAMES: dict[str, dict[str, str]] = {
         "TendMeans": "RunnerDependencies",
         "Tender": "JobRunner",
     },
+    "esnode.workloads._process.simulated": {"LoadDoor": "SimulatedLoadTarget"},
+    "esnode.workloads.dependencies": {
+        "WorkMeans": "WorkloadDependencies",
+        "nothing_to_lay_out": "skip_restore",
+    },
+    "esnode.workloads.manager": {"Workloads": "WorkloadManager"},
     "esnode.workloads.scheduler.filters": {
         "set_aside": "reserve_free_resources",
         "settle": "apply_allocation",
@@ -981,12 +1007,6 @@ NAMES: dict[str, dict[str, str]] = {
         "Room": "NodeReservations",
         "Rooms": "ReservationTable",
     },
-    "esnode.workloads._process.simulated": {"LoadDoor": "SimulatedLoadTarget"},
-    "esnode.workloads._model.state": {
-        "Book": "JobTable",
-        "kept_spec": "encode_stored_spec",
-        "read_kept_spec": "decode_stored_spec",
-    },
     "esnode.workloads.stopping": {"StopOrder": "StopRequest"},
     "esnode.workloads.supervisor.loop": {"Keeper": "JobSupervisor"},
     "esnode.workloads.supervisor.output": {"Output": "RotatingLog"},
@@ -1000,15 +1020,5 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.workloads.supervisor.spawn": {
         "TOLD_BYTES_MAX": "ERROR_BYTES_MAX",
         "become_job": "exec_job",
-    },
-    "esnode.workloads._placement.topology": {"Groups": "TopologyGroups"},
-    "esnode.workloads._inventory.usage_store": {
-        "keep_use": "persist_usage",
-        "read_use": "load_usage",
-    },
-    "esnode.display.site_tree": {"is_in_trouble": "needs_attention"},
-    "esnode.power.report.status_limits": {
-        "judge_limit": "check_caps_within_limit",
-        "judge_mean_limit": "check_draw_within_limit",
     },
 }

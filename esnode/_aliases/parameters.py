@@ -80,29 +80,64 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
         "request_document": {"door": "endpoint"},
     },
     "esnode.control.controllers": {
-        "LocalControllers.__init__": {"acting": "executor"},
+        "LocalControllers.__init__": {
+            "abilities": "prober",
+            "acting": "executor",
+            "sharing": "throttler",
+        },
     },
     "esnode.control.cooling.controller": {
-        "CoolingController.__init__": {"acting": "executor", "tell": "notify"},
+        "CoolingController.__init__": {
+            "acting": "executor",
+            "heat": "monitor",
+            "tell": "notify",
+            "work": "workloads",
+        },
+    },
+    "esnode.control.cooling.limits": {
+        "ThermalLimits.with_applied_limits": {"kept": "states"},
     },
     "esnode.control.cooling.monitor": {
-        "ThermalMonitor.__init__": {"tell": "notify"},
+        "ThermalMonitor.__init__": {"rules_line": "why_cannot_act", "tell": "notify"},
+        "ThermalMonitor.restore": {"kept": "states"},
+    },
+    "esnode.control.cooling.policy": {
+        "ThermalPolicy.restore": {"kept": "states"},
+        "ThermalPolicy.update": {"looks": "samples"},
+    },
+    "esnode.control.cooling.proposals": {
+        "drain": {"care": "decision", "facts": "evidence"},
+        "evidence_of": {"care": "decision"},
+        "exclude_gpu": {"care": "decision", "facts": "evidence"},
+        "lower_power_limit": {"care": "decision", "facts": "evidence"},
+        "stop": {"care": "decision", "facts": "evidence"},
+    },
+    "esnode.control.cooling.state_store": {
+        "save_thermal_state": {"befores": "original_limits", "kept": "states"},
     },
     "esnode.control.eviction": {
         "EvictionAuthorizer.__init__": {"acting": "executor"},
+        "EvictionAuthorizer.follow": {"leave": "permit", "trip": "migration"},
     },
     "esnode.control.executor": {
         "ActionExecutor.__init__": {"tell": "notify"},
+        "ActionExecutor.end_lease": {"why": "reason"},
+        "ActionExecutor.note": {"line": "message"},
     },
     "esnode.control.preemption": {
         "PreemptionAuthorizer.__init__": {"acting": "executor"},
-        "PreemptionAuthorizer.proposal": {"book": "job_table"},
+        "PreemptionAuthorizer.ask": {"room": "request"},
+        "PreemptionAuthorizer.follow": {"room": "request"},
+        "PreemptionAuthorizer.proposal": {"book": "job_table", "room": "request"},
     },
     "esnode.control.priority_throttling": {
         "PriorityThrottler.__init__": {"acting": "executor"},
     },
     "esnode.control.status": {
         "describe_control": {"trouble": "error"},
+    },
+    "esnode.control.status_conditions": {
+        "gpu_conditions": {"cares": "decisions"},
     },
     "esnode.daemon._assembly.control": {
         "make_executor": {"tell": "notify"},
@@ -180,54 +215,85 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
         "why_closed": {"neighbours": "peers"},
     },
     "esnode.power.admin.budgets": {
-        "cap_changes": {"charter": "config"},
+        "cap_changes": {"charter": "config", "known": "domain"},
         "find_domain_config": {"charters": "configs"},
         "lowest_budget_watts": {"charter": "config"},
-        "plan_budget": {"charter": "config"},
+        "parked_slots": {"known": "domain"},
+        "plan_budget": {"charter": "config", "known": "domain"},
     },
     "esnode.power.admin.genesis": {
         "check_new": {"charters": "configs", "currency": "domain_id"},
         "plan_genesis": {"charters": "configs", "wish": "spec"},
     },
     "esnode.power.admin.inventory": {
-        "find_domain": {"currency": "domain_id"},
+        "find_domain": {"currency": "domain_id", "known": "domains"},
     },
     "esnode.power.admin.layout_changes": {
         "check_no_pending_change": {"charter": "config"},
         "check_removable": {"charter": "config"},
         "check_room": {"charter": "config"},
         "find_slot": {"charter": "config"},
-        "plan_change": {"charter": "config"},
+        "plan_change": {"charter": "config", "known": "domain"},
         "rack_argument": {"charter": "config"},
         "slot_name": {"charter": "config"},
+        "support_problems": {"known": "domain"},
     },
     "esnode.power.admin.memberships": {
-        "is_member": {"charter": "config"},
-        "plan_join": {"charter": "config"},
-        "plan_retire": {"charter": "config"},
+        "is_member": {"charter": "config", "known": "domain"},
+        "plan_join": {"charter": "config", "known": "domain"},
+        "plan_release": {"known": "domain"},
+        "plan_retire": {"charter": "config", "known": "domain"},
     },
     "esnode.power.admin.node_lookup": {
         "check_rack": {"currency": "domain_id"},
         "rack_of": {"currency": "domain_id"},
     },
+    "esnode.power.admin.reserved_slots": {
+        "next_slot_command": {"known": "domain"},
+    },
     "esnode.power.controller": {
+        "PowerController.__init__": {"means": "deps"},
         "PowerController.end": {"trouble": "error"},
+    },
+    "esnode.power.dependencies": {
+        "PowerDependencies.alarm": {"line": "message"},
     },
     "esnode.power.enforce.cap_writer": {
         "CapWriter.__init__": {"tell": "notify"},
+        "CapWriter.accepts_reductions": {"is_overtaken": "is_superseded", "seen": "on_poll"},
+        "CapWriter.set_cap": {"seen": "on_poll"},
+    },
+    "esnode.power.enforce.setter.setter": {
+        "entry_after": {"order": "request"},
+        "entry_before": {"befores": "limits_before", "order": "request"},
     },
     "esnode.power.governor": {
-        "PowerGovernor.__init__": {"books": "ledgers", "currency": "domain_id"},
+        "PowerGovernor.__init__": {
+            "books": "ledgers",
+            "currency": "domain_id",
+            "may_found": "may_create_ledger",
+            "means": "deps",
+        },
+        "report_effect": {"means": "deps"},
     },
     "esnode.power.measure.external_meters.rack_total": {
         "RackTotalTracker.update": {"charter": "config"},
     },
+    "esnode.power.measure.uncapped_bound": {
+        "UncappedLoadBound.__init__": {"said_watts": "configured_watts"},
+    },
     "esnode.power.rack.domain_draw": {
-        "rack_reading": {"currency": "domain_id", "heard": "rack_state"},
+        "rack_reading": {"currency": "domain_id", "heard": "rack_state", "own": "own_id"},
     },
     "esnode.power.rack.ledger_store": {
-        "LedgerStore.begin": {"rack_currency": "rack_domain_id"},
-        "LedgerStore.keep": {"currency": "domain_id"},
+        "LedgerStore.__init__": {"complain": "on_error"},
+        "LedgerStore.enqueue": {"currency": "domain_id"},
+        "LedgerStore.load": {
+            "named": "expected",
+            "own": "own_id",
+            "rack_currency": "rack_domain_id",
+        },
+        "LedgerStore.run": {"kept": "on_persisted", "own": "own_id"},
     },
     "esnode.power.rack.meter_service": {
         "MeterService.tick": {"heard": "rack_state"},
@@ -235,7 +301,8 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.power.rack.rack_state": {
         "RackStateCache.handle_report": {"currency": "domain_id"},
         "RackStateCache.read_domain_configs": {"rack_currency": "rack_domain_id"},
-        "floor_of": {"charters": "configs"},
+        "RackStateCache.record_local_state": {"own": "own_id"},
+        "floor_of": {"charters": "configs", "own": "own_id"},
         "nodes_of": {"charter": "config"},
     },
     "esnode.power.rack.truncation": {
@@ -243,15 +310,24 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.power.report.status": {
         "PowerStatus.ledger": {"currency": "domain_id"},
+        "describe_cap": {"known": "status"},
+        "describe_devices": {"known": "status"},
+        "describe_settle": {"seen": "observed"},
+        "settle_alarm": {"known": "status"},
     },
     "esnode.power.report.status_rack": {
-        "describe_domain": {"currency": "domain_id"},
-        "grade": {"charter": "config"},
+        "describe_domain": {"currency": "domain_id", "known": "status"},
+        "describe_power": {"known": "status"},
+        "grade": {"charter": "config", "known": "status"},
+        "grade_reason": {"graded": "enforcement"},
         "slots_of": {"charter": "config"},
-        "stranded_watts": {"charter": "config"},
+        "stranded_watts": {"charter": "config", "known": "status"},
     },
     "esnode.power.report.status_remote": {
         "describe_remote_rack_power": {"charters": "configs"},
+    },
+    "esnode.power.site.changes": {
+        "budget_of": {"one": "domain"},
     },
     "esnode.power.stats": {
         "count_power": {"powering": "controller"},

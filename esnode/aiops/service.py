@@ -188,7 +188,7 @@ class AiopsService:
                 is_overheating=OVERHEATING in state.flags or THERMAL_SLOWDOWN in state.flags,
             )
             for peer in (host.rack_peers() if host else ())
-            if peer.is_here
+            if peer.is_live
             and (state := state_of(peer))
             and state.temperature_max_celsius is not None
         }

@@ -41,13 +41,13 @@ def add_guardrail_controls(app: App, executor: ActionExecutor) -> None:
         if lease is not None and lease not in {lease.id for lease in executor.leases.all}:
             raise BadRequest(f"lease: {lease[:40]!r} is not an active lease")
         held = await executor.undo(lease, by=await _caller(request))
-        error = "; ".join(f"not reverted yet: {lease.line}" for lease in held)
+        error = "; ".join(f"not reverted yet: {lease.description}" for lease in held)
         return _answer(executor, error)
 
 
 def _document(executor: ActionExecutor) -> dict[str, object]:
     document = describe_control(
-        executor.rules, executor.leases.all, error=executor.error, now=executor.now
+        executor.guardrails, executor.leases.all, error=executor.error, now=executor.now
     )
     return {**document, **{name: describe() for name, describe in executor.status_sections.items()}}
 
@@ -61,8 +61,8 @@ def _answer(executor: ActionExecutor, error: str) -> Response:
 def _feature_of(executor: ActionExecutor, order: dict[str, object]) -> str:
     """Return the controller that a request names; empty means all."""
     feature = optional_string(order, "feature") or ""
-    if feature and feature not in executor.rules.features:
-        choices = ", ".join(executor.rules.features)
+    if feature and feature not in executor.guardrails.features:
+        choices = ", ".join(executor.guardrails.features)
         raise BadRequest(f"feature: unknown controller {feature[:40]!r}; choose from {choices}")
     return feature
 

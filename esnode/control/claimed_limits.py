@@ -19,7 +19,7 @@ class ClaimedLimit:
     """One controller's power limit of one GPU."""
 
     watts: int
-    before_watts: int | None
+    original_watts: int | None
     """The original limit. If unknown (None), the limit is raised only under a node cap."""
     is_returning: bool = False
     """The episode is over and the original limit is being restored."""
@@ -44,7 +44,7 @@ class ClaimedLimits:
         """The original at the time of `poll`, by GPU and result."""
 
     @property
-    def holds(self) -> Mapping[str, ClaimedLimit]:
+    def claims(self) -> Mapping[str, ClaimedLimit]:
         """Active limits by GPU."""
         holds = {}
         for gpu, claim in self._table.claims_of(self._source).items():
@@ -52,7 +52,7 @@ class ClaimedLimits:
             is_rising = claim.is_released and not self._manager.has_budget
             holds[gpu] = ClaimedLimit(
                 watts=original if is_rising and original else claim.watts,
-                before_watts=original,
+                original_watts=original,
                 is_returning=claim.is_released,
                 resumed_watts=claim.resumed_watts,
             )
@@ -62,14 +62,14 @@ class ClaimedLimits:
     def original_watts(self) -> Mapping[str, int]:
         """Original limits by GPU."""
         return {
-            gpu: hold.before_watts
-            for gpu, hold in self.holds.items()
-            if hold.before_watts is not None
+            gpu: hold.original_watts
+            for gpu, hold in self.claims.items()
+            if hold.original_watts is not None
         }
 
     def watts(self, gpu: str) -> int | None:
         """Return the GPU's limit, or None if it has none."""
-        hold = self.holds.get(gpu)
+        hold = self.claims.get(gpu)
         return None if hold is None or hold.is_returning else hold.watts
 
     def node_error(self) -> str:
@@ -111,7 +111,7 @@ class ClaimedLimits:
         """Return the error from the GPU's last rejected write."""
         return view.refusal if (view := self._view(gpu)) else ""
 
-    def hold(self, gpu: str, watts: int, before_watts: int) -> None:
+    def claim(self, gpu: str, watts: int, before_watts: int) -> None:
         """Set a limit. `before_watts` is the original, unless it is another claim's limit."""
         # If `before_watts` was another claim's limit, that claim may have ended since the poll.
         found = self._polled.pop((gpu, before_watts), before_watts)
@@ -130,9 +130,9 @@ class ClaimedLimits:
 
     def update_target(self, gpu: str, watts: int | None) -> bool:
         """Update the target (None lifts it); return whether the episode is over."""
-        hold = self.holds[gpu]
+        hold = self.claims[gpu]
         # Under a budget, the original is no bound on the target: the governor applies it.
-        original = None if self._manager.has_budget else hold.before_watts
+        original = None if self._manager.has_budget else hold.original_watts
         if watts is None or (original is not None and watts >= original and watts > hold.watts):
             self._table.release(self._source, gpu)
             return True
@@ -141,7 +141,7 @@ class ClaimedLimits:
 
     def freeze(self, gpu: str) -> bool:
         """Stop restoring the original limit; return whether a restore was in progress."""
-        hold = self.holds.get(gpu)
+        hold = self.claims.get(gpu)
         if hold is None or not hold.is_returning:
             return False
         watts = min(hold.watts, self.in_force_watts(gpu) or hold.watts)

@@ -182,10 +182,10 @@ class ConditionMonitor:
             failing=messages[Cause.FAULT],
             hot=messages[Cause.HEAT],
             short_since_seconds=self._short_since,
-            short_line=messages[Cause.SHORTAGE].get("", ""),
+            shortage_evidence=messages[Cause.SHORTAGE].get("", ""),
             closed_gate=messages[Cause.GATE].get("", ""),
             steady_seconds=self.peers.steady_seconds(),
-            why_alone=self.peers.why_not_now(),
+            why_unable=self.peers.why_not_now(),
             peers_migrating_count=sum(
                 1 for peer in rack_peers if peer.state and MOVING in peer.state.flags
             ),
@@ -240,10 +240,10 @@ class ConditionMonitor:
                 yield problem.condition
         for state in self.heat.decisions:
             # The thermal state of a removed or replaced GPU never changes again.
-            if (state.must_drain or state.must_leave) and (snapshot is None or state.gpu in names):
+            if (state.must_drain or state.must_evict) and (snapshot is None or state.gpu in names):
                 name = names.get(state.gpu, state.gpu)
                 level = f"cooling down, was {state.word}" if state.is_cooling else state.word
-                message = f"GPU {name} is {level}: {'; '.join(state.lines[:1])}"
+                message = f"GPU {name} is {level}: {'; '.join(state.details[:1])}"
                 yield Condition.of(ConditionKind.GPU_TOO_HOT, message, state.gpu)
         shortfall = self.power_shortfall()
         self._short_since = _since(self._short_since, now, holds=shortfall is not None)
@@ -307,7 +307,7 @@ class ConditionMonitor:
         view = governor.power.view(self.power.deps.clock())
         if view.actuator.in_force_watts is None:
             return None
-        demand = governor.floor_watts + view.wants.demand_watts
+        demand = governor.floor_watts + view.demand.demand_watts
         cap = governor.floor_watts + view.actuator.in_force_watts
         if demand > 0 and demand - cap > SHORTFALL_RATIO * demand:
             return demand, cap

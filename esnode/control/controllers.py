@@ -15,17 +15,17 @@ class LocalControllers:
         self,
         executor: ActionExecutor,
         cooling: CoolingController,
-        sharing: PriorityThrottler,
-        abilities: CapabilityProber,
+        throttler: PriorityThrottler,
+        prober: CapabilityProber,
     ) -> None:
         self._executor = executor
         self.cooling = cooling
-        self.throttler = sharing
-        self.prober = abilities
+        self.throttler = throttler
+        self.prober = prober
         self.thermal_limits = cooling.limits
         executor.status_sections |= {
             "held_limits": cooling.describe,
-            "abilities": abilities.describe,
+            "abilities": prober.describe,
             "gpu_indices": cooling.gpu_indices,
         }
 

@@ -50,29 +50,35 @@ class EvictionAuthorizer:
             if wish.cause is MigrationCause.HOT:
                 self._on_heat_evacuation(job.gpus)
             return JobActionPermit(ticket=verdict.ticket.id)
-        return JobActionPermit(refusal=self._executor.rules_line(MIGRATION.name) or verdict.line)
+        return JobActionPermit(
+            refusal=self._executor.why_cannot_act(MIGRATION.name) or verdict.line
+        )
 
     async def follow(
-        self, leave: JobActionPermit, trip: OutboundMigration | None, why_not: str
+        self, permit: JobActionPermit, migration: OutboundMigration | None, why_not: str
     ) -> None:
-        """Wait for the result and record it. `trip` is None if the migration never started."""
-        if leave.ticket not in self._tickets:
+        """Wait for the result and record it. `migration` is None if the migration never started."""
+        if permit.ticket not in self._tickets:
             return
-        if trip is None:
-            ticket = self._tickets.pop(leave.ticket)
-            await self._executor.done(ticket, ActionResult.FAILED, read_back=why_not)
+        if migration is None:
+            ticket = self._tickets.pop(permit.ticket)
+            await self._executor.record_result(ticket, ActionResult.FAILED, read_back=why_not)
             return
-        await trip.decided.wait()
-        has_moved = trip.departure.outcome is MigrationStep.RELEASED
-        name = trip.deps.peers.name_of(trip.departure.plan.to)
-        outcome = f"migrated to {name}" if has_moved else f"not migrated: {trip.departure.reason}"
-        await self.record(leave, outcome, has_moved=has_moved)
+        await migration.decided.wait()
+        has_moved = migration.departure.outcome is MigrationStep.RELEASED
+        name = migration.deps.peers.name_of(migration.departure.plan.to)
+        outcome = (
+            f"migrated to {name}" if has_moved else f"not migrated: {migration.departure.reason}"
+        )
+        await self.record(permit, outcome, has_moved=has_moved)
 
     async def record(self, permit: JobActionPermit, outcome: str, *, has_moved: bool) -> None:
         """Record the result of a move, to another node or to other GPUs."""
         if (ticket := self._tickets.pop(permit.ticket, None)) is not None:
             result = ActionResult.DONE if has_moved else ActionResult.FAILED
-            await self._executor.done(ticket, result, read_back=outcome, has_effect=has_moved)
+            await self._executor.record_result(
+                ticket, result, read_back=outcome, has_effect=has_moved
+            )
 
     def _proposal(self, proposal: MigrationProposal, job: Job, to: str) -> Proposal:
         evidence = Evidence(

@@ -50,7 +50,7 @@ from esnode.control.guardrails.types import (
     Ticket,
     Verdict,
 )
-from esnode.control.kill_switch import end_pause, make_pause, pause_unread, read_pauses
+from esnode.control.kill_switch import end_pause, make_pause, pauses_while_unreadable, read_pauses
 from esnode.runtime.state_file import (
     NewerStateFile,
     read_document,
@@ -93,10 +93,10 @@ class Clocks:
 class ActionExecutor:
     """Authorizes and audits this node's automatic actions. Does no I/O before `run`.
 
-    `rules` makes the decisions and `leases` lists the temporary changes; both do no I/O. This class
-    adds the files: the audit log, the state file and the pause files. Controllers call `authorize`
-    before an action, and report its result afterwards. Operators call `pause`, `resume` and `undo`.
-    All disk I/O runs in one thread at a time, under a timeout.
+    `guardrails` makes the decisions and `leases` lists the temporary changes; both do no I/O. This
+    class adds the files: the audit log, the state file and the pause files. Controllers call
+    `authorize` before an action, and report its result afterwards. Operators call `pause`, `resume`
+    and `undo`. All disk I/O runs in one thread at a time, under a timeout.
     """
 
     def __init__(
@@ -118,7 +118,7 @@ class ActionExecutor:
         self._modes = modes
         self._clocks = clocks
         self._settling_seconds = settling_seconds
-        self.rules = self._make_guardrails(GuardrailState())
+        self.guardrails = self._make_guardrails(GuardrailState())
         self.leases = Leases()
         self.error = "the control state has not been loaded yet"
         """An error that blocks all actions; otherwise empty."""
@@ -150,14 +150,14 @@ class ActionExecutor:
         """Current time on the guardrails' clock."""
         return self._clocks.boottime()
 
-    def rules_line(self, feature: str) -> str:
+    def why_cannot_act(self, feature: str) -> str:
         """Return why a controller cannot act, or "" if it can."""
         if self.error:
             return self.error
-        mode = self.rules.mode(feature) if feature in self.rules.features else Mode.OFF
+        mode = self.guardrails.mode(feature) if feature in self.guardrails.features else Mode.OFF
         if mode is not Mode.ENFORCE:
             return f"control_{feature} is {mode.value}"
-        pause = self.rules.pause_of(feature)
+        pause = self.guardrails.pause_of(feature)
         return "" if pause is None else f"{feature} is paused: {pause.reason or 'no reason given'}"
 
     def _make_guardrails(self, memory: GuardrailState) -> Guardrails:
@@ -194,7 +194,7 @@ class ActionExecutor:
                 return
             except TimeoutError:  # retry: starting without the file would lose active leases
                 await trio.lowlevel.checkpoint()
-        self.rules = self._make_guardrails(state)
+        self.guardrails = self._make_guardrails(state)
         self.leases = Leases(leases)
         self.error = ""
         await self.reload_pauses()
@@ -205,12 +205,13 @@ class ActionExecutor:
             )
             await self.pause(EVERYTHING, reason=reason, by="agent")
             self._alarm(reason)
-        for ticket, target in self.rules.interrupted:
+        for ticket, target in self.guardrails.interrupted:
             message = f"{ticket} was in progress when the agent stopped; its result is unknown"
             await self.note(message, id=ticket, target=target, result=ActionResult.UNKNOWN.value)
         await self._persist()
         log.info(
-            "control_modes", **{name: self.rules.mode(name).value for name in self.rules.features}
+            "control_modes",
+            **{name: self.guardrails.mode(name).value for name in self.guardrails.features},
         )
 
     def _read_memory(self) -> tuple[GuardrailState, tuple[Lease, ...], str]:
@@ -237,7 +238,9 @@ class ActionExecutor:
         """Poll the clocks, the pause files and the leases until cancelled."""
         previous_offsets = self._clock_offsets()
         while True:
-            may_act = any(self.rules.mode(name) is Mode.ENFORCE for name in self.rules.features)
+            may_act = any(
+                self.guardrails.mode(name) is Mode.ENFORCE for name in self.guardrails.features
+            )
             if may_act:
                 await sleep_aligned(POLL_SECONDS)  # bounds the delay before a pause takes effect
             else:
@@ -247,7 +250,7 @@ class ActionExecutor:
                 abs(offset - previous) > STEP_SECONDS
                 for offset, previous in zip(offsets, previous_offsets, strict=True)
             ):
-                self.rules.unsettle(self.now)
+                self.guardrails.restart_settling(self.now)
                 await self.note("clock step or system suspend detected: new actions are delayed")
             previous_offsets = offsets
             await self.reload_pauses()
@@ -275,10 +278,10 @@ class ActionExecutor:
         try:
             found = await self._in_thread(read_pauses, self.folder)
         except TimeoutError as timeout:
-            found = pause_unread(self.folder, timeout)
+            found = pauses_while_unreadable(self.folder, timeout)
         pauses = {**self._memory_pauses, **found}
-        before = self.rules.memory.pauses
-        self.rules.memory.pauses = pauses
+        before = self.guardrails.state.pauses
+        self.guardrails.state.pauses = pauses
         for name in pauses.keys() - before.keys():
             pause = pauses[name]
             await self.note(f"paused: {name or 'everything'}", by=pause.by, reason=pause.reason)
@@ -296,14 +299,14 @@ class ActionExecutor:
 
     async def resume(self, feature: str, *, by: str) -> str:
         """Resume a controller or `EVERYTHING`. Return an error message, or "" on success."""
-        names = [feature] if feature else [EVERYTHING, *self.rules.features]
+        names = [feature] if feature else [EVERYTHING, *self.guardrails.features]
         error = ""
         for name in names:
             self._memory_pauses.pop(name, None)
             error = await self._change_pause(end_pause, name) or error
         await self.reload_pauses()
         if not error:
-            self.rules.resume(feature)
+            self.guardrails.resume(feature)
             await self.note(f"an operator resumed {feature or 'everything'}", by=by)
             await self._persist()
         return error
@@ -312,18 +315,18 @@ class ActionExecutor:
         """Revert one lease, or all if None. Return those that could not be reverted."""
         ended = self.leases.end(lease_id, self.now)
         for lease in ended:
-            await self.note(f"an operator is reverting {lease.line}", id=lease.id, by=by)
+            await self.note(f"an operator is reverting {lease.description}", id=lease.id, by=by)
             await self._revert(lease)
         ended_ids = {lease.id for lease in ended}
         return tuple(lease for lease in self.leases.all if lease.id in ended_ids)
 
     async def authorize(self, proposal: Proposal) -> Verdict:
-        """Evaluate a proposal. On `Execute` it is already audited; report the result to `done`."""
+        """Evaluate a proposal. `Execute` means that it is audited; then call `record_result`."""
         if self.error:
             return Skip(reason="settling", line=self.error)
-        if self.rules.mode(proposal.feature) is Mode.ENFORCE:
+        if self.guardrails.mode(proposal.feature) is Mode.ENFORCE:
             await self.reload_pauses()  # a pause file that was just created must stop this action
-        verdict = self.rules.evaluate(proposal, self.now)
+        verdict = self.guardrails.evaluate(proposal, self.now)
         match verdict:
             case Skip(alarm=alarm) if alarm:
                 self._alarm(alarm)
@@ -343,10 +346,10 @@ class ActionExecutor:
         try:
             await self._write_audit_entry(entry_before(ticket, by="agent"))
         except AuditFailed as error:
-            self.rules.cancel(ticket)
+            self.guardrails.cancel(ticket)
             return Skip(reason="no-audit", line=f"action skipped: {error}")
         if not await self._persist():
-            self.rules.cancel(ticket)
+            self.guardrails.cancel(ticket)
             await self.note(
                 f"{ticket.id} was skipped: {STATE_FILE} cannot be written", id=ticket.id
             )
@@ -370,12 +373,14 @@ class ActionExecutor:
         except Exception:
             for ticket, scopes in list(self._open_tickets.values()):
                 if scope in scopes:
-                    await self.done(ticket, ActionResult.UNKNOWN, read_back="the controller failed")
+                    await self.record_result(
+                        ticket, ActionResult.UNKNOWN, read_back="the controller failed"
+                    )
             raise
         finally:
             _scopes.reset(token)
 
-    async def done(
+    async def record_result(
         self,
         ticket: Ticket,
         result: ActionResult,
@@ -387,7 +392,7 @@ class ActionExecutor:
         """Record an action's result. Call once, when the effect is observed or times out."""
         now = self.now
         self._open_tickets.pop(ticket.id, None)
-        alarm = self.rules.done(ticket, result, has_effect=has_effect, now=now)
+        alarm = self.guardrails.record_result(ticket, result, has_effect=has_effect, now=now)
         fields = entry_after(
             ticket,
             result,
@@ -403,23 +408,23 @@ class ActionExecutor:
             await self.note(alarm, feature=ticket.proposal.feature)
         await self._persist()
 
-    async def lend(self, lease: Lease) -> bool:
+    async def start_lease(self, lease: Lease) -> bool:
         """Persist a lease before making its change. On False, do not make the change."""
-        self.leases.take(lease)
+        self.leases.add(lease)
         if await self._persist():
             return True
-        self.leases.put_back(lease.id)
+        self.leases.remove(lease.id)
         return False
 
-    async def renew(self, lease_id: str, until_seconds: float) -> None:
+    async def renew_lease(self, lease_id: str, until_seconds: float) -> None:
         """Extend a lease."""
         self.leases.renew(lease_id, until_seconds)
         await self._persist()
 
-    async def end(self, lease_id: str, why: str) -> None:
+    async def end_lease(self, lease_id: str, reason: str) -> None:
         """Revert a lease now. It stays active until the revert succeeds."""
         for lease in self.leases.end(lease_id, self.now):
-            await self.note(f"{lease.id} ends: {why}", id=lease.id, target=lease.target)
+            await self.note(f"{lease.id} ends: {reason}", id=lease.id, target=lease.target)
             await self._revert(lease)
 
     async def _revert(self, lease: Lease) -> None:
@@ -429,15 +434,15 @@ class ActionExecutor:
             self._retry_at[lease.id] = self.now + RETRY_SECONDS
             return
         self._retry_at.pop(lease.id, None)
-        self.leases.put_back(lease.id)
-        await self.note(f"reverted {lease.line_after}", id=lease.id, target=lease.target)
+        self.leases.remove(lease.id)
+        await self.note(f"reverted {lease.revert_description}", id=lease.id, target=lease.target)
         await self._persist()
 
     async def _persist(self) -> bool:
         """Write the state file, and return whether it is durable."""
         if self._is_file_newer:
             return False
-        document = encode_guardrail_state(self.rules.memory, self.leases.all, self.now)
+        document = encode_guardrail_state(self.guardrails.state, self.leases.all, self.now)
         document["pauses"] = {}  # stored as separate files
         document["saved_at_unix_seconds"] = self._clocks.unix()
         try:
@@ -447,11 +452,11 @@ class ActionExecutor:
             return False
         return True
 
-    async def note(self, line: str, **fields: object) -> None:
+    async def note(self, message: str, **fields: object) -> None:
         """Audit an event that is not an action."""
-        log.info("control", line=line)
+        log.info("control", line=message)
         with self._ignoring_audit_failure():
-            await self._write_audit_entry(entry_note(line, **fields))
+            await self._write_audit_entry(entry_note(message, **fields))
 
     @contextlib.contextmanager
     def _ignoring_audit_failure(self) -> Iterator[None]:

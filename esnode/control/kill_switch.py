@@ -30,7 +30,7 @@ def read_pauses(folder: Path) -> dict[str, Pause]:
     except FileNotFoundError:
         return {}
     except OSError as error:
-        return pause_unread(folder, error.strerror)
+        return pauses_while_unreadable(folder, error.strerror)
     pauses: dict[str, Pause] = {}
     for name in names:
         match = _FEATURE.fullmatch(name)
@@ -41,7 +41,7 @@ def read_pauses(folder: Path) -> dict[str, Pause]:
     return pauses
 
 
-def pause_unread(folder: Path, why: object) -> dict[str, Pause]:
+def pauses_while_unreadable(folder: Path, why: object) -> dict[str, Pause]:
     """Return the global pause that applies while pause files cannot be read."""
     reason = f"{folder} cannot be read: {why}"
     return {EVERYTHING: Pause(reason=reason, by="agent", at_unix_seconds=0.0)}

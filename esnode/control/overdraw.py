@@ -81,7 +81,7 @@ class OverdrawController:
         try:
             await work.stop(job.id, purpose, by=OVERDRAW.name, reason=f"{cause.text} ({ticket.id})")
         except JobRefused as refusal:
-            await self.executor.done(ticket, ActionResult.FAILED, read_back=str(refusal))
+            await self.executor.record_result(ticket, ActionResult.FAILED, read_back=str(refusal))
             return
         seconds = spec.drain_timeout_seconds + spec.checkpoint_timeout_seconds
         with trio.move_on_after(seconds + spec.stop_grace_seconds + _STOP_MARGIN_SECONDS) as wait:
@@ -91,9 +91,13 @@ class OverdrawController:
                     break
                 await trio.sleep(0.5)
         if wait.cancelled_caught:
-            await self.executor.done(ticket, ActionResult.UNKNOWN, read_back="still running")
+            await self.executor.record_result(
+                ticket, ActionResult.UNKNOWN, read_back="still running"
+            )
         else:
-            await self.executor.done(ticket, ActionResult.DONE, read_back="the job has stopped")
+            await self.executor.record_result(
+                ticket, ActionResult.DONE, read_back="the job has stopped"
+            )
 
     async def _migrate_scheduler_job(self, cause: Condition) -> bool:
         """Slurm and Kubernetes keep authority over their jobs, so their migration rules apply."""
@@ -120,7 +124,7 @@ class OverdrawController:
             is_done, outcome = await wait_for_outcome()
         if ticket is not None:
             result = ActionResult.DONE if is_done else ActionResult.FAILED
-            await self.executor.done(ticket, result, read_back=outcome)
+            await self.executor.record_result(ticket, result, read_back=outcome)
         return is_done
 
     async def _authorize(

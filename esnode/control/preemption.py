@@ -43,10 +43,10 @@ class PreemptionAuthorizer:
         self._tickets: dict[str, Ticket] = {}
 
     async def ask(
-        self, room: PreemptionRequest, book: JobTable, pids_of: Callable[[JobId], Sequence[int]]
+        self, request: PreemptionRequest, book: JobTable, pids_of: Callable[[JobId], Sequence[int]]
     ) -> JobActionPermit:
         """Request a permit for a preemption plan."""
-        for victim in room.victims:
+        for victim in request.victims:
             job = book.get(victim.job)
             if job is None:
                 return JobActionPermit(refusal=f"job {victim.job} no longer exists")
@@ -54,38 +54,39 @@ class PreemptionAuthorizer:
             reason = await trio.to_thread.run_sync(why_job_protected, job, pids)
             if reason:
                 return JobActionPermit(refusal=f"{shown(job)} cannot be preempted: {reason}")
-        verdict = await self._executor.authorize(self.proposal(room, book))
+        verdict = await self._executor.authorize(self.proposal(request, book))
         if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
             return JobActionPermit(ticket=verdict.ticket.id)
-        refusal = self._executor.rules_line(PREEMPTION.name)
+        refusal = self._executor.why_cannot_act(PREEMPTION.name)
         return JobActionPermit(refusal=refusal or verdict.line)
 
-    def proposal(self, room: PreemptionRequest, job_table: JobTable) -> Proposal:
+    def proposal(self, request: PreemptionRequest, job_table: JobTable) -> Proposal:
         """Convert a preemption plan to a guardrail proposal."""
-        waiting_job = job_table.get(room.for_job)
-        owners = sorted({victim.owner for victim in room.victims if victim.gpus})
-        gpus = [gpu for victim in room.victims for gpu in victim.gpus]
-        promises = [victim for victim in room.victims if victim.promised_by_unix_seconds]
+        waiting_job = job_table.get(request.for_job)
+        owners = sorted({victim.owner for victim in request.victims if victim.gpus})
+        gpus = [gpu for victim in request.victims for gpu in victim.gpus]
+        promises = [victim for victim in request.victims if victim.promised_by_unix_seconds]
         promise = ""
         if promises:
             remaining_seconds = (
                 max(victim.promised_by_unix_seconds for victim in promises) - self._unix_clock()
             )
             promise = f"; requeued, to restart within {remaining_seconds / 3600:.1f} h"
-        details = "; ".join(victim.line for victim in room.victims)
-        job_ids = (room.for_job, *(victim.job for victim in room.victims))
+        details = "; ".join(victim.line for victim in request.victims)
+        job_ids = (request.for_job, *(victim.job for victim in request.victims))
         names = [job.name for job in map(job_table.get, job_ids) if job is not None]
         return Proposal(
             feature=PREEMPTION.name,
             rule=RULE,
-            target=f"job {room.for_job}",
-            action=f"preempt {room.victims_shown} ({room.level})",
-            evidence=self._evidence(room, waiting_job),
+            target=f"job {request.for_job}",
+            action=f"preempt {request.victims_shown} ({request.level})",
+            evidence=self._evidence(request, waiting_job),
             expects=(
-                f"frees {len(gpus)} GPUs for {shown(waiting_job, room.for_job)}{promise}; {details}"
+                f"frees {len(gpus)} GPUs for {shown(waiting_job, request.for_job)}"
+                f"{promise}; {details}"
             ),
-            about=(*(victim.job for victim in room.victims), *gpus, *names),
+            about=(*(victim.job for victim in request.victims), *gpus, *names),
             gpu_owners=tuple(owners),
         )
 
@@ -126,9 +127,9 @@ class PreemptionAuthorizer:
         )
         return (*items, gpus_freed)
 
-    async def follow(self, ticket: str, room: PreemptionRequest, book: JobTable) -> None:
+    async def follow(self, ticket: str, request: PreemptionRequest, book: JobTable) -> None:
         """Wait, with timeouts, for the victims to stop and the job to start; record the result."""
-        victims = {victim.job: book.get(victim.job) for victim in room.victims}
+        victims = {victim.job: book.get(victim.job) for victim in request.victims}
         with trio.move_on_after(max(map(_stop_timeout_seconds, victims.values()))):
             await _wait_until(
                 lambda: all(_has_attempt_ended(book, job) for job in victims.values())
@@ -136,20 +137,20 @@ class PreemptionAuthorizer:
         have_stopped = all(_has_attempt_ended(book, job) for job in victims.values())
         started_at = trio.current_time()
         with trio.move_on_after(START_SECONDS if have_stopped else 0.0):
-            await _wait_until(lambda: not _is_waiting(book.get(room.for_job)))
-        waiting_job = book.get(room.for_job)
+            await _wait_until(lambda: not _is_waiting(book.get(request.for_job)))
+        waiting_job = book.get(request.for_job)
         has_started = not _is_waiting(waiting_job)
         phases = [
             f"{shown(book.get(job_id), job_id)} is {_phase(book.get(job_id))}" for job_id in victims
         ]
-        name = shown(waiting_job, room.for_job)
+        name = shown(waiting_job, request.for_job)
         delay_seconds = trio.current_time() - started_at
         effect = (
             f"{name} was scheduled {delay_seconds:.0f} s later"
             if has_started
             else f"{name} is still queued"
         )
-        await self._executor.done(
+        await self._executor.record_result(
             self._tickets.pop(ticket),
             ActionResult.DONE if have_stopped else ActionResult.UNKNOWN,
             read_back=", ".join(phases),

@@ -67,7 +67,7 @@ class PriorityThrottler:
                 await self._throttle(job, higher_job_of[job.id])
         for job_id, lease in lease_by_job.items():
             if job_id not in higher_job_of:
-                await self._executor.end(
+                await self._executor.end_lease(
                     lease.id, f"no higher-priority job runs beside job {job_id}"
                 )
             elif lease.until_seconds - self._executor.now < LEASE_SECONDS - RENEW_SECONDS:
@@ -79,8 +79,8 @@ class PriorityThrottler:
 
     async def _renew(self, lease: Lease) -> None:
         """Extend a lease, unless the controller cannot act: the lease then expires."""
-        if not self._executor.rules_line(SHARING.name):
-            await self._executor.renew(lease.id, self._executor.now + LEASE_SECONDS)
+        if not self._executor.why_cannot_act(SHARING.name):
+            await self._executor.renew_lease(lease.id, self._executor.now + LEASE_SECONDS)
 
     def _update_power_weights(self, running: tuple[Job, ...]) -> None:
         """Give the GPUs of throttled jobs a lower power weight."""
@@ -118,15 +118,15 @@ class PriorityThrottler:
             changed=str(lower_weight),
             until_seconds=self._executor.now + LEASE_SECONDS,
         )
-        if not await self._executor.lend(lease):
-            await self._executor.done(
+        if not await self._executor.start_lease(lease):
+            await self._executor.record_result(
                 ticket, ActionResult.FAILED, read_back="cannot persist the lease"
             )
             return
         error = await trio.to_thread.run_sync(set_weight, weight.path, lower_weight)
         if error:
-            await self._executor.end(lease.id, error)
-        await self._executor.done(
+            await self._executor.end_lease(lease.id, error)
+        await self._executor.record_result(
             ticket,
             ActionResult.FAILED if error else ActionResult.DONE,
             read_back=error or f"{weight.path.name} is {lower_weight}, was {weight.value}",

@@ -18,10 +18,10 @@ def describe_control(
     return {
         "schema": SCHEMA,
         "trouble": error,
-        "pause": _pause(rules.memory.pauses.get(EVERYTHING)),
+        "pause": _pause(rules.state.pauses.get(EVERYTHING)),
         "freeze": _pause(rules.freeze()),
         "features": [_feature(rules, name, now) for name in rules.features],
-        "decisions": [_decision(verdict, now) for verdict in rules.standing(now)],
+        "decisions": [_decision(verdict, now) for verdict in rules.recent_verdicts(now)],
         "leases": [
             {
                 "id": lease.id,
@@ -44,8 +44,8 @@ def _feature(rules: Guardrails, name: str, now: float) -> Document:
         "summary": feature.summary,
         "mode": rules.mode(name).value,
         "configured_mode": rules.configured_mode(name).value,
-        "tripped": rules.memory.tripped.get(name, ""),
-        "pause": _pause(rules.memory.pauses.get(name)),
+        "tripped": rules.state.tripped.get(name, ""),
+        "pause": _pause(rules.state.pauses.get(name)),
         "budget_per_hour": feature.per_hour_count,
         "budget_remaining": rules.remaining_count(name, now),
     }

@@ -72,11 +72,11 @@ def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
 
 
 def gpu_conditions(
-    snapshot: Snapshot, cares: Iterable[ThermalDecision], excluded: Mapping[str, str]
+    snapshot: Snapshot, decisions: Iterable[ThermalDecision], excluded: Mapping[str, str]
 ) -> Iterator[Condition]:
     """Conditions of the GPUs. `excluded` maps GPUs that get no new jobs to the reason."""
     names = gpu_names(snapshot)
-    for decision in cares:
+    for decision in decisions:
         sample = decision.sample
         if sample is None or decision.level < ThermalLevel.HOT or decision.gpu not in names:
             continue
@@ -116,7 +116,7 @@ def controller_conditions(
     """Controllers that recently proposed an action and are in observe mode."""
     controllers = {
         verdict.proposal.feature
-        for verdict in rules.standing(now, age_seconds=GAP_SECONDS)
+        for verdict in rules.recent_verdicts(now, age_seconds=GAP_SECONDS)
         if verdict.word in _WOULD_ACT and rules.mode(verdict.proposal.feature) is Mode.OBSERVE
     }
     flags = [f"{OBSERVE}:power"] if is_budget_observed else []
@@ -124,6 +124,6 @@ def controller_conditions(
         cause = RATE_LIMITED if rules.configured_mode(name) is Mode.ENFORCE else OBSERVE
         flags.append(f"{cause}:{name}")
     yield from map(condition_of_flag, flags)
-    if paused := sorted(rules.memory.pauses):
+    if paused := sorted(rules.state.pauses):
         which = "" if EVERYTHING in paused else f": {', '.join(paused)}"
         yield Condition.of(ConditionKind.CONTROL_PAUSED, f"Automatic actions are paused{which}")

@@ -80,7 +80,7 @@ class ClusterPeers:
     def why_cut_off(self) -> str:
         """Return why a member of a cluster cannot name its peers; empty for any other node."""
         cluster = self._cluster
-        if cluster.host and not cluster.host.peer.roster.is_own_in:
+        if cluster.host and not cluster.host.peer.roster.is_local_node_admitted:
             return "this node is still joining the cluster"
         if cluster.host or cluster.trouble_code == "withdrawn":
             return ""
@@ -174,7 +174,7 @@ class ClusterPeers:
         host = self._host()
         if host is None:
             return self._cluster.error
-        status = host.standing()
+        status = host.local_status()
         if status.is_isolated:
             return "the node is isolated from the cluster"
         if status.is_contested:
@@ -215,7 +215,7 @@ class ClusterPeers:
         """Return whether the token is signed by the source node it names."""
         host = self._host()
         identity = None if host is None else host.peer.roster.identity_of(right.token.source)
-        return identity is not None and right.is_of(identity.public_key, self._verifier)
+        return identity is not None and right.is_signed_by(identity.public_key, self._verifier)
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         """Send an RPC and return the whole response. Raises `PeerRequestFailed`."""
@@ -258,7 +258,7 @@ def _has_expired(identity: NodeIdentity | None) -> bool:
 def _peer_node(
     host: ClusterHost, member: Member, status: MemberStatus, free: dict[RackId, int]
 ) -> PeerNode:
-    roster, identity, is_here = host.peer.roster, member.identity, member.is_here
+    roster, identity, is_here = host.peer.roster, member.identity, member.is_live
     return PeerNode(
         node_id=identity.node_id,
         name=identity.name,

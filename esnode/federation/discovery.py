@@ -41,7 +41,7 @@ class ScrapeTargets:
         rows = [(known.own.rack, known.own.name, MemberStatus.ALIVE, known.address, own)]
         previous, self._endpoints = self._endpoints, {}
         for member in known.view.gossip.members:
-            if not member.address or not (member.is_here or member.status is MemberStatus.FAILED):
+            if not member.address or not (member.is_live or member.status is MemberStatus.FAILED):
                 continue
             report = known.reported.get(member.node_id)
             endpoint = None if report is None else report.state.metrics_endpoint

@@ -95,7 +95,7 @@ class MemberVersions:
             MemberVersion(
                 identity=identity,
                 release=self._releases.get(node_id.hex()),
-                is_here=node_id in seen and seen[node_id].is_here,
+                is_here=node_id in seen and seen[node_id].is_live,
             )
             for node_id, identity in identities.items()
             if node_id != view.node_id and not (node_id in seen and seen[node_id].status in _GONE)
@@ -106,7 +106,7 @@ def _from_summaries(view: GossipView, known: Mapping[str, Release]) -> dict[str,
     """Return the oldest release in their summary for the live nodes of the other racks."""
     live: dict[str, list[MemberView]] = {}
     for member in view.members:
-        if member.is_here:
+        if member.is_live:
             live.setdefault(member.rack, []).append(member)
     releases: dict[str, Release] = {}
     for rack, summary in view.racks.items():

@@ -130,10 +130,10 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
             return f"the budget of {domain_id} is {watts:,} W{peak}{settled}"
         case JoinCommand(domain_id=domain_id, node_id=node_id, slot=slot):
             return f"node {call(node_id)} was assigned to slot {slot} of {domain_id}"
-        case RetireCommand(domain_id=domain_id, reset_tokens=tuple() as tokens, out=out):
+        case RetireCommand(domain_id=domain_id, reset_tokens=tuple() as tokens, retired=out):
             gone = f"; powered off: {', '.join(map(call, out))}" if out else ""
             return f"reset of the ledgers of {domain_id} {'completed' if tokens else 'began'}{gone}"
-        case RetireCommand(domain_id=domain_id, out=out, evidence=evidence):
+        case RetireCommand(domain_id=domain_id, retired=out, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
             if evidence == RELEASE_EVIDENCE:
                 subject = gone if rack_tag_in(domain_id) else f"the rack of {gone}"

@@ -209,7 +209,7 @@ class CertificateRenewer:
 
     def _askable(self, host: ClusterHost) -> list[tuple[str, Address]]:
         members = [
-            member for member in host.view().gossip.members if member.is_here and member.address
+            member for member in host.view().gossip.members if member.is_live and member.address
         ]
         self._rng.shuffle(members)
         members.sort(key=lambda member: member.rack != host.keys.identity.rack)

@@ -45,7 +45,7 @@ def own_summary(
 
 def rack_reports(host: ClusterHost, own_state: NodeState | None) -> Iterable[bytes]:
     """Encode reports for this node, then for its rack peers."""
-    status = host.standing()
+    status = host.local_status()
     own = NodeReport(
         node_id=status.node_id,
         status="alive",
@@ -92,7 +92,7 @@ def membership_conditions(host: ClusterHost | None) -> Iterator[Condition]:
         return
     if host.disk_error is not None:
         yield Condition.of(ConditionKind.CLUSTER_FAULT, host.disk_error, "not-kept")
-    if host.standing().is_contested:
+    if host.local_status().is_contested:
         yield Condition.of(ConditionKind.CLUSTER_FAULT, KEY_CONTESTED, "key-contested")
 
 

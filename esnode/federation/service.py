@@ -192,7 +192,7 @@ class ClusterService:
             unix_clock=unix_seconds,
             rng=random.Random(secrets.randbits(64)),
             on_effect=self._handle_effect,
-            answers={kind: guarded(answer) for kind, answer in self._answers().items()},
+            rpc_handlers={kind: guarded(answer) for kind, answer in self._answers().items()},
         )
 
     def _answers(self) -> dict[str, MemberRpcHandler]:
@@ -306,7 +306,7 @@ class ClusterService:
         state = self.own_state
         assert state is not None
         summary = None
-        if host.now >= self._summary_due_seconds and host.standing().is_speaker:
+        if host.now >= self._summary_due_seconds and host.local_status().is_speaker:
             self._summary_due_seconds = host.now + SUMMARY_SECONDS
             racks_count, domains = host.peer.gossip.queries.members.racks_count, None
             if is_paced(racks_count) and self._power is not None:
@@ -447,7 +447,7 @@ class ClusterService:
             return f"{line} (this node itself was removed; members were notified)"
         error = None
         with trio.move_on_after(PERSIST_TIMEOUT_SECONDS) as waiting:
-            error = await host.kept()
+            error = await host.wait_persisted()
         if waiting.cancelled_caught:
             error = "the disk write timed out"
         return (

@@ -21,7 +21,7 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
     if host is None:
         return None
     identity = host.keys.identity
-    gossip, statuses = host.standing(), host.peer.gossip.queries.statuses(host.now)
+    gossip, statuses = host.local_status(), host.peer.gossip.queries.statuses(host.now)
     trips = [
         seconds
         for member, _ in statuses

@@ -308,7 +308,7 @@ def _node_row_steps(known: ClusterSnapshot) -> Steps[list[NodeRow]]:
     for count, member in enumerate(gossip.members, 1):
         if count % 512 == 0:
             yield
-        if not member.is_here and (member.name, member.node_id) in known.view.forgotten:
+        if not member.is_live and (member.name, member.node_id) in known.view.forgotten:
             continue
         reported = known.reported.get(member.node_id)
         rows.append(

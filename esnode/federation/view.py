@@ -122,7 +122,7 @@ class ClusterView:
         if is_paced(len(racks)):  # an endpoint changes only when its agent restarts
             epochs = self._scraped_epochs
             new = (one for one in members if epochs.get(one.node_id) != one.version.epoch)
-            racks = {one.rack: racks[one.rack] for one in new if one.is_here}
+            racks = {one.rack: racks[one.rack] for one in new if one.is_live}
         states = await self._reader.read(host, racks)
         for one in members:
             if (state := states.get(one.node_id)) and (state.age_seconds or 0) <= CACHE_SECONDS:
@@ -224,7 +224,7 @@ class ClusterView:
                 losses=host.losses,
                 has_answer_since_loss=not host.peer.sync_timer.has_lost_records,
                 streams=None
-                if any(member.is_here for member in gossip.members)
+                if any(member.is_live for member in gossip.members)
                 else host.last_failure,
                 address_line=address_line(host, self._cluster.bind_host),
                 admission_line=admission_line(host),
@@ -269,7 +269,7 @@ class ClusterView:
                 self._views_seconds = host.now
             views = []
             for member in host.view().gossip.members:
-                if member.is_here:
+                if member.is_live:
                     nothing = RemoteView(node_id=member.node_id, name=member.name)
                     at_seconds, view = self._views.get(member.node_id, (None, nothing))
                     age = None if at_seconds is None else host.now - at_seconds
@@ -301,7 +301,7 @@ class ClusterView:
                 node_id=member.node_id,
                 name=member.name,
                 digest=digest,
-                is_same=digest == host.standing().digest,
+                is_same=digest == host.local_status().digest,
                 sees=Counter(peer_statuses.values()),
                 disagreements=disagreements(peer_statuses, statuses),
             )
@@ -314,7 +314,7 @@ class ClusterView:
         due = [
             member
             for member in gossip.members
-            if member.is_here and host.now - asked_seconds(member) > kept_seconds
+            if member.is_live and host.now - asked_seconds(member) > kept_seconds
         ]
         waiting = deque(sorted(due, key=asked_seconds))
         with trio.move_on_after(VIEWS_SECONDS):

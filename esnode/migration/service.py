@@ -154,7 +154,7 @@ class MigrationService:
 
     def places(self) -> tuple[InboundReservation, ...]:
         """Return the reservations for inbound jobs."""
-        return tuple(self.inbound.arrivals.places.values())
+        return tuple(self.inbound.arrivals.reservations.values())
 
     async def rank_nodes(self, job: Job, include: str = "") -> list[NodeOption]:
         """Query candidate nodes for a job and rank them, best first."""

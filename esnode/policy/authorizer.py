@@ -53,17 +53,19 @@ class PolicyAuthorizer:
     @property
     def is_enforcing(self) -> bool:
         """Whether the configuration lets policies act."""
-        return self._deps.executor.rules.configured_mode(POLICY.name) is Mode.ENFORCE
+        return self._deps.executor.guardrails.configured_mode(POLICY.name) is Mode.ENFORCE
 
     @property
     def blocked(self) -> str:
         """Why no action can start now; empty if one can."""
         executor = self._deps.executor
         if not self.is_enforcing:
-            is_off = executor.rules.mode(POLICY.name) is Mode.OFF
+            is_off = executor.guardrails.mode(POLICY.name) is Mode.OFF
             return 'enforcement_mode is "off"' if is_off else DRY_RUN
-        reason = executor.rules.memory.tripped.get(POLICY.name) or executor.rules_line(POLICY.name)
-        if not reason and executor.rules.is_settling(executor.now):
+        reason = executor.guardrails.state.tripped.get(POLICY.name) or executor.why_cannot_act(
+            POLICY.name
+        )
+        if not reason and executor.guardrails.is_settling(executor.now):
             return "waiting for control_settle after an agent start or clock step"
         return reason
 
@@ -111,4 +113,6 @@ class PolicyAuthorizer:
         self.results[rule.name, gpu.uuid, is_done] += 1
         self._deps.emit(f"{rule.id} on GPU {gpu.index}: {'' if is_done else 'not done: '}{outcome}")
         result = ActionResult.DONE if is_done else ActionResult.FAILED
-        await self._deps.executor.done(ticket, result, read_back=outcome, has_effect=is_done)
+        await self._deps.executor.record_result(
+            ticket, result, read_back=outcome, has_effect=is_done
+        )

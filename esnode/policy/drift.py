@@ -63,7 +63,7 @@ async def drift_document(engine: PolicyEngine) -> Document:
     if host is not None and any(item.source is Source.CLUSTER for item in engine.store.revisions):
         peers = [
             PeerNode(
-                node_id=member.node_id, name=member.name, rack=member.rack, is_here=member.is_here
+                node_id=member.node_id, name=member.name, rack=member.rack, is_here=member.is_live
             )
             for member in host.view().gossip.members
             if member.status is not MemberStatus.LEFT

@@ -60,7 +60,7 @@ class PolicyEngine:
     @property
     def mode(self) -> Mode:
         """The effective enforcement mode."""
-        return self.deps.executor.rules.mode(POLICY.name)
+        return self.deps.executor.guardrails.mode(POLICY.name)
 
     @property
     def errors(self) -> list[str]:

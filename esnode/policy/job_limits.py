@@ -139,7 +139,7 @@ class JobLimits:
     async def _apply(self) -> None:
         claims = self._claims
         if self._is_paused:
-            for gpu in list(claims.holds):
+            for gpu in list(claims.claims):
                 claims.freeze(gpu)
         else:
             await self._update_claims()
@@ -148,10 +148,10 @@ class JobLimits:
             line = f"own power limit of job {job} lifted from GPU {gpu}: {outcome}"
             await self._executor.note(printable(line), target=f"job {job} {gpu}")
         if await self._save():
-            self._owners = {gpu: self._owners[gpu] for gpu in claims.holds}
+            self._owners = {gpu: self._owners[gpu] for gpu in claims.claims}
 
     async def _update_claims(self) -> None:
-        claims, before = self._claims, set(self._claims.holds)
+        claims, before = self._claims, set(self._claims.claims)
         requests = self._requests.values() if self._is_enabled() else ()
         wanted = {gpu: request for request in requests for gpu in request.gpus}
         for gpu in before - wanted.keys():
@@ -161,11 +161,11 @@ class JobLimits:
         for gpu in wanted.keys() & readable:
             watts = self._floor(gpu, wanted[gpu])
             if watts != claims.watts(gpu) and (current := await claims.poll(gpu)):
-                claims.hold(gpu, watts, current)
+                claims.claim(gpu, watts, current)
             if claims.watts(gpu):
                 self._owners[gpu] = wanted[gpu].workload.key
         if not await self._save():
-            for gpu in claims.holds.keys() - before:
+            for gpu in claims.claims.keys() - before:
                 claims.forget(gpu)
 
     async def _announce(self) -> None:
@@ -189,17 +189,17 @@ class JobLimits:
         gpus = {
             gpu: _SavedLimit(
                 watts=self._claims.persisted_watts(gpu, hold),
-                original_watts=hold.before_watts,
+                original_watts=hold.original_watts,
                 kind=self._owners[gpu][0],
                 job=self._owners[gpu][1],
             )
-            for gpu, hold in self._claims.holds.items()
+            for gpu, hold in self._claims.claims.items()
         }
         return await self._file.save(_SavedLimits(gpus=gpus))
 
     @property
     def _is_paused(self) -> bool:
-        return self._executor.rules.pause_of(EVERYTHING) is not None
+        return self._executor.guardrails.pause_of(EVERYTHING) is not None
 
     def _is_listed(self, kind: str) -> bool:
         """Whether jobs of this kind are known yet. After a start, none seems to be running."""

@@ -54,7 +54,7 @@ class PolicyLimits:
 
         A freeze lifts the limits where a budget bounds the GPUs, and is a pause elsewhere.
         """
-        rules = self._deps.executor.rules
+        rules = self._deps.executor.guardrails
         is_paused = rules.pause_of(POLICY.name) is not None
         if is_paused and self._deps.power.governor and not rules.local_pause_of(POLICY.name):
             is_paused, watts, megahertz = False, {}, {}
@@ -63,7 +63,7 @@ class PolicyLimits:
             for gpu in {**self._to_release, **self._attempts, **megahertz}:
                 await self._sync_clock(gpu, megahertz.get(gpu))
         else:
-            for gpu in list(self.power.holds):
+            for gpu in list(self.power.claims):
                 self.power.freeze(gpu)
         for gpu, outcome in await self.power.write():
             await self._announce(gpu, f"policy limit lifted: {outcome}")
@@ -85,12 +85,12 @@ class PolicyLimits:
         return False, self.power.refusal(gpu) or self.file.error or "the limit did not change"
 
     async def _claim_power(self, desired: Mapping[str, int]) -> None:
-        new = desired.keys() - self.power.holds.keys()
-        for gpu in self.power.holds.keys() - desired.keys():
+        new = desired.keys() - self.power.claims.keys()
+        for gpu in self.power.claims.keys() - desired.keys():
             self.power.update_target(gpu, None)
         for gpu, watts in desired.items():
             if watts != self.power.watts(gpu) and (current := await self.power.poll(gpu)):
-                self.power.hold(gpu, watts, current)
+                self.power.claim(gpu, watts, current)
         if not await self._save():
             for gpu in new:
                 self.power.forget(gpu)
@@ -128,7 +128,7 @@ class PolicyLimits:
         return await hardware.set_clock_limit(gpu, megahertz)
 
     async def _save(self) -> bool:
-        holds = self.power.holds.items()
+        holds = self.power.claims.items()
         return await self.file.save(
             SavedLimits(
                 watts={gpu: self.power.persisted_watts(gpu, hold) for gpu, hold in holds},

@@ -99,17 +99,17 @@ class PowerController:
     again) and `_governor_scope` (cancel the current state).
     """
 
-    def __init__(self, means: PowerDependencies, hardware: MachineHardware) -> None:
-        self.deps = means
+    def __init__(self, deps: PowerDependencies, hardware: MachineHardware) -> None:
+        self.deps = deps
         self.hardware = hardware
         self.limits = LimitManager(self)
         self.uncapped_draws = UncappedDraws()
-        self._discovery = DeviceDiscovery(means, hardware, self._on_devices_found)
+        self._discovery = DeviceDiscovery(deps, hardware, self._on_devices_found)
         self.governor: PowerGovernor | None = None
         self.host: ClusterHost | None = None
         self.host_error = ""
         """Why the cluster host cannot start; empty if it is merely still starting."""
-        self._hold = NoBudgetHold(means, hardware, lambda: not self._discovery.unsettable_reason)
+        self._hold = NoBudgetHold(deps, hardware, lambda: not self._discovery.unsettable_reason)
         self._disk_error = ""
         self._weights: Mapping[str, int] = {}
         self._removed_host: OfflineHost | None = None
@@ -123,10 +123,10 @@ class PowerController:
         """Warnings for GPUs without persistence mode."""
         self._gpu_labels: Mapping[str, str] = {}
         """The index and model of each GPU, by UUID."""
-        self.reset_tokens = ResetTokens(means.rng)
-        self._ledgers = LedgerLoader(means, self.reset_tokens)
+        self.reset_tokens = ResetTokens(deps.rng)
+        self._ledgers = LedgerLoader(deps, self.reset_tokens)
         self._is_folder_intact = False
-        means.record(is_observing=means.settings.is_observing, static_reason=self.static_reason)
+        deps.record(is_observing=deps.settings.is_observing, static_reason=self.static_reason)
 
     @property
     def gate(self) -> PowerGate:
@@ -283,7 +283,9 @@ class PowerController:
                 if any(map(self.reset_tokens.is_due, self.deps.rack_state.domain_configs.values())):
                     governor.request_restart()
             else:
-                self.deps.demand_estimator.take(snapshot, writer.devices, is_settled=False, now=now)
+                self.deps.demand_estimator.record_snapshot(
+                    snapshot, writer.devices, is_settled=False, now=now
+                )
         if self._is_cap_confirmed:
             self._capped_boot_id = self.deps.read_boot_id()
         for alarm in self._ongoing_alarms():
@@ -329,7 +331,7 @@ class PowerController:
         yield from self.deps.meters.alarms(is_throttled=is_throttled)
         if isinstance(self.hardware, NoPowerHardware):
             return
-        yield from self.hardware.standing
+        yield from self.hardware.ongoing_problems
         yield from self.limits.errors()
         if self.governor is not None:
             for problem in self._unbounded_gpus():
@@ -390,7 +392,7 @@ class PowerController:
         """The conditions of the guarantee that this node does not meet, with or without budget."""
         deps = self.deps
         writer = self.limits.writer
-        is_contested = self.host is not None and self.host.standing().is_contested
+        is_contested = self.host is not None and self.host.local_status().is_contested
         static_reason = self.static_reason
         if isinstance(self.hardware, NoPowerHardware):
             static_reason = static_reason or self.hardware.reason
@@ -495,7 +497,7 @@ class PowerController:
         reason = f"the state directory is unusable: {error}"
         deps.record(hold_reason=reason)
         try:
-            has_ledger = await store.in_thread(store.holds_any)
+            has_ledger = await store.in_thread(store.may_hold_shares)
             await deps.budget_marker.load()
             if has_ledger or self._hold.may_require_budget:
                 await self._discovery.discover()
@@ -558,7 +560,7 @@ class PowerController:
     async def _start_offline(self) -> None:
         """Without a host, enforce the cap from the local ledger if it may hold shares."""
         deps = self.deps
-        has_ledger = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
+        has_ledger = await deps.ledger_store.in_thread(deps.ledger_store.may_hold_shares)
         if self.host is not None:
             return  # the host started while the disk was read
         if not has_ledger and not self._hold.may_require_budget:
@@ -623,7 +625,9 @@ class PowerController:
             self._wakeup = trio.Event()
             rack_state.read_domain_configs(host, domain_id)
             removals = rack_state.last_removals() if deps.settings.is_observing else {}
-            has_ledger = await deps.ledger_store.in_thread(deps.ledger_store.holds_any, removals)
+            has_ledger = await deps.ledger_store.in_thread(
+                deps.ledger_store.may_hold_shares, removals
+            )
             is_required = not has_ledger and self._hold.why_budget_required(host)
             if not rack_state.domain_configs and (rack_state.removed or is_required):
                 await self._wait_for_budget(host)
@@ -648,7 +652,7 @@ class PowerController:
         local_id = None if self.host is None else self.host.keys.identity.node_id
         configs = deps.rack_state.domain_configs.values()
         may_hold_shares = bool(configs) or await deps.ledger_store.in_thread(
-            deps.ledger_store.holds_any
+            deps.ledger_store.may_hold_shares
         )
         if may_hold_shares and not isinstance(self.hardware, NoPowerHardware):
             floor = None if local_id is None else floor_of(configs, local_id)
@@ -677,7 +681,7 @@ class PowerController:
             host,
             domain_id,
             ledger_states,
-            may_found=not is_lost,
+            may_create_ledger=not is_lost,
             weights=lambda: self._weights,
         )
         self.governor = governor

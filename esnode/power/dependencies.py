@@ -105,23 +105,23 @@ class PowerDependencies:
         now = self.clock()
         return tuple(message for message, until in self._alarms.items() if now < until)
 
-    def alarm(self, line: str, *, is_standing: bool = False) -> None:
+    def alarm(self, message: str, *, is_standing: bool = False) -> None:
         """Raise an alarm, emitting it only if it is not already active.
 
         An ongoing (`is_standing`) alarm expires quickly and must be raised again every second.
         """
         active = self.alarms
         until = self.clock() + (ONGOING_ALARM_SECONDS if is_standing else SHOWN_SECONDS)
-        others = [alarm for alarm in active if alarm != line]
+        others = [alarm for alarm in active if alarm != message]
         newest = others[-(ALARMS_MAX - 1) :]  # leave room for this alarm
         self._alarms = {alarm: self._alarms[alarm] for alarm in newest}
-        self._alarms[line] = until
-        if line in active:
+        self._alarms[message] = until
+        if message in active:
             return
         self.counts["alarms"] += 1
-        log.warning("power_alarm", detail=line)
-        self.audit.add("alarm", line=line)
-        self.notify(line)
+        log.warning("power_alarm", detail=message)
+        self.audit.add("alarm", line=message)
+        self.notify(message)
 
 
 @dataclass(slots=True, eq=False)

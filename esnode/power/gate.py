@@ -123,7 +123,7 @@ def gate_document(gate: PowerGate, *, boot_id: str) -> str:
     return json.dumps(document) + "\n"
 
 
-def closed_line(file: Path, *, boot_id: str) -> str | None:
+def why_gate_closed(file: Path, *, boot_id: str) -> str | None:
     """Read a gate file and return why work cannot start, or None if it can.
 
     A missing file means that no budget was ever enforced, so work can start.

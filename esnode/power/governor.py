@@ -102,28 +102,28 @@ class PowerGovernor:
 
     def __init__(
         self,
-        means: PowerDependencies,
+        deps: PowerDependencies,
         hardware: CapWriter,
         host: ClusterHost | OfflineHost,
         domain_id: PowerDomainId,
         ledgers: Mapping[PowerDomainId, LedgerState],
         *,
-        may_found: bool,
+        may_create_ledger: bool,
         weights: Callable[[], Mapping[str, int]] = dict,
     ) -> None:
-        self._deps = means
+        self._deps = deps
         self._host = host
         self._domain_id = domain_id
         self.identity = host.keys.identity
         self._node_id: NodeId = self.identity.node_id
         devices = hardware.devices
-        floor = floor_of(means.rack_state.domain_configs.values(), self._node_id)
+        floor = floor_of(deps.rack_state.domain_configs.values(), self._node_id)
         self._slot_floor = floor
         self._weights = weights
         self.freeze: Freeze | None = None
-        self._handover = Handover(means, devices)
+        self._handover = Handover(deps, devices)
         devices.set_policy(self._policy())  # the node's range depends on its floor
-        self._domain_membership = (means.rack_state.removed, means.rack_state.readmitted)
+        self._domain_membership = (deps.rack_state.removed, deps.rack_state.readmitted)
         """The removed and readmitted domains at the start. A change needs a new governor."""
         self.floor_watts = devices.lowest_watts if floor is None else floor
         """AC watts. A node without a slot uses its lowest enforceable cap."""
@@ -136,10 +136,10 @@ class PowerGovernor:
         self._cap_requested = trio.Event()
         self._scope = trio.CancelScope()
         self._nursery: trio.Nursery | None = None
-        self._boot_id = means.read_boot_id()
+        self._boot_id = deps.read_boot_id()
 
-        now = means.clock()
-        has_other_domains = not all(map(is_rack_domain, means.rack_state.domain_configs))
+        now = deps.clock()
+        has_other_domains = not all(map(is_rack_domain, deps.rack_state.domain_configs))
         self.actuator = Actuator(
             maximum_watts=max(0, round(MAXIMUM_FACTOR * devices.highest_watts) - self.floor_watts),
             is_gate_open=False,
@@ -147,28 +147,28 @@ class PowerGovernor:
             settle_seconds=devices.settle_seconds,
         )
         self.power = RackPower(
-            own=self._node_id,
+            own_id=self._node_id,
             rack_domain_id=domain_id,
             ledgers=ledgers,
-            may_found=may_found,
+            may_open=may_create_ledger,
             actuator=self.actuator,
             signer=host.keys.signer,
             verifier=CachingVerifier(Ed25519Verifier()),
             public_key_of=self._public_key_of,
-            rng=random.Random(means.rng.getrandbits(64)),
+            rng=random.Random(deps.rng.getrandbits(64)),
             decide_seconds=DECIDE_SECONDS,
             awaits_configs=bool(self._circuits()) or has_other_domains,
-            confirmations=means.confirmations.of(means.rack_state.domain_configs.values()),
+            confirmations=deps.confirmations.of(deps.rack_state.domain_configs.values()),
         )
         self._link = CapLink(
             writer=hardware,
             power=self.power,
             actuator=self.actuator,
             floor_watts=self.floor_watts,
-            clock=means.clock,
+            clock=deps.clock,
             execute=self._execute_all,
             has_rebooted=self._has_rebooted,
-            estimator=means.demand_estimator,
+            estimator=deps.demand_estimator,
             wake=lambda: self._cap_requested.set(),  # a lambda, because the event is replaced
             on_write=self._audit_write,
         )
@@ -265,7 +265,7 @@ class PowerGovernor:
 
     def _on_persisted(self, domain_id: PowerDomainId, number: int) -> None:
         """Notify the core that a ledger entry is durable."""
-        self._execute_all(self.power.kept(domain_id, number, self._deps.clock()))
+        self._execute_all(self.power.confirm_persisted(domain_id, number, self._deps.clock()))
 
     async def _timer_loop(self) -> None:
         """Advance the core at each of its deadlines."""
@@ -378,7 +378,7 @@ class PowerGovernor:
     async def _apply_persisted_records(self) -> None:
         """Allow signing once the operator records are durable. Budgets apply without waiting."""
         host = self._host
-        if not isinstance(host, OfflineHost) and await host.kept() is not None:
+        if not isinstance(host, OfflineHost) and await host.wait_persisted() is not None:
             await trio.sleep(REBALANCE_SECONDS)  # write failed; budgets still apply
             self.handle_operator_log_change()
             return
@@ -446,11 +446,11 @@ class PowerGovernor:
         rack_draw = deps.meters.rack.draw() if deps.meters.rack else None
         for domain_id in deps.rack_state.domain_configs:
             self._report_domain_draw(domain_id, rack_draw, now)
-        self._execute_all(self.power.metered(rack_draw, now))
+        self._execute_all(self.power.handle_metered_draw(rack_draw, now))
         for domain_id in itertools.filterfalse(is_rack_domain, deps.rack_state.domain_configs):
             meter = deps.meters.domains.get(domain_id)
             draw = None if meter is None else meter.draw()
-            self._execute_all(self.power.metered(draw, now, domain_id=domain_id))
+            self._execute_all(self.power.handle_metered_draw(draw, now, domain_id=domain_id))
         if not all(map(is_rack_domain, deps.rack_state.domain_configs)):
             self._execute_all(self.power.report_rack(deps.rack_state.loads(now), rack_draw, now))
 
@@ -461,7 +461,7 @@ class PowerGovernor:
         reading = rack_reading(self._deps.rack_state, domain_id, self._node_id, now, metered)
         if reading is not None:
             self._execute_all(
-                self.power.measured(domain_id, reading.watts, reading.age_seconds, now)
+                self.power.handle_summed_draw(domain_id, reading.watts, reading.age_seconds, now)
             )
 
     @property
@@ -496,7 +496,7 @@ class PowerGovernor:
         deps = self._deps
         match effect:
             case PersistEntry(domain_id=domain_id, number=number, entry=entry):
-                deps.ledger_store.keep(domain_id, number, entry)
+                deps.ledger_store.enqueue(domain_id, number, entry)
             case SendMessage():
                 self._send(effect)
             case SetCap():
@@ -544,32 +544,32 @@ class PowerGovernor:
             self._deps.counts["sent"] += 1
 
 
-def report_effect(effect: Effect, means: PowerDependencies) -> None:
+def report_effect(effect: Effect, deps: PowerDependencies) -> None:
     """Count, audit and log an effect that needs no other action."""
     match effect:
         case EntryPersisted(domain_id=domain_id, entry=entry):
-            means.counts[type(entry).__name__] += 1
+            deps.counts[type(entry).__name__] += 1
             if (described := describe_entry(entry)) is not None:
                 kind, fields = described
-                means.audit.add(kind, currency=domain_id, **fields)
+                deps.audit.add(kind, currency=domain_id, **fields)
         case EmergencyChanged(domain_id=domain_id, cut_ppm=cut_ppm, reason=reason):
-            means.counts["emergencies"] += 1
+            deps.counts["emergencies"] += 1
             log.warning("power_emergency", currency=domain_id, cut_ppm=cut_ppm, detail=reason)
-            means.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
+            deps.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
             percent = f"{cut_ppm / 10_000:.1f}"
             text = f"{domain_id}: emergency power throttle is now {percent}%: {reason}"
-            means.notify(EventMessage(text, EventCode.THROTTLE_CHANGED, f"{domain_id} {percent}"))
+            deps.notify(EventMessage(text, EventCode.THROTTLE_CHANGED, f"{domain_id} {percent}"))
         case PowerAlarm(line=line):
-            means.alarm(line)
+            deps.alarm(line)
         case GateOpened():
-            means.record(budget=Budget.GOVERNED, cap_problem="")
-            means.audit.add("gate", is_open=True)
+            deps.record(budget=Budget.GOVERNED, cap_problem="")
+            deps.audit.add("gate", is_open=True)
         case GateClosed(reason=reason):
-            means.record(budget=Budget.GOVERNED, cap_problem=reason)
-            means.audit.add("gate", is_open=False, reason=reason)
+            deps.record(budget=Budget.GOVERNED, cap_problem=reason)
+            deps.audit.add("gate", is_open=False, reason=reason)
         case HardwareRefused(wanted_watts=target_watts, in_force_watts=in_force):
-            means.counts["refusals"] += 1
-            means.audit.add("refused", wanted_watts=target_watts, in_force_watts=in_force)
+            deps.counts["refusals"] += 1
+            deps.audit.add("refused", wanted_watts=target_watts, in_force_watts=in_force)
             log.warning("power_refused", wanted_watts=target_watts, in_force_watts=in_force)
         case _:
             pass

@@ -123,7 +123,7 @@ class LimitManager:
             self._reconcile_originals(writer)
             self._submit_claims(writer)
             if self._writes_limits(writer):
-                await writer.arrange(reason, source.text)
+                await writer.rebalance(reason, source.text)
 
             table.unknown_originals = self._unknown_originals()
             outcomes = {

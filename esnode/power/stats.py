@@ -50,7 +50,7 @@ def count_power(
         cap_watts=None if actuator is None else status.cap_watts(actuator.in_force_watts),
         bound_watts=None if actuator is None else status.cap_watts(actuator.bound_watts),
         floor_watts=status.floor_watts,
-        demand_watts=None if view is None else status.cap_watts(view.wants.demand_watts),
+        demand_watts=None if view is None else status.cap_watts(view.demand.demand_watts),
         shares_watts=tuple(
             ((ledger.domain_id,), status.cap_watts(ledger.own_watts)) for ledger in ledgers
         ),

@@ -111,7 +111,7 @@ def power_status_of(controller: PowerController) -> PowerStatus:
         draw_watts=draw.watts,
         draw_source=draw.source,
         is_draw_measured=devices is not None and devices.is_draw_measured,
-        settle_seen=None if devices is None else devices.draws.settling.seen,
+        settle_seen=None if devices is None else devices.draws.settling.observed,
         view=view,
         binding_domain=None if governor is None else governor.power.binding_domain(now),
         is_peak_binding=_is_peak_binding(controller),

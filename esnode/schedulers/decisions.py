@@ -91,7 +91,7 @@ def migration_reason(
         failing=conditions.failing,
         hot=conditions.hot,
         short_since_seconds=0.0 if conditions.shortage else None,
-        short_line=conditions.shortage,
+        shortage_evidence=conditions.shortage,
     )
     cause_and_evidence = cause_of(node, MigrationCandidate(job=job.id, gpus=tuple(gpus)))
     return None if cause_and_evidence is None else Reason(*cause_and_evidence)

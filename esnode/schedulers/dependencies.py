@@ -38,10 +38,10 @@ class SchedulerDependencies:
 
     def blocked(self, feature: str = SCHEDULER.name) -> str:
         """Return why a controller may not change anything; empty if it may."""
-        rules = self.executor.rules
+        rules = self.executor.guardrails
         if rules.configured_mode(feature) is Mode.OBSERVE:
             return f'dry run; set control_{feature} = "enforce" to act'
-        return rules.memory.tripped.get(feature) or self.executor.rules_line(feature)
+        return rules.state.tripped.get(feature) or self.executor.why_cannot_act(feature)
 
     async def authorize(
         self, feature: str, *, rule: str, target: str, action: str, evidence: str

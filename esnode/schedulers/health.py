@@ -46,12 +46,12 @@ class NodeHealth:
             closed_gate=self._failed_prolog_check()
             if drain == Cause.GATE
             else conditions.closed_gate,
-            shortage=conditions.short_line
+            shortage=conditions.shortage_evidence
             if short_seconds > config.scheduler_shortage_duration
             else "",
             failing=conditions.failing,
             hot=hot,
-            is_cool=bool(decisions) and all(decision.is_taking_work for decision in decisions),
+            is_cool=bool(decisions) and all(decision.accepts_jobs for decision in decisions),
             gpu_count=len(snapshot.gpus),
         )
         headroom = self._rack_headroom()

@@ -82,7 +82,9 @@ class Migrator:
                 self.migrations = migrations
         except SchedulerError as error:
             if ticket:
-                await self._deps.executor.done(ticket, ActionResult.FAILED, read_back=str(error))
+                await self._deps.executor.record_result(
+                    ticket, ActionResult.FAILED, read_back=str(error)
+                )
             raise
         if ticket:
             self._tickets[job.id] = ticket
@@ -115,7 +117,7 @@ class Migrator:
     async def _next(self, migration: Migration) -> Migration:
         deps, now = self._deps, unix_seconds()
         controller = CONTROLLERS.get(migration.reason.cause, SCHEDULER.name)
-        blocked = deps.blocked() or deps.executor.rules_line(controller)
+        blocked = deps.blocked() or deps.executor.why_cannot_act(controller)
         if now > migration.expires_unix_seconds:
             blocked = "scheduler_migration_timeout has passed"
         try:
@@ -134,4 +136,6 @@ class Migrator:
         if not migration.is_active and (ticket := self._tickets.pop(migration.job, None)):
             is_done = migration.step is Step.DONE
             result = ActionResult.DONE if is_done else ActionResult.FAILED
-            await executor.done(ticket, result, read_back=migration.detail, has_effect=is_done)
+            await executor.record_result(
+                ticket, result, read_back=migration.detail, has_effect=is_done
+            )

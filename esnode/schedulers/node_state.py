@@ -94,19 +94,19 @@ class NodeStatePublisher:
             await write()
         except Exception as error:
             self._last_errors[rule] = str(error)
-            await deps.executor.done(ticket, ActionResult.FAILED, read_back=str(error))
+            await deps.executor.record_result(ticket, ActionResult.FAILED, read_back=str(error))
             raise
         self._last_errors.pop(rule, None)
-        await deps.executor.done(ticket, ActionResult.DONE, has_effect=True)
+        await deps.executor.record_result(ticket, ActionResult.DONE, has_effect=True)
         deps.emit(f"{target}: {action} ({rule}: {evidence})")
         await self.refresh()
 
     async def _undo(self, outcome: str, write: Callable[[], Awaitable[None]]) -> None:
         """Remove a setting in any mode. Only a pause or missing readings delay that."""
         executor, target = self._deps.executor, f"node {self.node.name}"
-        if executor.rules.pause_of(SCHEDULER.name):
+        if executor.guardrails.pause_of(SCHEDULER.name):
             raise SchedulerError("the scheduler controller is paused")
-        if executor.rules.is_settling(executor.now):
+        if executor.guardrails.is_settling(executor.now):
             raise SchedulerError("waiting for control_settle after an agent start or clock step")
         await write()
         await executor.note(f"{target}: {outcome}", feature=SCHEDULER.name, target=target)

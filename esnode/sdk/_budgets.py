@@ -243,7 +243,7 @@ def next_budget(
         effect = budgets.plan_budget(
             config,
             watts,
-            known=find_domain(read_domains(power), config.domain_id),
+            domain=find_domain(read_domains(power), config.domain_id),
             machines=context.machines,
             settles=ends if on_cut is None or config.version.is_unanimous else (),
             peak_watts=peak_watts,

@@ -292,7 +292,7 @@ def _join_command(
     return memberships.plan_join(
         config,
         memberships.SlotAssignment(machine=machine, slot=slot.name),
-        known=member_state(session, context, config),
+        domain=member_state(session, context, config),
         machines=context.machines,
     )
 

@@ -167,8 +167,8 @@ def read_node_power(endpoint: "AgentEndpoint", node: "InventoryNode") -> dict[st
 
 def read_first_power(endpoint: "AgentEndpoint", nodes: "Iterable[InventoryNode]") -> dict[str, Any]:
     """Fetch the power document of one of these nodes; without domains if none answers."""
-    for node in sorted(nodes, key=lambda node: not node.is_asked):
-        if node.is_asked:
+    for node in sorted(nodes, key=lambda node: not node.is_queried):
+        if node.is_queried:
             return read_power(endpoint)
         if node.is_reporting and (power := read_node_power(endpoint, node)):
             return power
@@ -286,7 +286,7 @@ def _state_at_member(
     if known is not None and known.epoch is not None:
         return known
     for node in context.machines:
-        if node.is_reporting and not node.is_asked and config.has_slot(node.node_id):
+        if node.is_reporting and not node.is_queried and config.has_slot(node.node_id):
             power = read_first_power(session.endpoint, [node])
             known = find_domain(read_domains(power), config.domain_id)
             if known is not None and known.epoch is not None:

@@ -188,7 +188,7 @@ def node_reader(
     """Return a function that fetches a node's public documents, as `request_document` does."""
 
     def get(path: str, **options: Any) -> dict[str, Any]:
-        if machine.is_asked:
+        if machine.is_queried:
             return request_document(endpoint, path, **options)
         if not machine.is_reporting:
             raise AgentRefused("not reporting")

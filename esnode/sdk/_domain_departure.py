@@ -54,7 +54,7 @@ class DeparturePlan(Plan):
             if budget_of(config) != budget_of(self.context.domain_configs[domain_id]):
                 raise LogChanged(f"the budget of {domain_id} changed, so no rack has left it")
             known = member_state(session, context, config)
-            release = plan_release(config, leaving, known=known, machines=context.machines)
+            release = plan_release(config, leaving, domain=known, machines=context.machines)
             run.append_power("release", release, context, is_last=False)
             context = self._wait_for_epoch(run)
         apply_change(run, context, self.change)

@@ -106,7 +106,7 @@ def older_racks(context: PowerContext) -> frozenset[str]:
 
 def _check_local_agent(context: PowerContext) -> None:
     for node in context.machines:
-        if node.is_asked and lacks(Feature.NESTED_DOMAINS, node.version):
+        if node.is_queried and lacks(Feature.NESTED_DOMAINS, node.version):
             raise Rejected(
                 f"upgrade {node.name} first, or run this command on an upgraded node: an older "
                 "esnode agent does not report the domains above racks"

@@ -148,7 +148,7 @@ def check_feeds(
 ) -> list[str]:
     """Return the warnings for a new fallback, or raise `PowerCommandError`."""
     older = [node for node in context.machines if lacks(Feature.FALLBACKS, node.version)]
-    if asked := [node.name for node in older if node.is_asked]:
+    if asked := [node.name for node in older if node.is_queried]:
         raise PowerCommandError(
             f"{asked[0]} is too old for a fallback; run this command on an upgraded node"
         )

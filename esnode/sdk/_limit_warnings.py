@@ -76,7 +76,7 @@ def shortfalls(
 
 def floor_notes(context: PowerContext, targets: Sequence[RackTarget]) -> list[str]:
     """Explain this node's floor if it blocks a limit. A cut must not wait for other nodes."""
-    own = next((node for node in context.machines if node.is_asked), None)
+    own = next((node for node in context.machines if node.is_queried), None)
     parts = (context.power.get("cap") or {}).get("floor_parts")
     for target in targets:
         if (

@@ -212,7 +212,7 @@ def plan_retirement(
         machine,
         evidence=evidence,
         newcomer=_newcomer(context, config, machine, replace_with, slot),
-        known=context.member_domain(config.domain_id),
+        domain=context.member_domain(config.domain_id),
         machines=context.machines,
         is_insisting=is_insisting,
     )
@@ -274,7 +274,7 @@ def _join_command(
     return memberships.plan_join(
         config,
         SlotAssignment(machine=machine, slot=slot),
-        known=_known(session, context, config),
+        domain=_known(session, context, config),
         machines=context.machines,
         creates_slot=creates_slot,
     )

@@ -186,7 +186,7 @@ class Reconciler:
         domain = next(one for one in power["currencies"] if one["currency"] == rack.domain_id)
         waiting_for = {one["id"]: one["waiting_for"] for one in domain.get("pending_changes", ())}
         command = next_slot_command(
-            rack, config, known=known, waiting_for=waiting_for, machines=context.machines
+            rack, config, domain=known, waiting_for=waiting_for, machines=context.machines
         )
         if isinstance(command, ChangePrepared):
             planned = Planned(domain_id=rack.domain_id, layout=config.layout.applying(command))
@@ -213,7 +213,7 @@ class Reconciler:
             if node.rack == rack.rack and node.is_reporting:
                 power = (
                     context.power
-                    if node.is_asked
+                    if node.is_queried
                     else read_node_power(self._session.endpoint, node)
                 )
                 if power is None or find_domain(read_domains(power), rack.domain_id):

@@ -232,7 +232,7 @@ def _next_command(
         )
     known = member_state(session, context, config)
     if new is not None and _is_retired(config, step.node_id):
-        return plan_join(config, new, known=known, machines=context.machines)
+        return plan_join(config, new, domain=known, machines=context.machines)
     # The status omits a node whose name was released.
     unlisted = InventoryNode(node_id=step.node_id, name=step.node_id.short, rack="", state="failed")
     return plan_retire(
@@ -240,7 +240,7 @@ def _next_command(
         next((node for node in context.machines if node.node_id == step.node_id), unlisted),
         evidence=evidence,
         newcomer=new,
-        known=known,
+        domain=known,
         machines=context.machines,
         is_insisting=bool(step.off - {step.node_id}),
     ).command

@@ -228,7 +228,7 @@ def plan_layout(
     known = fetch_domain(session, context, config.domain_id)
     is_nested = not is_rack_domain(config.domain_id) or bool(configs_above(context, config))
     effect = plan_change(
-        config, change, known=known, machines=context.machines, is_nested=is_nested
+        config, change, domain=known, machines=context.machines, is_nested=is_nested
     )
     planned = Planned(domain_id=config.domain_id, layout=effect.after, is_connected=is_connected)
     unmet = compare_bounds(session, context, planned)

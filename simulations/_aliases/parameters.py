@@ -11,7 +11,7 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
         "Checker.__init__": {"currency": "domain_id"},
     },
     "simulations.power.mutants": {
-        "LazyPower.kept": {"currency": "domain_id"},
+        "LazyPower.confirm_persisted": {"currency": "domain_id"},
     },
     "simulations.power.operator": {
         "SimulatedOperator.domain_config": {"currency": "domain_id"},

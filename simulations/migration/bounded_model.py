@@ -146,7 +146,7 @@ class MigrationModel:
             yield "crash", index, 0
         if state.reboots:
             yield "reboot", index, 0
-        if state.waits and (node.migrations or node.arrivals.places):
+        if state.waits and (node.migrations or node.arrivals.reservations):
             yield "wait", index, 0
 
     def _running(self, index: int, node: MigrationNode, job: Job) -> Iterator[Event]:
@@ -186,7 +186,9 @@ class MigrationModel:
                 due = [
                     migration.departure._late_at or 0.0 for migration in node.migrations.values()
                 ]
-                due += [reservation.until_seconds for reservation in node.arrivals.places.values()]
+                due += [
+                    reservation.until_seconds for reservation in node.arrivals.reservations.values()
+                ]
                 node.pass_time(max(due, default=0.0))
                 spent["waits"] = state.waits - 1
             case _:
@@ -308,7 +310,8 @@ def _node_fingerprint(node: MigrationNode) -> bytes:
     job, answering = node.job_table.get(JOB), node.answering
     seen: list[object] = [node.folders, node.staged, node.processes, node.is_up, node.trips_total]
     seen += [
-        (reservation.epoch, reservation.source) for reservation in node.arrivals.places.values()
+        (reservation.epoch, reservation.source)
+        for reservation in node.arrivals.reservations.values()
     ]
     if job is not None:
         seen += [job.phase, job.epoch, job.came_epoch, job.from_node, job.to_node, job.is_settled]

@@ -86,7 +86,7 @@ class MigrationChecker:
                 self._accuse(
                     now, plan.job, f"still migrating from {index}: {migration.departure.step}"
                 )
-            for reservation in node.arrivals.places:
+            for reservation in node.arrivals.reservations:
                 self._accuse(now, reservation, f"reservation remains on node {index}")
             for job in node.job_table:
                 if job.phase is Phase.HANDED:

@@ -75,7 +75,7 @@ class VolatileTransferNode(MigrationNode):
             MigrationNode.write(self, number)
             return
         migration.writing = None
-        self._turn(migration, WritePersisted(right=migration.given))
+        self._turn(migration, WritePersisted(signed_token=migration.given))
 
 
 class UnverifiedStopNode(MigrationNode):

@@ -116,7 +116,7 @@ class MigrationNode:
 
     def progress_of(self, digest: bytes) -> Progress:
         """Return the progress of a checkpoint transfer."""
-        return Progress(is_whole=self.staged.get(digest, False))
+        return Progress(is_complete=self.staged.get(digest, False))
 
     def submit(self, job: JobId, spec: JobSpec) -> None:
         """Submit and persist a job."""
@@ -170,7 +170,7 @@ class MigrationNode:
             if isinstance(record, HandedOver):
                 self._turn(migration, PersistFailed(reason=str(contradicted)))
                 return
-        self._turn(migration, WritePersisted(right=migration.given))
+        self._turn(migration, WritePersisted(signed_token=migration.given))
 
     def refuse(self, number: int) -> None:
         """Fail a pending write."""
@@ -329,8 +329,8 @@ class MigrationNode:
 
     def _new_arrivals(self) -> MigrationDestination:
         return MigrationDestination(
-            own=lambda: self.id,
-            rights=self,
+            own_id=lambda: self.id,
+            ownership=self,
             admission=self,
             progress_of=lambda it: self.progress_of(it),
         )
@@ -359,7 +359,7 @@ class MigrationNode:
             self._put(answering.record)
         except InvalidJobTransition:
             return  # no answer, as in the agent
-        self.arrivals.kept(answering.taken)
+        self.arrivals.confirm_persisted(answering.taken)
         self._send(answering.to, answering.migration_id, answering.reply)
 
     def _start(self, departure: MigrationSource) -> None:
@@ -389,7 +389,7 @@ class MigrationNode:
                     )
                     migration.given = signed
                     migration.writing = handed_record(plan, signed, "", now_unix_seconds=self.now)
-                case PersistOutcome(what=what, reason=reason):
+                case PersistOutcome(kind=what, reason=reason):
                     migration.given = None
                     migration.writing = end_record(
                         what, JobId(plan.job), plan.epoch, reason, now_unix_seconds=self.now

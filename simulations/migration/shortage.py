@@ -111,7 +111,7 @@ class Racks:
         }
         condition = NodeConditions(
             short_since_seconds=0.0,
-            short_line="short",
+            shortage_evidence="short",
             steady_seconds=600.0,
             peers_migrating_count=len({job.at for job in self._on_their_way()}),
         )

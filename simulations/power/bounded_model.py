@@ -214,7 +214,7 @@ class PowerModel:
                 self._let_settle(state, index)
             case "refuse":
                 state.refusals_left -= 1
-                self._take(state, index, node.ledger.refused(node.now))
+                self._take(state, index, node.ledger.handle_cap_refused(node.now))
             case "time":
                 node.now = max(node.now, node.ledger.deadline() or node.now)
                 self._take(state, index, node.ledger.advance(node.now))
@@ -224,7 +224,7 @@ class PowerModel:
                 node.is_off = True
             case "give":
                 gift = self._plan.gifts[which]
-                is_begun, effects = node.ledger.give(self.ids[gift.to], gift.shares, node.now)
+                is_begun, effects = node.ledger.reserve(self.ids[gift.to], gift.shares, node.now)
                 if is_begun:
                     state.gifts_left &= ~(1 << which)
                 self._take(state, index, effects)
@@ -249,7 +249,7 @@ class PowerModel:
         keep, *rest = node.waiting
         node.waiting = tuple(rest)
         self._put(node, keep)
-        _, effects = node.ledger.kept(keep.number, node.now)
+        _, effects = node.ledger.confirm_persisted(keep.number, node.now)
         self._take(state, index, effects)
 
     def _put(self, node: PowerModelNode, keep: AppendEntry) -> None:
@@ -294,7 +294,7 @@ class PowerModel:
         bound = max(0, bound - node.floor_offset_watts)
         if bound <= node.ledger.allowance_watts:
             node.is_gate_open = True
-        self._take(state, index, node.ledger.bounded(bound, node.now))
+        self._take(state, index, node.ledger.set_bound(bound, node.now))
 
     def _take(self, state: PowerModelState, index: int, effects: list[Effect]) -> None:
         node = state.nodes[index]

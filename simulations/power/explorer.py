@@ -87,7 +87,7 @@ class Explorer:
             node_id
             for record in retired
             if (record.epoch.number + 1, record.rank) == newest
-            for node_id in record.out
+            for node_id in record.retired
         }
         total = 0
         for index, account in enumerate(accounts):

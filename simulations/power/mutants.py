@@ -25,9 +25,9 @@ LAZY_SECONDS = 1.0
 class EagerLedger(Ledger):
     """Grants shares before the hardware cap is lowered."""
 
-    def bounded(self, bound_watts: int | None, now: float) -> list[Effect]:
+    def set_bound(self, bound_watts: int | None, now: float) -> list[Effect]:
         """Ignore the reported bound and assume 0 W."""
-        return super().bounded(0, now)
+        return super().set_bound(0, now)
 
 
 class HastyLedger(Ledger):
@@ -133,10 +133,10 @@ class _UnparkedPower(RackPower):
 class _MeterlessPower(RackPower):
     """Takes a missing meter reading for 0 W."""
 
-    def node_metered(
+    def handle_node_draw(
         self, draw_watts: float | None, now: float, *, reserve_watts: int = 0
     ) -> list[PowerEffect]:
-        return super().node_metered(draw_watts or 0.0, now, reserve_watts=reserve_watts)
+        return super().handle_node_draw(draw_watts or 0.0, now, reserve_watts=reserve_watts)
 
 
 @dataclass(slots=True)
@@ -152,13 +152,15 @@ class LazyPower(RackPower):
 
     late: _Late
 
-    def kept(self, domain_id: PowerDomainId, number: int, now: float) -> list[PowerEffect]:
+    def confirm_persisted(
+        self, domain_id: PowerDomainId, number: int, now: float
+    ) -> list[PowerEffect]:
         """Record the time of each credit."""
         entry = self._in_flight(domain_id)
         if isinstance(entry, Credited):
             self.late.credited[entry.donor] = entry.sequence, now
         self.late.last_seconds = now
-        return super().kept(domain_id, number, now)
+        return super().confirm_persisted(domain_id, number, now)
 
     def _in_flight(self, domain_id: PowerDomainId) -> LedgerEntry | None:
         waiting = self._domains[domain_id].ledger._account._pending_writes

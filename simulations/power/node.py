@@ -203,7 +203,7 @@ class PowerNode:
     def _attach(self, power: RackPower, actuator: Actuator) -> None:
         """Start the core and connect it to the hardware."""
         self._carry_out(power.start(self.now))
-        self._carry_out(power.observed(self._above_floor(self.machine.limit_watts), self.now))
+        self._carry_out(power.handle_poll(self._above_floor(self.machine.limit_watts), self.now))
 
     def stop(self) -> None:
         """Crash the agent; the hardware keeps its limit."""
@@ -238,14 +238,14 @@ class PowerNode:
                 priority=PRIORITIES[self.weight],
                 gang=self.gang,
             )
-            self._carry_out(self.power.want(wants, self.now))
+            self._carry_out(self.power.set_demand(wants, self.now))
 
     def read_meter(
         self, rack_watts: float, age_seconds: float, domain_id: PowerDomainId = DOMAIN_ID
     ) -> None:
         """Handle a rack meter reading, which includes floors."""
         if self.power is not None:
-            effects = self.power.measured(domain_id, rack_watts, age_seconds, self.now)
+            effects = self.power.handle_summed_draw(domain_id, rack_watts, age_seconds, self.now)
             self._carry_out(effects)
 
     def receive_records(self, count: int, *, is_new: bool = False) -> None:
@@ -322,13 +322,15 @@ class PowerNode:
         """Poll the hardware limit."""
         if self.power is not None:
             now = self.now + 1e-9
-            self._carry_out(self.power.observed(self._above_floor(self.machine.limit_watts), now))
+            self._carry_out(
+                self.power.handle_poll(self._above_floor(self.machine.limit_watts), now)
+            )
 
     def _read_own_meter(self) -> None:
         if self.power is not None and self._desk.has_peak:
             watts = self._estimate_draw()
             self._carry_out(
-                self.power.node_metered(watts, self.now, reserve_watts=FLOOR_WATTS - BASE_WATTS)
+                self.power.handle_node_draw(watts, self.now, reserve_watts=FLOOR_WATTS - BASE_WATTS)
             )
 
     def _estimate_draw(self) -> float | None:
@@ -434,7 +436,9 @@ class PowerNode:
 
         def written(limit_watts: int) -> None:
             if incarnation == self._incarnation and self.power is not None:
-                self._carry_out(self.power.written(self._above_floor(limit_watts), self.now))
+                self._carry_out(
+                    self.power.handle_write_result(self._above_floor(limit_watts), self.now)
+                )
 
         self.machine.set_limit(self.floor_offset_watts + request.watts, written)
 
@@ -451,7 +455,7 @@ class PowerNode:
     def _on_persisted(self, domain_id: PowerDomainId, number: int) -> None:
         if self.power is None:
             return
-        self._carry_out(self.power.kept(domain_id, number, self.now))
+        self._carry_out(self.power.confirm_persisted(domain_id, number, self.now))
 
     def _count_vain_wakes(self) -> None:
         """Detect a deadline that never advances, which would make a real agent spin."""

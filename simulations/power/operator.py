@@ -200,7 +200,9 @@ class SimulatedOperator:
                 epoch=epoch,
                 rank=last.rank + 1,
                 members=last.members,
-                out=tuple(node_id for node_id in (*last.out, gone) if node_id in last.members),
+                retired=tuple(
+                    node_id for node_id in (*last.retired, gone) if node_id in last.members
+                ),
                 added=(*(one for one in last.added if one[0] != gone), *added),
                 evidence="powered off",
             )
@@ -210,7 +212,7 @@ class SimulatedOperator:
                 epoch=epoch,
                 rank=0,
                 members=self.rack_config.members_of(epoch),
-                out=(gone,),
+                retired=(gone,),
                 added=added,
                 evidence="powered off",
             )

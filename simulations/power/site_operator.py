@@ -95,6 +95,10 @@ class SiteOperator(SimulatedOperator):
             if gone in (members := self.domain_config(domain_id).members_of(FIRST_EPOCH)):
                 self._sign(
                     RetireCommand(
-                        domain_id=domain_id, epoch=FIRST_EPOCH, rank=0, members=members, out=(gone,)
+                        domain_id=domain_id,
+                        epoch=FIRST_EPOCH,
+                        rank=0,
+                        members=members,
+                        retired=(gone,),
                     )
                 )

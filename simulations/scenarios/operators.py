@@ -188,4 +188,4 @@ class _Agree:
 def _alarms(nodes: Iterable[Node]) -> Iterator[str]:
     """Yield each node's active alarms as one line, empty if there are none."""
     for node in nodes:
-        yield "; ".join(node.peer.roster.standing_alarms())
+        yield "; ".join(node.peer.roster.active_alarms())

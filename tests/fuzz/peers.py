@@ -59,7 +59,7 @@ class Peers:
         address = Address(f"10.0.0.{number + 1}:7947")
         peer = make_peer(
             keys,
-            PersistedClusterState(epoch=1, heads={}, addresses={}, records=()),
+            PersistedClusterState(epoch=1, marks={}, addresses={}, records=()),
             address=address,
             seeds=tuple(self.nodes)[:1],
             settings=GossipSettings(),

@@ -61,7 +61,7 @@ def test_renewed_certificate_reaches_peers_that_gossip_already_knows(seed: int) 
     fleet.start_all()
     fleet.run_for(5.0)
     first, second, renewed = fleet.nodes
-    words = first.peer.gossip.words_about((first.node_id, second.node_id))
+    words = first.peer.gossip.statements_about((first.node_id, second.node_id))
     assert fleet.office is not None
 
     fleet.enrol(renewed, fleet.office.invite(renewed.introduction.rack))

@@ -94,9 +94,9 @@ def throughput_target(
 
 
 def _slope(claimant: Claimant, curve: Curve) -> _Slope:
-    low = sum(limits.minimum for limits in claimant.rooms)
-    demand = sum(limits.demand for limits in claimant.rooms)
-    maximum = sum(limits.maximum for limits in claimant.rooms)
+    low = sum(limits.minimum for limits in claimant.ranges)
+    demand = sum(limits.demand for limits in claimant.ranges)
+    maximum = sum(limits.maximum for limits in claimant.ranges)
     high = max(low, min(demand, round(curve.knee_ratio * maximum)))
     start = curve.start_ratio * maximum
     return _Slope(

@@ -66,11 +66,11 @@ class Account:
         """The state including pending writes."""
         self.reserved: dict[NodeId, int] = {}
         """Shares reserved by recipient while the cap is being lowered."""
-        self.decreed = state.version
+        self.configured_version = state.version
         """The latest configured budget. A decrease applies before it is persisted."""
         self.limit_watts: int | None = None
         """The value of all shares under a temporary limit. Never persisted."""
-        self.held: dict[str, str] = {}
+        self.holds: dict[str, str] = {}
         """Reasons, by kind, that spending is suspended. Unlike quarantine, a hold can end."""
         self.has_slot = True
         """Without a slot the node gets nothing above its floor, but can still transfer shares."""
@@ -111,7 +111,7 @@ class Account:
         self._pending_writes.append(write)
         self._effects.append(write)
 
-    def kept(self, number: int) -> LedgerEntry:
+    def confirm_persisted(self, number: int) -> LedgerEntry:
         """Apply an entry that is now durable. Entries must be confirmed in order."""
         if not self._pending_writes or self._pending_writes[0].number != number:
             raise Misuse(f"entry {number} was persisted out of order")
@@ -125,7 +125,7 @@ class Account:
         return not self._pending_writes and not self.reserved
 
     @property
-    def is_deaf(self) -> bool:
+    def is_frozen_or_switching(self) -> bool:
         """Whether the account is frozen or an epoch switch is being persisted.
 
         Transfer messages are then ignored. A frozen account must not change, and during a switch
@@ -143,29 +143,29 @@ class Account:
 
     def hold(self, kind: str, reason: str) -> None:
         """Suspend spending until `release`."""
-        if kind not in self.held:
+        if kind not in self.holds:
             self.reserved.clear()
             self.alarm(self._floor_alarm(reason))
             self._hold_alarms[kind] = self._floor_alarm(reason)
-        self.held[kind] = reason
+        self.holds[kind] = reason
 
     def release(self, kind: str) -> None:
         """End a hold, and its alert."""
-        self.held.pop(kind, None)
+        self.holds.pop(kind, None)
         self._alarmed.pop(self._hold_alarms.pop(kind, ""), None)
 
     def _floor_alarm(self, reason: str) -> str:
         return f"{self.state.domain_id}: {reason}; this node is capped at its floor"
 
     @property
-    def is_believed(self) -> bool:
+    def is_trusted(self) -> bool:
         """Whether the account is neither quarantined nor on hold."""
-        return not (self.pending_state.quarantine or self.held)
+        return not (self.pending_state.quarantine or self.holds)
 
     @property
     def spendable_shares(self) -> int:
         """The durable balance minus pending debits and reservations; 0 if untrusted."""
-        if not self.is_believed or not self.state.is_open:
+        if not self.is_trusted or not self.state.is_open:
             return 0
         if self.is_idle:
             return self.state.own_shares
@@ -177,7 +177,11 @@ class Account:
     @property
     def budget_watts(self) -> int:
         """The lowest of the configured, pending and durable budgets, and any temporary limit."""
-        watts = min(self.decreed.watts, self.pending_state.version.watts, self.state.version.watts)
+        watts = min(
+            self.configured_version.watts,
+            self.pending_state.version.watts,
+            self.state.version.watts,
+        )
         return watts if self.limit_watts is None else min(watts, self.limit_watts)
 
     @property
@@ -187,6 +191,6 @@ class Account:
             return 0
         return watts_of(self.spendable_shares, self.budget_watts)
 
-    def takes(self, version: BudgetVersion) -> bool:
+    def is_newer_budget(self, version: BudgetVersion) -> bool:
         """Whether a budget supersedes the latest one written or queued."""
         return version.replaces(self.pending_state.version)

@@ -50,7 +50,7 @@ from cluster.rack.units import SHARES_TOTAL, Epoch
 
 RELAY_COUNT = 4
 """How many randomly chosen signers get a copy of each new statement or switch notice."""
-RESTATE_SECONDS = 1.0
+RESEND_SECONDS = 1.0
 """The interval between retransmissions of closing statements."""
 
 
@@ -82,7 +82,7 @@ def settle_epoch(
         balances[node_id] = statement.own_shares
         for recipient_index, sequence, shares in statement.outbox:
             recipient = record.members[recipient_index]
-            if recipient in record.out:
+            if recipient in record.retired:
                 continue  # it may have passed the shares on, so a refund could count them twice
             is_credited = statements[recipient].last_in[member_index[node_id]] >= sequence
             if not is_credited:
@@ -91,7 +91,7 @@ def settle_epoch(
     remainder = SHARES_TOTAL - sum(balances.values())
     if remainder < 0:
         raise Malformed(f"the closing statements exceed the total by {-remainder} shares")
-    newcomers = [node_id for node_id, _ in record.added if node_id not in record.out]
+    newcomers = [node_id for node_id, _ in record.added if node_id not in record.retired]
     if newcomers:
         equal_part, undivided = divmod(remainder, len(newcomers))
         balances.update(dict.fromkeys(newcomers, equal_part))
@@ -140,7 +140,7 @@ class EpochCloser:
             self._statements.remember(self._previous_statement)
 
     @property
-    def is_open(self) -> bool:
+    def is_closing(self) -> bool:
         """Whether the epoch is closing, which blocks new transfers."""
         return bool(self._retirements)
 
@@ -161,10 +161,10 @@ class EpochCloser:
         """When to resend the closing statement."""
         return self._resend_seconds
 
-    def obey(self, config: DomainConfig, *, is_kept: bool) -> None:
+    def apply_config(self, config: DomainConfig, *, is_kept: bool) -> None:
         """Load the current epoch's retirements. Nothing is signed unless `is_kept`."""
         state = self._account.state
-        self._statements.named = config.retired
+        self._statements.retirements = config.retired
         self._retirements = () if state.epoch is None else config.closings_of(state.epoch)
         self._is_persisted = is_kept
         if self._retirements:
@@ -179,14 +179,14 @@ class EpochCloser:
             epoch
         ):
             return
-        self._peer_resend_seconds[node_id] = now + RESTATE_SECONDS
-        for message in self._statements.of(epoch):
+        self._peer_resend_seconds[node_id] = now + RESEND_SECONDS
+        for message in self._statements.messages_of(epoch):
             self._account.send((node_id,), message)
         if (
             self._previous_statement is not None
             and self._previous_statement.statement.epoch == epoch
         ):
-            switch = self._statements.switch(self._previous_statement.statement)
+            switch = self._statements.sign_switch(self._previous_statement.statement)
             self._account.send((node_id,), SwitchMessage(signed=switch))
 
     def _retired_nodes(self, epoch: Epoch) -> tuple[NodeId, ...]:
@@ -196,9 +196,9 @@ class EpochCloser:
         digest = self._previous_statement.statement.digest
         return tuple(
             node_id
-            for retirement in self._statements.named
+            for retirement in self._statements.retirements
             if retirement.epoch == epoch and retirement.digest == digest
-            for node_id in retirement.out
+            for node_id in retirement.retired
         )
 
     def handle_statement(self, signed: SignedClosingStatement) -> None:
@@ -228,12 +228,12 @@ class EpochCloser:
         state = account.state
         resend_seconds = self._resend_seconds
         self._resend_seconds = None
-        if not self._retirements or state.epoch is None or not account.is_believed:
+        if not self._retirements or state.epoch is None or not account.is_trusted:
             return
         if account.pending_state.epoch != state.epoch:
             return  # the switch is being persisted
         record = self._retirements[-1]
-        if state.node_id in record.out:
+        if state.node_id in record.retired:
             account.quarantine("an operator has retired this node")
             return
         finished = self._completed_by_peer()
@@ -326,14 +326,14 @@ class EpochCloser:
         self._resend_seconds = now if due_seconds is None else due_seconds
         statement = self._statements.statement_of(record, account.state.node_id)
         if statement is not None and now >= self._resend_seconds:
-            self._resend_seconds = now + RESTATE_SECONDS
+            self._resend_seconds = now + RESEND_SECONDS
             others = (node_id for node_id in record.signers if node_id != account.state.node_id)
             account.send(others, ClosingMessage(signed=statement))
 
     def _sign_statement(self, record: RetireCommand) -> bool:
         """Sign the closing statement. A different one under the local key proves a rollback."""
         account = self._account
-        statement = self._statements.state(record)
+        statement = self._statements.sign_statement(record)
         if statement is None:
             account.alarm(f"retirement {record.rank} of epoch {record.epoch.number} omits a node")
             return False
@@ -376,7 +376,7 @@ class EpochCloser:
                 )
             )
 
-    def kept_switch(self) -> None:
+    def handle_switch_persisted(self) -> None:
         """Notify all signers once the switch is durable, retaining statements for slow peers."""
         state = self._account.state
         records = self._retirements
@@ -387,7 +387,7 @@ class EpochCloser:
             return
         self._statements.forget_before(state.epoch.number - 1)
         self._previous_statement = decode_signed_statement(state.last_statement)
-        switch = self._statements.switch(self._previous_statement.statement)
+        switch = self._statements.sign_switch(self._previous_statement.statement)
         signers = dict.fromkeys(signer for retirement in records for signer in retirement.signers)
         others = [node_id for node_id in signers if node_id != state.node_id]
         self._account.send(others, SwitchMessage(signed=switch))

@@ -24,7 +24,7 @@ from cluster.rack.ledger.messages import (
 )
 from cluster.rack.units import Epoch, PowerDomainId
 
-UNNAMED_MAX = 16
+UNMATCHED_STATEMENTS_MAX = 16
 """Statements stored per member for unknown records."""
 
 PublicKeyOf = Callable[[NodeId], bytes | None]
@@ -57,7 +57,7 @@ class ClosingStatementStore:
         self._signer = signer
         self._verifier = verifier
         self._public_key_of = public_key_of
-        self.named: tuple[RetireCommand, ...] = ()
+        self.retirements: tuple[RetireCommand, ...] = ()
         """All known retirement records."""
         self._statements: dict[_Key, SignedClosingStatement] = {}
         self._conflicting: dict[_Key, SignedClosingStatement] = {}
@@ -117,10 +117,10 @@ class ClosingStatementStore:
         # A statement can arrive before its record. The limit stops a faulty member from filling
         # memory with statements for records that do not exist.
         unmatched = (stored for stored in self._statements if self._record_of(stored) is None)
-        return sum(stored.signer == key.signer for stored in unmatched) < UNNAMED_MAX
+        return sum(stored.signer == key.signer for stored in unmatched) < UNMATCHED_STATEMENTS_MAX
 
     def _record_of(self, key: _Key) -> RetireCommand | None:
-        return next((record for record in self.named if key.refers_to(record)), None)
+        return next((record for record in self.retirements if key.refers_to(record)), None)
 
     def _is_signed(
         self, node_id: NodeId, domain_id: PowerDomainId, payload: bytes, signature: bytes
@@ -141,7 +141,7 @@ class ClosingStatementStore:
         """Store a locally signed statement without verification."""
         self._statements.setdefault(_Key.of(signed.statement), signed)
 
-    def state(self, record: RetireCommand) -> SignedClosingStatement | None:
+    def sign_statement(self, record: RetireCommand) -> SignedClosingStatement | None:
         """Sign the local closing statement; None if the record omits a transfer recipient."""
         state = self._account.state
         member_index = {node_id: index for index, node_id in enumerate(record.members)}
@@ -165,7 +165,7 @@ class ClosingStatementStore:
             domain_id=state.domain_id, statement=statement, payload=payload, signature=signature
         )
 
-    def switch(self, ended: ClosingStatement) -> SignedSwitch:
+    def sign_switch(self, ended: ClosingStatement) -> SignedSwitch:
         """Sign a notice that this node completed the record named in `ended`."""
         state = self._account.state
         switch = Switch(
@@ -193,7 +193,7 @@ class ClosingStatementStore:
             if key.refers_to(record) and self._switch_count(key.signer, key.epoch) == 1
         )
 
-    def of(self, epoch: Epoch) -> Iterator[ClosingMessage | SwitchMessage]:
+    def messages_of(self, epoch: Epoch) -> Iterator[ClosingMessage | SwitchMessage]:
         """Yield an epoch's statements and notices for retransmission."""
         for statements in (self._statements, self._conflicting):
             for key, signed in statements.items():

@@ -114,7 +114,7 @@ class RetireCommand:
     """A higher rank supersedes lower ranks and must name all the nodes they named."""
     members: tuple[NodeId, ...]
     """The epoch's members according to the operator log."""
-    out: tuple[NodeId, ...]
+    retired: tuple[NodeId, ...]
     added: tuple[tuple[NodeId, str], ...] = ()
     """New nodes and their slots."""
     evidence: str = ""
@@ -125,8 +125,8 @@ class RetireCommand:
 
     @property
     def signers(self) -> tuple[NodeId, ...]:
-        """Nodes whose closing statements are required: existing and new members not in `out`."""
-        newcomers = (node_id for node_id, _ in self.added if node_id not in self.out)
+        """Nodes that must sign a closing statement: existing and new members not in `retired`."""
+        newcomers = (node_id for node_id, _ in self.added if node_id not in self.retired)
         return (*self.survivors, *newcomers)
 
     @property
@@ -137,7 +137,7 @@ class RetireCommand:
     @property
     def survivors(self) -> tuple[NodeId, ...]:
         """Members that stay."""
-        return tuple(node_id for node_id in self.members if node_id not in self.out)
+        return tuple(node_id for node_id in self.members if node_id not in self.retired)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -185,14 +185,14 @@ def fits_genesis(domain_id: str, slot_names: Collection[str]) -> bool:
     return len(slot_names) <= slots_max(domain_id) and size <= BODY_BYTES_MAX
 
 
-def dynamic_watts(founded: GenesisCommand, budget_watts: int) -> int:
+def dynamic_watts(genesis: GenesisCommand, budget_watts: int) -> int:
     """Return the budget minus margin and floors, at least 0."""
-    return max(0, _above_floors(founded, budget_watts))
+    return max(0, _above_floors(genesis, budget_watts))
 
 
-def is_below_floors(founded: GenesisCommand, budget_watts: int) -> bool:
+def is_below_floors(genesis: GenesisCommand, budget_watts: int) -> bool:
     """Whether the budget minus its margin does not cover the floors."""
-    return _above_floors(founded, budget_watts) < 0
+    return _above_floors(genesis, budget_watts) < 0
 
 
 def _above_floors(genesis: GenesisCommand, budget_watts: int) -> int:
@@ -273,7 +273,7 @@ def _check_retirement(command: RetireCommand) -> None:
     if not 0 <= command.rank <= 1000:
         raise Malformed("the retirement rank must be 0 to 1000")
     named = (*command.members, *(node_id for node_id, _ in command.added))
-    for node_id in command.out:
+    for node_id in command.retired:
         if node_id not in named:
             raise Malformed(f"cannot retire {node_id.short}: it is not a member")
     if command.reset_tokens and len(command.reset_tokens) != len(command.signers):
@@ -313,7 +313,13 @@ def encode_power_command(command: PowerCommand) -> tuple[str, bytes]:
             body = (command.domain_id, command.node_id, command.slot, command.epoch)
             return JOIN, encode_document(body)
         case RetireCommand():
-            body = (command.domain_id, command.epoch, command.rank, command.members, command.out)
+            body = (
+                command.domain_id,
+                command.epoch,
+                command.rank,
+                command.members,
+                command.retired,
+            )
             body = (*body, command.added, command.evidence)
             if command.reset_tokens is None:
                 return RETIRE, encode_document(body)
@@ -392,7 +398,7 @@ def _decode(kind: str, document: Document) -> PowerCommand:
                 epoch=read_epoch(epoch),
                 rank=rank,
                 members=tuple(NodeId.from_wire(item) for item in read_array(members)),
-                out=tuple(NodeId.from_wire(item) for item in read_array(out)),
+                retired=tuple(NodeId.from_wire(item) for item in read_array(out)),
                 added=tuple(_read_added(item) for item in read_array(added)),
                 evidence=read_printable(evidence, TEXT_CHARACTERS_MAX),
             )

@@ -117,7 +117,7 @@ class DomainConfig:
         return frozenset(
             node_id
             for record in self.retired
-            for node_id in record.out
+            for node_id in record.retired
             if record.epoch >= self.readmitted.get(node_id, FIRST_EPOCH)
         )
 
@@ -511,12 +511,12 @@ class _SlotAssignments:
         leaving = () if is_rack_domain(retirement.domain_id) else self.layout.pending_removals
         for slot in self.layout.slots:
             holder = self.placed.get(slot.name, slot.node_id)
-            if holder is not None and holder in (*retirement.out, *dropped):
+            if holder is not None and holder in (*retirement.retired, *dropped):
                 if slot.name in leaving and slot.name not in self._free:
                     self._release(slot, holder)
                 self._free[slot.name] = None
         for node_id, name in retirement.added:
-            if node_id not in retirement.out:
+            if node_id not in retirement.retired:
                 self._place(sequence, name, node_id)
         self.retired.append(retirement)
 

@@ -125,9 +125,9 @@ class Ledger:
         verifier: Verifier,
         public_key_of: PublicKeyOf,
         rng: random.Random,
-        may_found: bool = True,
+        may_open: bool = True,
     ) -> None:
-        """Start from replayed state. `may_found` is False if an expected log is missing."""
+        """Start from replayed state. `may_open` is False if an expected log is missing."""
         self._account = Account(state)
         self._rollback_detector = RollbackDetector(self._account)
         self._transfers = Transfers(self._account, self._rollback_detector)
@@ -138,7 +138,7 @@ class Ledger:
             public_key_of=public_key_of,
             rng=rng,
         )
-        self._may_open = may_found
+        self._may_open = may_open
         self._config: DomainConfig | None = None
         self._is_config_persisted = False
         self._bound_watts: int | None = None
@@ -168,7 +168,7 @@ class Ledger:
                 self.handle_report(row, now)
             case Grant(row=row) if row.node_id == sender:
                 self.handle_report(row, now)
-                is_closing = self._epoch_closer.is_open
+                is_closing = self._epoch_closer.is_closing
                 self._transfers.handle_grant(
                     sender, message, self._make_report(now), is_closing=is_closing
                 )
@@ -217,7 +217,7 @@ class Ledger:
             complied=state.complied,
             bound_watts=self._bound_watts,
             is_refusing=self._transfers.is_refusing,
-            is_closing=self._epoch_closer.is_open,
+            is_closing=self._epoch_closer.is_closing,
             absent=self._epoch_closer.absent,
             quarantine=state.quarantine,
             alarms=account.alarms,
@@ -238,36 +238,36 @@ class Ledger:
         """Whether transfers may start: the account is open, trusted and not closing."""
         account = self._account
         state = self._account.pending_state
-        is_busy = self._epoch_closer.is_open or self._rollback_detector.is_asking
-        return state.is_open and state.frozen is None and account.is_believed and not is_busy
+        is_busy = self._epoch_closer.is_closing or self._rollback_detector.is_checking
+        return state.is_open and state.frozen is None and account.is_trusted and not is_busy
 
     @property
-    def is_asking(self) -> bool:
+    def is_checking_rollback(self) -> bool:
         """Whether the rollback check is pending, during which the cap must not rise."""
-        return self._rollback_detector.is_asking
+        return self._rollback_detector.is_checking
 
-    def want(self, wants: PowerDemand) -> None:
+    def set_demand(self, demand: PowerDemand) -> None:
         """Set the demand included in account reports."""
-        self._demand = wants
+        self._demand = demand
 
     def row(self, now: float) -> AccountReport | None:
         """Return the account report for peers; None before the account is opened."""
         return None if self._account.state.epoch is None else self._make_report(now)
 
-    def give(self, to: NodeId, shares: int, now: float) -> tuple[bool, list[Effect]]:
+    def reserve(self, to: NodeId, shares: int, now: float) -> tuple[bool, list[Effect]]:
         """Try to reserve shares for a transfer; return success and effects.
 
-        The allowance falls immediately. The caller must lower the cap and then call `bounded`.
+        The allowance falls immediately. The caller must lower the cap and then call `set_bound`.
         """
-        is_begun = self.may_trade and self._transfers.give(to, shares)
+        is_begun = self.may_trade and self._transfers.reserve(to, shares)
         return is_begun, self._run_enabled_steps(now)
 
-    def withdraw(self, now: float) -> list[Effect]:
+    def cancel_reservations(self, now: float) -> list[Effect]:
         """Cancel reservations that are no longer wanted. Nothing has been debited or sent yet."""
         self._account.reserved.clear()
         return self._run_enabled_steps(now)
 
-    def bounded(self, bound_watts: int | None, now: float) -> list[Effect]:
+    def set_bound(self, bound_watts: int | None, now: float) -> list[Effect]:
         """Update the highest cap above the floor that may affect the draw (None if unknown).
 
         An unchanged bound is a no-op, since every other input advances the ledger itself.
@@ -277,7 +277,7 @@ class Ledger:
         self._bound_watts = bound_watts
         return self._run_enabled_steps(now)
 
-    def limit(self, watts: int | None, announced_watts: int | None, now: float) -> list[Effect]:
+    def set_limit(self, watts: int | None, announced_watts: int | None, now: float) -> list[Effect]:
         """Value all shares at no more than `watts`, or lift that with None.
 
         Once the hardware has settled, reports carry `announced_watts` in place of the budget.
@@ -301,12 +301,12 @@ class Ledger:
             return complied
         return replace(complied, watts=min(complied.watts, max(confirmed, announced)))
 
-    def refused(self, now: float) -> list[Effect]:
+    def handle_cap_refused(self, now: float) -> list[Effect]:
         """Cancel reservations because the cap could not be lowered."""
         self._transfers.abort()
         return self._run_enabled_steps(now)
 
-    def nothing_asked(self) -> None:
+    def clear_refusal(self) -> None:
         """Clear the refusal flag when no decrease is needed, so peers do not starve this node."""
         self._transfers.is_refusing = False
 
@@ -337,18 +337,18 @@ class Ledger:
         self._apply_membership_and_budget()
         return self._run_enabled_steps(now)
 
-    def kept(self, number: int, now: float) -> tuple[LedgerEntry, list[Effect]]:
+    def confirm_persisted(self, number: int, now: float) -> tuple[LedgerEntry, list[Effect]]:
         """Confirm that an entry is durable; return it and the resulting effects."""
-        entry = self._account.kept(number)
-        self._transfers.kept(entry, self._make_report(now), now)
+        entry = self._account.confirm_persisted(number)
+        self._transfers.handle_persisted(entry, self._make_report(now), now)
         match entry:
             case Switched():
                 self._transfers.forget()
-                self._rollback_detector.switched(now)
-                self._epoch_closer.kept_switch()
+                self._rollback_detector.handle_epoch_switched(now)
+                self._epoch_closer.handle_switch_persisted()
                 self._apply_membership_and_budget()
             case Opened():
-                self._rollback_detector.opened(now)
+                self._rollback_detector.handle_account_opened(now)
                 self._apply_membership_and_budget()
             case MemberAdded():
                 self._apply_membership_and_budget()
@@ -364,7 +364,7 @@ class Ledger:
     @property
     def _is_unverified(self) -> bool:
         """Whether the ledger may be rolled back, so no closing statement may be signed."""
-        return self._rollback_detector.is_asking or bool(self._account.held)
+        return self._rollback_detector.is_checking or bool(self._account.holds)
 
     def _run_enabled_steps(self, now: float) -> list[Effect]:
         """Perform every enabled step. The order matters for safety."""
@@ -381,7 +381,7 @@ class Ledger:
             if account.reserved and account.pending_state.frozen is None:
                 self._transfers.debit()
             version = account.state.version
-            if account.pending_state.complied != version and account.decreed == version:
+            if account.pending_state.complied != version and account.configured_version == version:
                 account.persist(Complied(version=version))
         if account.state.is_open and (is_settled or self._is_within_pending_floor):
             self._acknowledge_changes()
@@ -408,7 +408,7 @@ class Ledger:
             return
         has_room = state.complied == state.version or self._is_within_pending_floor
         # I5: the lower budget must be on disk, or a restart would restore the higher cap.
-        is_persisted = has_room and state.version == self._account.decreed
+        is_persisted = has_room and state.version == self._account.configured_version
         if is_persisted and state.version.watts <= config.version.watts:
             self.acknowledged = tuple(config.layout.pending)
 
@@ -429,13 +429,13 @@ class Ledger:
             account.quarantine("this ledger was ended by `esnode power reset`")
         account.has_slot = config.has_slot(account.state.node_id)
         # The allowance follows a lower budget at once, and a higher one only once it is durable.
-        if config.version.replaces(account.decreed):
-            account.decreed = config.version
+        if config.version.replaces(account.configured_version):
+            account.configured_version = config.version
         if config.version.replaces(account.pending_state.version):
             account.persist(BudgetTaken(version=config.version))
         self._rollback_detector.retire(sorted(config.retired_nodes))
-        self._epoch_closer.obey(config, is_kept=self._is_config_persisted)
-        if account.pending_state.frozen is None and not self._epoch_closer.is_open:
+        self._epoch_closer.apply_config(config, is_kept=self._is_config_persisted)
+        if account.pending_state.frozen is None and not self._epoch_closer.is_closing:
             for joined in config.joined:
                 is_due = joined.epoch == account.pending_state.epoch
                 if is_due and joined.node_id not in account.pending_state.members:
@@ -444,7 +444,7 @@ class Ledger:
     def _check_genesis(self, config: DomainConfig) -> None:
         """Hold the account while its genesis is not the effective one."""
         account = self._account
-        opened_by = account.pending_state.founded
+        opened_by = account.pending_state.genesis_digest
         if opened_by and opened_by != config.genesis.digest:
             account.hold(
                 _GENESIS,
@@ -470,7 +470,7 @@ class Ledger:
                 "balance is unknown"
             )
             return
-        account.decreed = config.version
+        account.configured_version = config.version
         account.persist(opening)
 
     def _make_report(self, now: float) -> AccountReport:
@@ -486,24 +486,24 @@ class Ledger:
             version=self.reported_version,
             demand=self._demand,
             is_refusing=self._transfers.is_refusing,
-            is_frozen=account.pending_state.frozen is not None or not account.is_believed,
+            is_frozen=account.pending_state.frozen is not None or not account.is_trusted,
             promises=self._transfers.promises(),
             credits=self._transfers.credits(now),
         )
 
 
-def opening_of(config: DomainConfig, own: NodeId) -> Opened | None:
+def opening_of(config: DomainConfig, own_id: NodeId) -> Opened | None:
     """Return the entry that opens a node's account, or None if it is not a member."""
     openings: list[Opened] = []
-    if own in config.retired_nodes:
+    if own_id in config.retired_nodes:
         return None
     for node_id, shares in config.genesis.shares:
-        if node_id == own:
+        if node_id == own_id:
             openings.append(_opened(config, FIRST_EPOCH, shares))
     openings += [
-        _opened(config, joined.epoch, 0) for joined in config.joined if joined.node_id == own
+        _opened(config, joined.epoch, 0) for joined in config.joined if joined.node_id == own_id
     ]
-    closing = config.closing_of_newcomer(own)
+    closing = config.closing_of_newcomer(own_id)
     if closing is not None:
         opened = _opened(config, closing.epoch, 0)
         openings.append(replace(opened, members=closing.members))
@@ -516,5 +516,5 @@ def _opened(config: DomainConfig, epoch: Epoch, shares: int) -> Opened:
         members=config.members_of(epoch),
         own_shares=shares,
         version=config.version,
-        founded=config.genesis.digest,
+        genesis_digest=config.genesis.digest,
     )

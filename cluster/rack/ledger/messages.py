@@ -120,7 +120,7 @@ class SwitchMessage:
 class RollbackQuery:
     """A restarted node's request for a peer's record of its transfers."""
 
-    life: int
+    incarnation: int
     row: AccountReport
 
 
@@ -190,7 +190,7 @@ def _encode(message: Message) -> Document:
             return "stated", signed.payload, signed.signature
         case SwitchMessage(signed=switch):
             return "switched", switch.payload, switch.signature
-        case RollbackQuery(life=incarnation, row=row):
+        case RollbackQuery(incarnation=incarnation, row=row):
             return "ask", incarnation, encode_row(row)
         case RollbackResponse():
             fields = (
@@ -238,7 +238,7 @@ def _decode(document: Document) -> Message:
         case "switched", bytes() as payload, bytes() as signature:
             return SwitchMessage(signed=read_switch(payload, signature))
         case "ask", incarnation, tuple() as row:
-            return RollbackQuery(life=read_number(incarnation), row=decode_row(row))
+            return RollbackQuery(incarnation=read_number(incarnation), row=decode_row(row))
         case "recall", epoch, incarnation, known_incarnation, sequence, tuple() as row:
             return RollbackResponse(
                 epoch=read_epoch(epoch),

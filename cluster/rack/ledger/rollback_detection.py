@@ -42,15 +42,15 @@ from cluster.rack.ledger.account import Account
 from cluster.rack.ledger.messages import RollbackQuery, RollbackResponse
 from cluster.rack.rows import AccountReport, Credit
 
-ASK_SECONDS = 0.25
+QUERY_INTERVAL_SECONDS = 0.25
 """The interval between queries during a check."""
-ASK_SECONDS_MIN = 1.0
+CHECK_SECONDS_MIN = 1.0
 """Long enough for every live member to send a report, and so be waited for."""
-ASK_SECONDS_MAX = 3.0
+CHECK_SECONDS_MAX = 3.0
 """The longest wait for a member that is live, but does not confirm."""
-DOUBTFUL_ASK_SECONDS = 1.0
+FOLLOW_UP_INTERVAL_SECONDS = 1.0
 """The interval between queries after the check, to peers that made a claim or appeared late."""
-WITNESSES = 2
+QUARANTINE_CLAIM_COUNT = 2
 """How many peers must make a claim before the ledger is quarantined."""
 _HOLD = "witness"
 """The key of this module's hold on the account."""
@@ -91,7 +91,7 @@ class RollbackDetector:
         if self._account.state.is_open:
             self.restart(now)
 
-    def opened(self, now: float) -> None:
+    def handle_account_opened(self, now: float) -> None:
         """Check a newly opened account, unless this is the first incarnation.
 
         An earlier incarnation may have opened the account too, in a part of the log that was lost.
@@ -101,7 +101,7 @@ class RollbackDetector:
         else:
             self._is_history_complete = True
 
-    def switched(self, now: float) -> None:
+    def handle_epoch_switched(self, now: float) -> None:
         """Reset for a new epoch, and check again unless this incarnation froze the account.
 
         An account that was found frozen may be a copy from before a switch, and a lost incarnation
@@ -126,7 +126,7 @@ class RollbackDetector:
         self._first_contact_seconds = None
 
     @property
-    def is_asking(self) -> bool:
+    def is_checking(self) -> bool:
         """Whether the check is still waiting for responses."""
         return self._check_started_seconds is not None
 
@@ -138,27 +138,29 @@ class RollbackDetector:
             return None
         if account.pending_state.incarnation != account.state.incarnation:
             return None  # no message may name an incarnation before it is durable
-        if self.is_asking or self.claims or self._late_peers():
+        if self.is_checking or self.claims or self._late_peers():
             return self._next_query_seconds
         return None
 
-    def advance(self, row: Callable[[], AccountReport], now: float) -> None:
+    def advance(self, make_report: Callable[[], AccountReport], now: float) -> None:
         """Resend due queries, and stop waiting for unreachable members."""
         account = self._account
-        unconfirmed = self._unconfirmed_peers() if self.is_asking else ()
-        if self.is_asking and (not unconfirmed or self._is_wait_over(unconfirmed, now)):
+        unconfirmed = self._unconfirmed_peers() if self.is_checking else ()
+        if self.is_checking and (not unconfirmed or self._is_wait_over(unconfirmed, now)):
             self._check_started_seconds = None
         due = self.deadline
         if due is None or now < due:
             return
-        if self.is_asking:
+        if self.is_checking:
             recipients = unconfirmed
-            self._next_query_seconds = now + ASK_SECONDS
+            self._next_query_seconds = now + QUERY_INTERVAL_SECONDS
         else:
             # Repeating the query lets a peer retract its claim, which ends the hold.
             recipients = tuple(dict.fromkeys((*self.claims, *self._late_peers())))
-            self._next_query_seconds = now + DOUBTFUL_ASK_SECONDS
-        account.send(recipients, RollbackQuery(life=account.state.incarnation, row=row()))
+            self._next_query_seconds = now + FOLLOW_UP_INTERVAL_SECONDS
+        account.send(
+            recipients, RollbackQuery(incarnation=account.state.incarnation, row=make_report())
+        )
 
     def _is_wait_over(self, unconfirmed: tuple[NodeId, ...], now: float) -> bool:
         """Whether no further responses can be expected. Also notes the time of first contact."""
@@ -167,9 +169,9 @@ class RollbackDetector:
         if self._first_contact_seconds is None:
             return False  # an isolated node has learned nothing by waiting (rule 1)
         waited_seconds = now - self._first_contact_seconds
-        if waited_seconds >= ASK_SECONDS_MAX:
+        if waited_seconds >= CHECK_SECONDS_MAX:
             return True
-        if waited_seconds < ASK_SECONDS_MIN:
+        if waited_seconds < CHECK_SECONDS_MIN:
             return False
         return not any(node_id in self._live_peers for node_id in unconfirmed)
 
@@ -209,52 +211,54 @@ class RollbackDetector:
             if credit.donor == account.state.node_id:
                 self.check_credit(row.node_id, credit.sequence)
 
-    def handle_query(self, asker: NodeId, asked: RollbackQuery, row: AccountReport) -> None:
+    def handle_query(self, requester: NodeId, query: RollbackQuery, row: AccountReport) -> None:
         """Reply with the requester's last credited transfer and highest known incarnation."""
         account = self._account
         state = account.state
-        if state.epoch is None or asker not in state.members:
+        if state.epoch is None or requester not in state.members:
             return
         # A credit that is still being written counts too, unless the account is frozen or its
         # pending state already belongs to the next epoch.
-        sequence = 0 if account.is_deaf else account.pending_state.last_in.get(asker, 0)
-        sequence = max(sequence, state.last_in.get(asker, 0))
-        report = replace(row, credits=(Credit(donor=asker, sequence=sequence),))
-        known_incarnation = self._peer_incarnations.get(asker, 0)
+        sequence = (
+            0 if account.is_frozen_or_switching else account.pending_state.last_in.get(requester, 0)
+        )
+        sequence = max(sequence, state.last_in.get(requester, 0))
+        report = replace(row, credits=(Credit(donor=requester, sequence=sequence),))
+        known_incarnation = self._peer_incarnations.get(requester, 0)
         response = RollbackResponse(
             epoch=state.epoch,
-            incarnation=asked.life,
+            incarnation=query.incarnation,
             known_incarnation=known_incarnation,
             sequence=sequence,
             row=report,
         )
-        account.send((asker,), response)
+        account.send((requester,), response)
 
-    def handle_response(self, witness: NodeId, recalled: RollbackResponse) -> None:
+    def handle_response(self, peer: NodeId, response: RollbackResponse) -> None:
         """Treat a response as a confirmation or as evidence of rollback."""
         account = self._account
         state = account.state
-        if witness not in state.members or recalled.incarnation != state.incarnation:
+        if peer not in state.members or response.incarnation != state.incarnation:
             return  # not from a member, or the answer to another incarnation's query
-        if recalled.known_incarnation > state.incarnation:
+        if response.known_incarnation > state.incarnation:
             self._record_claim(
-                witness, f"incarnation {recalled.known_incarnation} (local: {recalled.incarnation})"
+                peer, f"incarnation {response.known_incarnation} (local: {response.incarnation})"
             )
-        elif self._has_lost_history(recalled):
-            number = recalled.epoch.number
+        elif self._has_lost_history(response):
+            number = response.epoch.number
             self._record_claim(
-                witness, f"this node's consent to epoch {number} (not recorded locally)"
+                peer, f"this node's consent to epoch {number} (not recorded locally)"
             )
-        elif recalled.epoch != state.epoch or account.is_deaf:
-            self._confirmed[witness] = None  # sequences of different epochs are not comparable
-        elif recalled.sequence <= account.pending_state.out_sequences.get(witness, 0):
+        elif response.epoch != state.epoch or account.is_frozen_or_switching:
+            self._confirmed[peer] = None  # sequences of different epochs are not comparable
+        elif response.sequence <= account.pending_state.out_sequences.get(peer, 0):
             # The peer has credited no transfer that this ledger lacks. That also retracts its
             # claim.
-            self._confirmed[witness] = None
-            if self._claims.pop(witness, None) is not None:
+            self._confirmed[peer] = None
+            if self._claims.pop(peer, None) is not None:
                 self._apply_claims()
         else:
-            self.check_credit(witness, recalled.sequence)
+            self.check_credit(peer, response.sequence)
 
     def _has_lost_history(self, response: RollbackResponse) -> bool:
         """Whether a peer's later epoch implies that local history was lost.
@@ -272,13 +276,17 @@ class RollbackDetector:
         # transfer from it in the new epoch.
         return frozen is None or response.sequence > 0
 
-    def check_credit(self, witness: NodeId, sequence: int) -> None:
+    def check_credit(self, peer: NodeId, sequence: int) -> None:
         """Record a claim if a peer has credited a transfer that this ledger never debited."""
         account = self._account
-        known = account.pending_state.out_sequences.get(witness, 0)
-        if sequence > known and witness in account.state.members and not account.is_deaf:
+        known = account.pending_state.out_sequences.get(peer, 0)
+        if (
+            sequence > known
+            and peer in account.state.members
+            and not account.is_frozen_or_switching
+        ):
             self._record_claim(
-                witness, f"transfer {sequence} from this node (last recorded locally: {known})"
+                peer, f"transfer {sequence} from this node (last recorded locally: {known})"
             )
 
     def handle_gap(self, donor: NodeId, sequence: int) -> None:
@@ -313,11 +321,11 @@ class RollbackDetector:
         """Whether transfers with this peer are allowed."""
         return node_id not in self._distrusted
 
-    def retire(self, gone: Iterable[NodeId]) -> None:
+    def retire(self, retired: Iterable[NodeId]) -> None:
         """Disregard the claims of retired nodes."""
-        gone = tuple(gone)
-        if gone != self._retired:
-            self._retired = gone
+        retired = tuple(retired)
+        if retired != self._retired:
+            self._retired = retired
             self._apply_claims()
 
     @property
@@ -336,7 +344,7 @@ class RollbackDetector:
         names = " and ".join(sorted(node_id.short for node_id in claims))
         if not claims:
             account.release(_HOLD)
-        elif len(claims) < WITNESSES:
+        elif len(claims) < QUARANTINE_CLAIM_COUNT:
             evidence = next(iter(claims.values()))
             account.hold(
                 _HOLD,

@@ -58,7 +58,7 @@ class LedgerState:
     """Set while the epoch is closing. The balance then no longer changes."""
     last_statement: bytes | None = field(default=None, repr=False)
     """The previous epoch's signed closing statement, for peers that still need it."""
-    founded: bytes = field(default=b"", repr=False)
+    genesis_digest: bytes = field(default=b"", repr=False)
     """Digest of the genesis that opened the account; empty in older logs."""
     quarantine: str = ""
     """Why the ledger is untrusted; empty if it is trusted."""
@@ -94,7 +94,7 @@ class Opened:
     members: tuple[NodeId, ...]
     own_shares: int
     version: BudgetVersion
-    founded: bytes = field(default=b"", repr=False)
+    genesis_digest: bytes = field(default=b"", repr=False)
     """Digest of the genesis."""
 
 
@@ -204,7 +204,7 @@ def apply_entry(state: LedgerState, entry: LedgerEntry) -> LedgerState:
                 members=entry.members,
                 own_shares=entry.own_shares,
                 version=entry.version,
-                founded=entry.founded,
+                genesis_digest=entry.genesis_digest,
                 frozen=None,
             )
         case Debited():

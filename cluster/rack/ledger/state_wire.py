@@ -45,7 +45,7 @@ def _encode(entry: LedgerEntry) -> Document:
         case Opened():
             version = _encode_version(entry.version)
             opened = ("opened", entry.epoch, entry.members, entry.own_shares, version)
-            return (*opened, entry.founded) if entry.founded else opened
+            return (*opened, entry.genesis_digest) if entry.genesis_digest else opened
         case Debited(to=to, sequence=sequence, shares=shares):
             return "debited", to, sequence, shares
         case Credited(donor=donor, sequence=sequence, shares=shares):
@@ -70,7 +70,7 @@ def _encode(entry: LedgerEntry) -> Document:
 
 def _encode_state(state: LedgerState) -> Document:
     frozen = state.frozen
-    optional_fields = (state.founded,) if state.founded else ()
+    optional_fields = (state.genesis_digest,) if state.genesis_digest else ()
     return (
         state.node_id,
         state.domain_id,
@@ -111,7 +111,7 @@ def _decode(document: Document) -> LedgerEntry:
                 members=_read_members(members),
                 own_shares=shares,
                 version=read_version(version),
-                founded=_read_genesis_digest(optional_fields),
+                genesis_digest=_read_genesis_digest(optional_fields),
             )
         case "debited", bytes() as to, int() as sequence, int() as shares:
             return Debited(to=NodeId.from_wire(to), sequence=sequence, shares=shares)
@@ -176,7 +176,7 @@ def _decode_state(document: Document) -> LedgerState:
                 frozen=_read_freeze(frozen),
                 last_statement=statement,
                 quarantine=quarantine,
-                founded=_read_genesis_digest(optional_fields),
+                genesis_digest=_read_genesis_digest(optional_fields),
             )
         case _:
             raise Malformed("this version cannot read the ledger snapshot")

@@ -45,9 +45,9 @@ class Transfers:
     A recipient persists a credit in `handle_grant`, and sends the receipt once that is durable.
     """
 
-    def __init__(self, account: Account, recollections: RollbackDetector) -> None:
+    def __init__(self, account: Account, rollback_detector: RollbackDetector) -> None:
         self._account = account
-        self._rollback_detector = recollections
+        self._rollback_detector = rollback_detector
         self._resends: dict[NodeId, tuple[float, float]] = {}
         """(next send time, backoff) by recipient."""
         self._credited_seconds: dict[NodeId, float] = {}
@@ -59,7 +59,7 @@ class Transfers:
         for to in self._account.state.outbox:
             self._resends[to] = (now + RESEND_AFTER_START_SECONDS, RESEND_FIRST_SECONDS)
 
-    def give(self, to: NodeId, shares: int) -> bool:
+    def reserve(self, to: NodeId, shares: int) -> bool:
         """Reserve shares, to be debited once the cap is lowered; return whether possible.
 
         Reservations for the same recipient merge into one transfer.
@@ -95,14 +95,14 @@ class Transfers:
         self._account.reserved.clear()
         self.is_refusing = True
 
-    def send_due(self, row: Callable[[], AccountReport], now: float) -> None:
+    def send_due(self, make_report: Callable[[], AccountReport], now: float) -> None:
         """Resend unacknowledged grants, indefinitely, while the account is trusted."""
-        if not self._account.is_believed:
+        if not self._account.is_trusted:
             return
         for to, (due, wait_seconds) in tuple(self._resends.items()):
             if now < due:
                 continue
-            if self._send(to, row(), copies=1):
+            if self._send(to, make_report(), copies=1):
                 wait_seconds = min(RESEND_SECONDS_MAX, wait_seconds * RESEND_GROWTH_RATIO)
                 self._resends[to] = (now + wait_seconds, wait_seconds)
 
@@ -125,7 +125,7 @@ class Transfers:
     @property
     def deadline(self) -> float | None:
         """When the next retransmission is due."""
-        if not self._account.is_believed:
+        if not self._account.is_trusted:
             return None
         return min((due for due, _ in self._resends.values()), default=None)
 
@@ -143,9 +143,9 @@ class Transfers:
         last = account.pending_state.last_in.get(donor, 0)
         if grant.sequence <= last:
             return  # the credit is being written, and is acknowledged once it is durable
-        if is_closing or account.is_deaf:
+        if is_closing or account.is_frozen_or_switching:
             return  # the closing statement must be final; it settles open transfers
-        if not account.is_believed or grant.shares <= 0:
+        if not account.is_trusted or grant.shares <= 0:
             return
         if not self._rollback_detector.trusts(donor):
             return
@@ -187,7 +187,7 @@ class Transfers:
     def handle_receipt(self, recipient: NodeId, receipt: Receipt) -> None:
         """Complete an acknowledged transfer."""
         account = self._account
-        if receipt.epoch != account.state.epoch or account.is_deaf:
+        if receipt.epoch != account.state.epoch or account.is_frozen_or_switching:
             return
         if receipt.sequence > account.pending_state.out_sequences.get(recipient, 0):
             self._rollback_detector.check_credit(recipient, receipt.sequence)
@@ -197,7 +197,7 @@ class Transfers:
         if transfer is not None and is_on_disk and transfer.sequence == receipt.sequence:
             account.persist(Settled(to=recipient, sequence=receipt.sequence))
 
-    def kept(self, entry: LedgerEntry, row: AccountReport, now: float) -> None:
+    def handle_persisted(self, entry: LedgerEntry, row: AccountReport, now: float) -> None:
         """Continue a transfer once its entry is durable."""
         match entry:
             case Debited(to=to):

@@ -51,9 +51,9 @@ class OwnershipStatus(StrEnum):
 class JobOwnership:
     """The journal's ownership record for a job."""
 
-    standing: OwnershipStatus
+    status: OwnershipStatus
     epoch: int
-    came_epoch: int
+    arrival_epoch: int
     """The epoch at which the job arrived or was submitted."""
     source: NodeId | None = None
     """The source node; None if submitted locally."""
@@ -109,7 +109,7 @@ class InboundRecord:
     """The epoch accepted or declined."""
     source: NodeId
     reason: str = ""
-    right: SignedOwnershipToken | None = None
+    signed_token: SignedOwnershipToken | None = None
     work: bytes = field(default=b"", repr=False)
 
 
@@ -135,7 +135,7 @@ class Progress:
     """The progress of a checkpoint transfer."""
 
     verified_bytes: int = 0
-    is_whole: bool = False
+    is_complete: bool = False
     error: str = ""
 
 
@@ -167,39 +167,39 @@ class MigrationDestination:
     def __init__(
         self,
         *,
-        own: Callable[[], NodeId | None],
-        rights: OwnershipJournal,
+        own_id: Callable[[], NodeId | None],
+        ownership: OwnershipJournal,
         admission: AdmissionPolicy,
         progress_of: ProgressOf,
     ) -> None:
-        """`own` returns the current node ID, which can change on rejoining."""
-        self._own_id = own
-        self._ownership = rights
+        """`own_id` returns the current node ID, which can change on rejoining."""
+        self._own_id = own_id
+        self._ownership = ownership
         self._admission = admission
         self._progress_of = progress_of
         self._places: dict[str, InboundReservation] = {}
 
     @property
-    def places(self) -> Mapping[str, InboundReservation]:
+    def reservations(self) -> Mapping[str, InboundReservation]:
         """Current reservations by job."""
         return dict(self._places)
 
-    def receive(self, question: Question, source: NodeId, now: float) -> InboundResponse:
+    def receive(self, request: Question, source: NodeId, now: float) -> InboundResponse:
         """Handle a request. Ownership changes only when the returned record is persisted."""
-        match question:
+        match request:
             case Reserve():
-                return self._reserve(question, source, now)
+                return self._reserve(request, source, now)
             case Cancel():
-                reservation = self._places.get(question.job)
-                if reservation is not None and reservation._is_for(source, question.epoch):
-                    self._drop(question.job)
-                return InboundResponse(reply=Done(job=question.job, epoch=question.epoch))
+                reservation = self._places.get(request.job)
+                if reservation is not None and reservation._is_for(source, request.epoch):
+                    self._drop(request.job)
+                return InboundResponse(reply=Done(job=request.job, epoch=request.epoch))
             case Stage():
-                return self._stage(question, source, now)
+                return self._stage(request, source, now)
             case Commit():
-                return self._commit(question, source)
+                return self._commit(request, source)
             case Settle():
-                return self._settle(question, source)
+                return self._settle(request, source)
 
     def advance(self, now: float) -> None:
         """Release expired reservations."""
@@ -211,7 +211,7 @@ class MigrationDestination:
         for job in expired:
             self._drop(job)
 
-    def give_up(self, sources: Collection[NodeId]) -> None:
+    def release_reservations_of(self, sources: Collection[NodeId]) -> None:
         """Release the reservations of departed sources, so a job's next owner can reserve.
 
         A late commit from such a source is still accepted.
@@ -230,7 +230,7 @@ class MigrationDestination:
             (reservation.until_seconds for reservation in self._places.values()), default=None
         )
 
-    def kept(self, record: InboundRecord) -> None:
+    def confirm_persisted(self, record: InboundRecord) -> None:
         """Confirm that a record is durable."""
         if record.kind is not InboundRecordKind.SETTLED:
             self._drop(record.job)
@@ -240,7 +240,7 @@ class MigrationDestination:
         reservation = self._places.get(request.job)
         if ownership is not None and ownership.epoch > request.epoch:
             reason = f"the destination has the job at epoch {ownership.epoch}, not {request.epoch}"
-        elif ownership is not None and ownership.standing is OwnershipStatus.HELD:
+        elif ownership is not None and ownership.status is OwnershipStatus.HELD:
             reason = "the destination already owns the job"
         elif reservation is not None and not reservation._is_for(source, request.epoch):
             reason = "another node holds a reservation for the job"
@@ -269,7 +269,7 @@ class MigrationDestination:
         progress = self._progress_of(request.digest)
         if progress.error:
             return _refuse(request, progress.error)
-        if progress.is_whole:
+        if progress.is_complete:
             return InboundResponse(reply=Staged(job=request.job, epoch=request.epoch))
         return InboundResponse(
             reply=Staging(
@@ -300,7 +300,7 @@ class MigrationDestination:
                 job=request.job, epoch=request.epoch, later_epoch=reclaimed_epoch
             )
             return InboundResponse(reply=superseded)
-        if ownership is not None and ownership.standing is OwnershipStatus.HELD:
+        if ownership is not None and ownership.status is OwnershipStatus.HELD:
             return _refuse(
                 request, f"the destination already owns the job at epoch {ownership.epoch}"
             )
@@ -308,7 +308,7 @@ class MigrationDestination:
         reason = self._admission.why_never(source, request.work)
         if not reason and token.data_digest:
             progress = self._progress_of(token.data_digest)
-            if not progress.is_whole:
+            if not progress.is_complete:
                 reason = "the checkpoint is missing on the destination"
         reply: Reply
         if reason:
@@ -323,7 +323,7 @@ class MigrationDestination:
             epoch=token.epoch,
             source=source,
             reason=reason,
-            right=request.signed_token,
+            signed_token=request.signed_token,
             work=b"" if reason else request.work,
         )
         return InboundResponse(reply=reply, record=record)
@@ -340,8 +340,8 @@ class MigrationDestination:
     def _earlier_response(self, request: Commit, ownership: JobOwnership, source: NodeId) -> Reply:
         """Repeat the earlier response to a token, or report it as superseded or conflicting."""
         epoch = request.signed_token.token.epoch
-        if ownership.came_epoch == epoch and ownership.source == source:
-            if ownership.standing is OwnershipStatus.DECLINED:
+        if ownership.arrival_epoch == epoch and ownership.source == source:
+            if ownership.status is OwnershipStatus.DECLINED:
                 return Declined(job=request.job, epoch=request.epoch, reason="declined before")
             return Accepted(job=request.job, epoch=request.epoch)
         if ownership.epoch > epoch:
@@ -359,7 +359,9 @@ class MigrationDestination:
         done = Done(job=request.job, epoch=request.epoch)
         if ownership is None or ownership.is_settled:
             return InboundResponse(reply=done)
-        is_this_migration = ownership.came_epoch == request.epoch + 1 and ownership.source == source
+        is_this_migration = (
+            ownership.arrival_epoch == request.epoch + 1 and ownership.source == source
+        )
         if not is_this_migration:
             return InboundResponse(reply=done)
         record = InboundRecord(

@@ -95,7 +95,7 @@ class TransferOwnership:
 class PersistOutcome:
     """Persist the outcome, then report `WritePersisted`. Repeated until confirmed."""
 
-    what: OutboundRecordKind
+    kind: OutboundRecordKind
     reason: str
 
 
@@ -121,7 +121,7 @@ class JobStopped:
 class WritePersisted:
     """The requested write is durable. After `TransferOwnership`, carries the signed token."""
 
-    right: SignedOwnershipToken | None = None
+    signed_token: SignedOwnershipToken | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -49,7 +49,7 @@ class SignedOwnershipToken:
         """The encoding for storage and transmission."""
         return encode_document((self.payload, self.signature))
 
-    def is_of(self, public_key: bytes, verifier: Verifier) -> bool:
+    def is_signed_by(self, public_key: bytes, verifier: Verifier) -> bool:
         """Whether this key belongs to the source and signed the token."""
         message = Purpose.RUN_RIGHT.wrap(self.payload)
         return NodeId.of_public_key(public_key) == self.token.source and verifier.verify(
@@ -57,22 +57,22 @@ class SignedOwnershipToken:
         )
 
 
-def sign_ownership_token(right: OwnershipToken, signer: Signer) -> SignedOwnershipToken:
+def sign_ownership_token(token: OwnershipToken, signer: Signer) -> SignedOwnershipToken:
     """Sign a token with the source's key."""
     payload = encode_document(
         (
             _FORMAT,
-            right.job,
-            right.epoch,
-            right.source,
-            right.destination,
-            right.decision,
-            right.work_digest,
-            right.data_digest,
+            token.job,
+            token.epoch,
+            token.source,
+            token.destination,
+            token.decision,
+            token.work_digest,
+            token.data_digest,
         )
     )
     signature = signer.sign(Purpose.RUN_RIGHT.wrap(payload))
-    return SignedOwnershipToken(token=right, payload=payload, signature=signature)
+    return SignedOwnershipToken(token=token, payload=payload, signature=signature)
 
 
 def read_ownership_token(data: bytes) -> SignedOwnershipToken:

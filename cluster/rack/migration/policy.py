@@ -71,12 +71,12 @@ class NodeConditions:
     """GPUs to evacuate for overheating, with the evidence."""
     short_since_seconds: float | None = None
     """Start of the current continuous power shortfall."""
-    short_line: str = ""
+    shortage_evidence: str = ""
     closed_gate: str = ""
     """Why the power gate is closed, once that has lasted."""
     steady_seconds: float = 0.0
     """Time since the last observed membership change."""
-    why_alone: str = ""
+    why_unable: str = ""
     """Why this node must not start migrations, such as being isolated or leaving."""
     peers_migrating_count: int = 0
     """Rack peers that report an outbound migration."""
@@ -137,7 +137,7 @@ class EvictionRequest:
 
 
 def decide(
-    condition: NodeConditions,
+    conditions: NodeConditions,
     jobs: Sequence[MigrationCandidate],
     moves_at_seconds: Sequence[float],
     outgoing_count: int,
@@ -151,9 +151,9 @@ def decide(
     by_id = {job.job: job for job in jobs}
     proposals: list[MigrationProposal] = []
     blocked: list[BlockedMigration] = []
-    for request in propose(condition, jobs):
+    for request in propose(conditions, jobs):
         if reason := why_blocked(
-            condition,
+            conditions,
             by_id[request.job],
             request.cause,
             moves_at_seconds=moves_at_seconds,
@@ -193,7 +193,7 @@ def cause_of(
             if gpu in affected:
                 return cause, affected[gpu]
     if conditions.short_since_seconds is not None and job.is_running and job.gpus:
-        return causes.Cause.SHORTAGE, conditions.short_line
+        return causes.Cause.SHORTAGE, conditions.shortage_evidence
     return None
 
 
@@ -250,8 +250,8 @@ def _cost_rank(job: MigrationCandidate) -> tuple[float, int]:
 
 
 def _why_not_now(conditions: NodeConditions, cause: causes.Cause) -> str:
-    if conditions.why_alone:
-        return conditions.why_alone
+    if conditions.why_unable:
+        return conditions.why_unable
     if conditions.steady_seconds < STEADY_SECONDS and cause is not causes.Cause.DRAIN:
         return f"cluster membership changed {conditions.steady_seconds:.0f} s ago"
     if conditions.peers_migrating_count >= RACK_OUTGOING_MAX:

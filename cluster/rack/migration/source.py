@@ -121,16 +121,16 @@ class MigrationSource:
     `_enter` starts a step, and `_resend` repeats its request or write until an event ends it.
     """
 
-    def __init__(self, plan: MigrationPlan, *, right: SignedOwnershipToken | None = None) -> None:
-        """Prepare a migration, or resume committing the persisted token `right`."""
+    def __init__(self, plan: MigrationPlan, *, token: SignedOwnershipToken | None = None) -> None:
+        """Prepare a migration, or resume committing the persisted token `token`."""
         self.plan = plan
-        self.step = MigrationStep.RESERVING if right is None else MigrationStep.COMMITTING
+        self.step = MigrationStep.RESERVING if token is None else MigrationStep.COMMITTING
         self.reason = ""
         """Why the migration ended or is waiting."""
         self.verified_bytes: int | None = None
         """Checkpoint bytes verified by the destination."""
         self.checkpoint: Checkpoint | None = None
-        self._token = right
+        self._token = token
         self._ends_as = MigrationStep.RELEASED
         self._resend_at = 0.0
         self._wait_seconds = RETRY_SECONDS
@@ -151,7 +151,7 @@ class MigrationSource:
         return self.step if self.is_over else None
 
     @property
-    def may_be_given_up(self) -> bool:
+    def is_abortable(self) -> bool:
         """Whether the migration can still be aborted."""
         return self.step in ABORTABLE_STEPS
 
@@ -160,11 +160,11 @@ class MigrationSource:
         self._enter(now)
         return self._drain()
 
-    def receive(self, came: Input, now: float) -> list[Effect]:
+    def receive(self, event: Input, now: float) -> list[Effect]:
         """Handle a reply from the destination or the result of a local effect."""
-        if isinstance(came, Reply) and not self._is_for_this_migration(came):
+        if isinstance(event, Reply) and not self._is_for_this_migration(event):
             return []
-        match came:
+        match event:
             case (
                 Refused(reason=reason)
                 | Declined(reason=reason)
@@ -174,7 +174,7 @@ class MigrationSource:
                 self.reason = reason
             case JobStopped(checkpoint=checkpoint):
                 self.checkpoint = checkpoint
-            case WritePersisted(right=token):
+            case WritePersisted(signed_token=token):
                 self._token = token or self._token
             case Staging(verified_bytes=verified_bytes):
                 self._note_progress(verified_bytes, now)
@@ -185,7 +185,7 @@ class MigrationSource:
                 self.reason = f"the job has advanced to epoch {later_epoch}"
             case _:
                 pass
-        self._transition(_EVENTS[type(came)], now)
+        self._transition(_EVENTS[type(event)], now)
         return self._drain()
 
     def advance(self, now: float) -> list[Effect]:
@@ -249,11 +249,11 @@ class MigrationSource:
                 self._send(self._commit())
             case MigrationStep.RELEASING:
                 self._effects.append(
-                    PersistOutcome(what=OutboundRecordKind.RELEASED, reason=self.reason)
+                    PersistOutcome(kind=OutboundRecordKind.RELEASED, reason=self.reason)
                 )
             case MigrationStep.RETAKING:
                 self._effects.append(
-                    PersistOutcome(what=OutboundRecordKind.REOWNED, reason=self.reason)
+                    PersistOutcome(kind=OutboundRecordKind.REOWNED, reason=self.reason)
                 )
             case MigrationStep.SETTLING:
                 self._late_at = now + SETTLE_SECONDS
@@ -278,11 +278,11 @@ class MigrationSource:
                 self._send(self._commit())
             case MigrationStep.RELEASING:
                 self._effects.append(
-                    PersistOutcome(what=OutboundRecordKind.RELEASED, reason=self.reason)
+                    PersistOutcome(kind=OutboundRecordKind.RELEASED, reason=self.reason)
                 )
             case MigrationStep.RETAKING:
                 self._effects.append(
-                    PersistOutcome(what=OutboundRecordKind.REOWNED, reason=self.reason)
+                    PersistOutcome(kind=OutboundRecordKind.REOWNED, reason=self.reason)
                 )
             case MigrationStep.SETTLING:
                 self._send(Settle(job=self.plan.job, epoch=self.plan.epoch))

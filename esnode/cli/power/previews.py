@@ -182,7 +182,7 @@ def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
     """Preview the nodes that are removed and added, and those that must acknowledge."""
     command = plan.command
     lines = [
-        f"remove    {sentence_list(plan.gone)}",
+        f"remove    {sentence_list(plan.retired)}",
         *(f"add       {name} into slot {slot}" for name, slot in newcomers.items()),
         f"needs     an acknowledgement from {sentence_list(plan.signers)}",
         f"evidence  {command.evidence or UNKNOWN}",

@@ -75,8 +75,8 @@ def reset(
 def _preview(context: "PowerContext", record: "RetireCommand", reports: "Reports") -> str:
     names, slots = context.names, dict(record.added)
     lines = [f"RESET LEDGERS of {record.domain_id}", ""]
-    for node_id in (*record.signers, *record.out):
-        if node_id in record.out:
+    for node_id in (*record.signers, *record.retired):
+        if node_id in record.retired:
             fate = "retired as powered off"
         elif node_id in slots:
             fate = f"takes slot {slots[node_id]}"

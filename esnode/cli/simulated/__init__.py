@@ -149,11 +149,11 @@ json_option = click.option("--json", "as_json", is_flag=True, help="Print one JS
 
 def check_gate(store: Store) -> None:
     """Exit with an error if the power gate is closed."""
-    from esnode.power.gate import FILE, FOLDER, closed_line
+    from esnode.power.gate import FILE, FOLDER, why_gate_closed
 
     with exit_on_store_error():
         boot = boot_id(store.read_now())
-    line = closed_line(store.path.parent / FOLDER / FILE, boot_id=boot)
+    line = why_gate_closed(store.path.parent / FOLDER / FILE, boot_id=boot)
     if line is not None:
         raise click.ClickException(f"{line}; override with --past-gate")
 

@@ -207,7 +207,7 @@ class Calibrator:
             for gpu in gpus:
                 if (watts := await self._limits.poll(gpu)) is None:
                     raise CalibrationError(f"cannot read the power limit of {gpu}")
-                self._limits.hold(gpu, watts, watts)
+                self._limits.claim(gpu, watts, watts)
             if not await self._file.save(dict(self._limits.original_watts)):
                 raise CalibrationError(self._file.error)
         except BaseException:
@@ -217,20 +217,20 @@ class Calibrator:
 
     async def _set_limits(self, limits: Mapping[str, int]) -> None:
         for gpu, watts in limits.items():
-            self._limits.hold(gpu, watts, self._limits.original_watts[gpu])
+            self._limits.claim(gpu, watts, self._limits.original_watts[gpu])
         with trio.CancelScope(shield=True):  # an abandoned write could land after the restore
             await self._limits.write()
 
     async def _restore(self) -> None:
         """Return to the original limits. A pause never raises a limit, so it delays this."""
-        while self._limits.holds:
+        while self._limits.claims:
             self._forget_removed_gpus()
-            if self._executor.rules.pause_of(EVERYTHING):
+            if self._executor.guardrails.pause_of(EVERYTHING):
                 self.restore_blocker = PAUSED
-                for gpu in self._limits.holds:
+                for gpu in self._limits.claims:
                     self._limits.freeze(gpu)
             else:
-                for gpu in self._limits.holds:
+                for gpu in self._limits.claims:
                     self._limits.update_target(gpu, None)
                 await self._limits.write()
                 self.restore_blocker = next(self._restore_failures(), "")
@@ -245,12 +245,12 @@ class Calibrator:
         writer = self._power.hardware
         if not isinstance(writer, CapWriter) or self._limits.node_error() or writer.is_any_missing:
             return  # a GPU that is not listed now may still be there
-        for gpu in self._limits.holds:
+        for gpu in self._limits.claims:
             if self._limits.gpu_error(gpu):
                 self._limits.forget(gpu)
 
     def _restore_failures(self) -> Iterator[str]:
-        for gpu in self._limits.holds:
+        for gpu in self._limits.claims:
             if reason := self._limits.node_error() or self._limits.refusal(gpu):
                 yield f"{gpu}: {reason}; the agent keeps trying"
 
@@ -265,7 +265,7 @@ class Calibrator:
             return
         if power.deps.is_released():
             yield "the GPUs are released; run `esnode release --resume`"
-        if self._executor.rules.pause_of(EVERYTHING):
+        if self._executor.guardrails.pause_of(EVERYTHING):
             yield PAUSED
         if not power.deps.gate.is_open:
             yield f"the power gate is closed: {power.deps.gate.reason}"

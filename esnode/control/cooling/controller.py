@@ -89,9 +89,9 @@ class CoolingController:
         self,
         *,
         executor: ActionExecutor,
-        heat: ThermalMonitor,
+        monitor: ThermalMonitor,
         limits: ThermalLimits,
-        work: WorkloadManager,
+        workloads: WorkloadManager,
         interval_seconds: float,
         unix_clock: Callable[[], float],
         notify: Callable[[str], None],
@@ -99,8 +99,8 @@ class CoolingController:
         """`notify` receives warnings for the operator."""
         self.limits = limits
         self._executor = executor
-        self._monitor = heat
-        self._workloads = work
+        self._monitor = monitor
+        self._workloads = workloads
         self._interval_seconds = interval_seconds
         self._unix_clock = unix_clock
         self._notify = notify
@@ -129,13 +129,13 @@ class CoolingController:
                 "index": indices.get(gpu),
                 "word": decisions[gpu].word if gpu in decisions else "unknown",
                 "watts": hold.watts,
-                "before_watts": hold.before_watts,
+                "before_watts": hold.original_watts,
                 "in_force_watts": self.limits.in_force_watts(gpu),
                 "limited_by": self.limits.limited_by(gpu),
                 "is_returning": hold.is_returning,
-                "lines": list(decisions[gpu].lines) if gpu in decisions else [],
+                "lines": list(decisions[gpu].details) if gpu in decisions else [],
             }
-            for gpu, hold in self.limits.holds.items()
+            for gpu, hold in self.limits.claims.items()
         ]
 
     def gpu_indices(self) -> dict[str, int | None]:
@@ -178,7 +178,7 @@ class CoolingController:
                 f"{self._folder / FILE} needs a newer esnode; upgrade, or move the file and "
                 "restart the agent"
             )
-            self._monitor.begin(None)
+            self._monitor.restore(None)
             self._warn(f"thermal control sets no power limits: {self.error}")
             return
         except (InvalidThermalState, OSError) as error:
@@ -186,14 +186,14 @@ class CoolingController:
                 f"cannot read the saved thermal state ({error}): GPUs get no new jobs until they "
                 "report a temperature, and lowered power limits stay in place"
             )
-            self._monitor.begin(None)
+            self._monitor.restore(None)
             await trio.to_thread.run_sync(set_aside, self._folder)
             self._warn(message)
             return
-        self._monitor.begin(saved.kept)
-        for state in saved.kept:
+        self._monitor.restore(saved.gpus)
+        for state in saved.gpus:
             if state.ceiling_watts is not None:
-                original_watts = dict(saved.befores).get(state.gpu)
+                original_watts = dict(saved.original_limits).get(state.gpu)
                 self.limits.resume(state.gpu, state.ceiling_watts, original_watts)
                 self._episode_of(state.gpu).active_rules.add(proposals.LESS_POWER)
                 log.info("heat_ceiling_held", gpu=state.gpu, ceiling_watts=state.ceiling_watts)
@@ -208,7 +208,7 @@ class CoolingController:
         await self._apply_power_limit(decision, episode, evidence)
         jobs = self._jobs_on(decision.gpu)
         await self._apply_drain(decision, episode, evidence, jobs)
-        if decision.must_leave:
+        if decision.must_evict:
             for job in jobs:
                 await self._evict(decision, episode, evidence, job)
 
@@ -217,7 +217,7 @@ class CoolingController:
     ) -> None:
         """Audit the start and the end of an exclusion. The monitor itself excludes the GPU."""
         is_excluded = proposals.NO_NEW_WORK in episode.active_rules
-        if decision.is_taking_work:
+        if decision.accepts_jobs:
             if is_excluded:
                 episode.active_rules.remove(proposals.NO_NEW_WORK)
                 await self._executor.note(
@@ -272,7 +272,7 @@ class CoolingController:
         return True
 
     async def _record_exclusion(self, ticket: Ticket) -> None:
-        await self._executor.done(
+        await self._executor.record_result(
             ticket, ActionResult.DONE, read_back="excluded from scheduling", has_effect=True
         )
 
@@ -293,7 +293,7 @@ class CoolingController:
             return
         reason = self.limits.gpu_error(gpu)
         if reason:
-            self._monitor.settle(gpu, None)
+            self._monitor.record_applied_limit(gpu, None)
             self._warn_once(episode, f"GPU {gpu}: cannot set a power limit: {reason}")
             return
         # Read the limit afresh: it is the proposal's evidence, and the original to restore.
@@ -309,13 +309,13 @@ class CoolingController:
         if not await self._run_if_authorized(
             episode, proposal, partial(self._start_limiting, decision, before_watts)
         ):
-            self._monitor.settle(gpu, None)
+            self._monitor.record_applied_limit(gpu, None)
 
     def _adjust_limit(self, gpu: str, episode: _Episode, target_watts: int | None) -> None:
         """Follow the ceiling of a GPU that is already limited. None lifts the limit."""
         limit_watts = self.limits.watts(gpu)
         if self._is_frozen:
-            self._monitor.settle(gpu, limit_watts)
+            self._monitor.record_applied_limit(gpu, limit_watts)
             return
         if target_watts == limit_watts:
             return
@@ -324,7 +324,7 @@ class CoolingController:
             episode.active_rules.remove(proposals.LESS_POWER)
             if target_watts is not None:
                 # The ceiling has risen to the original limit, so recovery is complete.
-                self._monitor.settle(gpu, None)
+                self._monitor.record_applied_limit(gpu, None)
 
     async def _start_limiting(
         self, decision: ThermalDecision, before_watts: int | None, ticket: Ticket
@@ -334,14 +334,14 @@ class CoolingController:
         target_watts = decision.ceiling_watts
         assert target_watts is not None
         assert before_watts is not None  # the guardrails reject unknown evidence
-        self.limits.hold(gpu, target_watts, before_watts)
+        self.limits.claim(gpu, target_watts, before_watts)
         if not await self._persist(is_urgent=True):
             # Without the original on disk, a restart would leave the GPU slow for good. Drop the
             # claim, which has not been written yet.
             self.limits.forget(gpu)
-            self._monitor.settle(gpu, None)
+            self._monitor.record_applied_limit(gpu, None)
             self._episode_of(gpu).active_rules.discard(proposals.LESS_POWER)
-            await self._executor.done(ticket, ActionResult.FAILED, read_back=self.error)
+            await self._executor.record_result(ticket, ActionResult.FAILED, read_back=self.error)
             return
         self._running_nursery().start_soon(
             self._record_limit_result, ticket, decision, before_watts
@@ -368,11 +368,11 @@ class CoolingController:
             read_back = f"power limit {in_force_watts} W, was {before_watts} W"
         if refusal := self.limits.refusal(gpu):
             read_back += f"; {refusal}"
-        await self._executor.done(
+        await self._executor.record_result(
             ticket,
             result,
             read_back=read_back,
-            effect=proposals.effect_line(decision, after),
+            effect=proposals.describe_effect(decision, after),
             has_effect=is_lower,
         )
 
@@ -380,7 +380,9 @@ class CoolingController:
     def _is_frozen(self) -> bool:
         """Whether limits must be neither lowered nor raised."""
         executor = self._executor
-        return bool(executor.rules_line(FEATURE)) or executor.rules.is_settling(executor.now)
+        return bool(executor.why_cannot_act(FEATURE)) or executor.guardrails.is_settling(
+            executor.now
+        )
 
     def _jobs_on(self, gpu: str) -> tuple[Job, ...]:
         return tuple(
@@ -401,12 +403,12 @@ class CoolingController:
             name=spec.name,
             owner=job.owner.user or str(job.owner.uid),
             can_save=spec.checkpoint == "app",
-            why_it_stays=reason,
+            unstoppable_reason=reason,
         )
 
     async def _why_unstoppable(self, job: Job) -> str:
         """Return why a job must not be stopped; empty if it may be."""
-        if reason := self._hot_job(job).why_it_stays:
+        if reason := self._hot_job(job).unstoppable_reason:
             return reason
         return await trio.to_thread.run_sync(
             why_job_protected, job, self._workloads.pids_of(job.id)
@@ -434,7 +436,9 @@ class CoolingController:
             for job in jobs:
                 nursery.start_soon(checkpoint, job)
         summary = "; ".join(f"{name} {outcome}" for name, outcome in sorted(outcomes.items()))
-        await self._executor.done(ticket, ActionResult.DONE, read_back=summary, has_effect=None)
+        await self._executor.record_result(
+            ticket, ActionResult.DONE, read_back=summary, has_effect=None
+        )
 
     async def _evict(
         self, decision: ThermalDecision, episode: _Episode, evidence: tuple[Evidence, ...], job: Job
@@ -444,7 +448,7 @@ class CoolingController:
         if reason := await self._why_unstoppable(job):
             message = (
                 f"GPU {decision.gpu} is {decision.word} but "
-                f"{hot_job.shown} is not stopped: {reason}; "
+                f"{hot_job.label} is not stopped: {reason}; "
                 f"`esnode why {hot_job.name}` shows whether it can move instead; if not, check the "
                 "GPU"
             )
@@ -455,9 +459,8 @@ class CoolingController:
             await self._stop(decision, job, verdict.ticket)
 
     async def _stop(self, decision: ThermalDecision, job: Job, ticket: Ticket) -> None:
-        reason = (
-            f"GPU {decision.gpu} is {decision.word}: {'; '.join(decision.lines[:1])} ({ticket.id})"
-        )
+        first_detail = "; ".join(decision.details[:1])
+        reason = f"GPU {decision.gpu} is {decision.word}: {first_detail} ({ticket.id})"
         try:
             await self._workloads.stop(
                 job.id,
@@ -467,7 +470,7 @@ class CoolingController:
                 promised_by_unix_seconds=self._unix_clock() + proposals.RESTART_DEADLINE_SECONDS,
             )
         except JobRefused as refused:
-            await self._executor.done(ticket, ActionResult.FAILED, read_back=str(refused))
+            await self._executor.record_result(ticket, ActionResult.FAILED, read_back=str(refused))
             return
         self._running_nursery().start_soon(self._record_stop_result, job, ticket)
 
@@ -491,7 +494,7 @@ class CoolingController:
             )
         else:
             read_back = f"the job is {current.phase}"
-        await self._executor.done(
+        await self._executor.record_result(
             ticket,
             ActionResult.DONE if has_ended else ActionResult.UNKNOWN,
             read_back=read_back,
@@ -515,7 +518,7 @@ class CoolingController:
         """
         if self._is_file_newer:
             return False
-        gpu_states = self._monitor.keep()
+        gpu_states = self._monitor.saved_states()
         original_watts = self.limits.original_watts
         gpu_states = self.limits.with_applied_limits(gpu_states)
         levels = [

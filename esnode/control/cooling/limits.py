@@ -20,8 +20,8 @@ class ThermalLimits(ClaimedLimits):
         super().__init__(power, ClaimSource.THERMAL, REASON)
 
     def with_applied_limits(
-        self, kept: Iterable[SavedGpuThermalState]
+        self, states: Iterable[SavedGpuThermalState]
     ) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to persist, with applied limits in place of the policy's targets."""
-        watts = {gpu: self.persisted_watts(gpu, hold) for gpu, hold in self.holds.items()}
-        return tuple(replace(state, ceiling_watts=watts.get(state.gpu)) for state in kept)
+        watts = {gpu: self.persisted_watts(gpu, hold) for gpu, hold in self.claims.items()}
+        return tuple(replace(state, ceiling_watts=watts.get(state.gpu)) for state in states)

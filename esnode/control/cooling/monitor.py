@@ -30,13 +30,13 @@ class ThermalMonitor:
 
     def __init__(
         self,
-        rules_line: Callable[[str], str],
+        why_cannot_act: Callable[[str], str],
         notify: Callable[[str], None],
         settings: ThermalSettings | None = None,
     ) -> None:
-        """`rules_line` returns why a controller cannot act; `notify` receives state changes."""
+        """`why_cannot_act` returns why a controller cannot act; `notify` receives state changes."""
         self._policy = ThermalPolicy(settings)
-        self._why_cannot_act = rules_line
+        self._why_cannot_act = why_cannot_act
         self._notify = notify
         self._reported_states: dict[str, str] = {}
         """The last reported state of each GPU, such as ``hot``."""
@@ -49,19 +49,19 @@ class ThermalMonitor:
         self._evacuated: set[str] = set()
         """GPUs that became hot enough to evacuate and have not recovered since."""
 
-    def begin(self, kept: Iterable[SavedGpuThermalState] | None) -> None:
+    def restore(self, states: Iterable[SavedGpuThermalState] | None) -> None:
         """Restore persisted state. None means that the state was lost."""
-        if kept is None:
-            self._policy.distrust()
+        if states is None:
+            self._policy.record_state_loss()
         else:
-            self._saved_states = tuple(kept)
+            self._saved_states = tuple(states)
             self._evacuated = {state.gpu for state in self._saved_states}
 
     def tick(self, snapshot: Snapshot, now: float) -> None:
         """Update the thermal state from a snapshot."""
         self.now = now
         if self._saved_states:
-            self._policy.begin(self._saved_states, now)
+            self._policy.restore(self._saved_states, now)
             self._saved_states = ()
         inlet = inlet_celsius(snapshot.ipmi)
         samples = [
@@ -71,12 +71,12 @@ class ThermalMonitor:
             for gpu in snapshot.gpus
             if gpu.is_up and gpu.reading is not None
         ]
-        self.decisions = self._policy.take(samples, now)
+        self.decisions = self._policy.update(samples, now)
         self._evacuated = {
             decision.gpu
             for decision in self.decisions
             if decision.must_drain
-            or (decision.gpu in self._evacuated and not decision.is_taking_work)
+            or (decision.gpu in self._evacuated and not decision.accepts_jobs)
         }
         reason = self._why_cannot_act("thermal")
         for decision in self.decisions:
@@ -85,7 +85,7 @@ class ThermalMonitor:
             # A healthy GPU that loses or regains its reading is no thermal event.
             if decision.word != before and {decision.word, before} != {"ok", "unknown"}:
                 suffix = f" (no action taken: {reason})" if reason else ""
-                details = "; ".join(decision.lines)
+                details = "; ".join(decision.details)
                 log.warning(
                     "gpu_heat", gpu=decision.gpu, word=decision.word, before=before, detail=details
                 )
@@ -95,22 +95,22 @@ class ThermalMonitor:
                 code = EventCode.THERMAL_RECOVERED if is_ok else EventCode.THERMAL_CHANGED
                 self._notify(EventMessage(text, code))
 
-    def settle(self, gpu: str, ceiling_watts: int | None) -> None:
+    def record_applied_limit(self, gpu: str, ceiling_watts: int | None) -> None:
         """Record the applied limit when it differs from the policy's target."""
-        self._policy.settle(gpu, ceiling_watts)
+        self._policy.record_applied_limit(gpu, ceiling_watts)
 
-    def keep(self) -> tuple[SavedGpuThermalState, ...]:
+    def saved_states(self) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to persist."""
         if self._saved_states or self.now is None:
             return self._saved_states  # the policy has not received them yet
-        return self._policy.keep(self.now)
+        return self._policy.saved_states(self.now)
 
     def exclude(self, gpus: Iterable[str]) -> None:
         """A job is migrating off these GPUs: keep new jobs off the overheated ones for a while."""
         for gpu in self._evacuated.intersection(gpus):
             self._policy.exclude(gpu, self.now or 0.0)
 
-    def refusals(self) -> Mapping[str, str]:
+    def excluded_gpus(self) -> Mapping[str, str]:
         """GPUs that get no new jobs, with the reason.
 
         The thermal controller excludes every warm GPU. The migration controller alone excludes
@@ -121,8 +121,8 @@ class ThermalMonitor:
             for state in self._saved_states
         }
         for decision in self.decisions:
-            if not decision.is_taking_work:
-                reasons[decision.gpu] = decision.away_line
+            if not decision.accepts_jobs:
+                reasons[decision.gpu] = decision.exclusion_reason
         if not self._why_cannot_act("thermal"):
             return reasons
         if not self._why_cannot_act("migration"):

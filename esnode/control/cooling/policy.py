@@ -30,10 +30,10 @@ NEVER = float("-inf")
 class ThermalSettings:
     """Thresholds and timers of the thermal policy."""
 
-    look_count: int = 4
+    sample_count: int = 4
     agreeing_count: int = 3
-    """Samples out of the last `look_count` that must agree, to filter outliers."""
-    insistence_seconds: float = 10.0
+    """Samples out of the last `sample_count` that must agree, to filter outliers."""
+    confirm_seconds: float = 10.0
     """Unanimous samples for this long also confirm a level, for slow sampling rates."""
     reset_celsius: float = 5.0
     reset_seconds: float = 120.0
@@ -63,8 +63,8 @@ class ThermalDecision:
     gpu: str
     word: str
     """``ok``, ``warm``, ``hot``, ``critical``, or ``unknown`` without a fresh reading."""
-    is_taking_work: bool
-    away_line: str
+    accepts_jobs: bool
+    exclusion_reason: str
     """Why the GPU is excluded from scheduling; otherwise empty."""
     ceiling_watts: int | None
     """Target power limit; None if no thermal limit is needed."""
@@ -72,14 +72,14 @@ class ThermalDecision:
     """Jobs should move off the GPU."""
     must_stop: bool
     """Critical: stop preemptible jobs now and alert the operator."""
-    must_leave: bool
+    must_evict: bool
     """Stop preemptible jobs: the GPU is critical, or reducing power did not help."""
     is_degraded: bool
     """Thermal slowdown occurred since the level was last OK."""
     level: ThermalLevel
     sample: ThermalSample | None
     """The latest sample, possibly stale."""
-    lines: tuple[str, ...]
+    details: tuple[str, ...]
     """Evidence and consequences, for display."""
     is_cooling: bool = False
     """The temperature is already below `level`, which falls with a delay."""
@@ -140,9 +140,9 @@ class ThermalPolicy:
         self._gpus: dict[str, _GpuState] = {}
         self._was_state_lost = False
 
-    def take(self, looks: Iterable[ThermalSample], now: float) -> tuple[ThermalDecision, ...]:
+    def update(self, samples: Iterable[ThermalSample], now: float) -> tuple[ThermalDecision, ...]:
         """Process samples, ignoring repeats, and return a decision per GPU."""
-        for sample in looks:
+        for sample in samples:
             gpu = self._gpus.setdefault(sample.gpu, _GpuState())
             if gpu.sample is None or sample.at_seconds > gpu.sample.at_seconds:
                 self._record_sample(gpu, sample)
@@ -150,8 +150,8 @@ class ThermalPolicy:
             self._adjust_ceiling(gpu, now)
         return tuple(self._describe(uuid, gpu, now) for uuid, gpu in self._gpus.items())
 
-    def keep(self, now: float) -> tuple[SavedGpuThermalState, ...]:
-        """Return the state to pass to `begin` after a restart."""
+    def saved_states(self, now: float) -> tuple[SavedGpuThermalState, ...]:
+        """Return the state to pass to `restore` after a restart."""
         return tuple(
             SavedGpuThermalState(
                 gpu=uuid,
@@ -165,9 +165,9 @@ class ThermalPolicy:
             if gpu.flap_count or gpu.ceiling_watts is not None
         )
 
-    def begin(self, kept: Iterable[SavedGpuThermalState], now: float) -> None:
+    def restore(self, states: Iterable[SavedGpuThermalState], now: float) -> None:
         """Restore persisted state."""
-        for state in kept:
+        for state in states:
             gpu = self._gpus.setdefault(state.gpu, _GpuState())
             gpu.level = ThermalLevel.__members__.get(state.level.upper(), ThermalLevel.WARM)
             gpu.ceiling_watts = state.ceiling_watts
@@ -176,7 +176,7 @@ class ThermalPolicy:
             gpu.penalty_until_seconds = now + state.penalty_seconds
             gpu.severe_since = now if gpu.level >= ThermalLevel.SEVERE else None
 
-    def distrust(self) -> None:
+    def record_state_loss(self) -> None:
         """After state loss, exclude each GPU until it reports a temperature."""
         self._was_state_lost = True
 
@@ -186,7 +186,7 @@ class ThermalPolicy:
         until = now + self._settings.evacuated_seconds
         state.penalty_until_seconds = max(state.penalty_until_seconds, until)
 
-    def settle(self, gpu: str, ceiling_watts: int | None) -> None:
+    def record_applied_limit(self, gpu: str, ceiling_watts: int | None) -> None:
         """Record the applied limit when the target was not applied."""
         state = self._gpus.get(gpu)
         if state is not None:
@@ -197,7 +197,7 @@ class ThermalPolicy:
         at_seconds = sample.at_seconds
         if sample.draw_watts is not None:
             gpu.draws.append(sample.draw_watts)
-            if len(gpu.draws) > self._settings.look_count:
+            if len(gpu.draws) > self._settings.sample_count:
                 gpu.draws.popleft()
         if not sample.has_core:
             # Without a temperature, only a slowdown changes the level, and nothing counts towards
@@ -225,7 +225,7 @@ class ThermalPolicy:
 
     def _record_level(self, gpu: _GpuState, at_seconds: float) -> None:
         gpu.levels.append((at_seconds, gpu.newest))
-        if len(gpu.levels) > self._settings.look_count:
+        if len(gpu.levels) > self._settings.sample_count:
             gpu.levels.popleft()
         for level in RISING:
             if gpu.newest < level:
@@ -240,7 +240,7 @@ class ThermalPolicy:
             since = gpu.above_since.get(level, at_seconds)
             if agreeing >= self._settings.agreeing_count:
                 return level
-            if at_seconds - since >= self._settings.insistence_seconds:
+            if at_seconds - since >= self._settings.confirm_seconds:
                 return level
         return ThermalLevel.OK
 
@@ -356,17 +356,19 @@ class ThermalPolicy:
         return ThermalDecision(
             gpu=uuid,
             word=gpu.level.word if is_known else "unknown",
-            is_taking_work=is_taking_work,
-            away_line="" if is_taking_work else _exclusion_reason(gpu, now, is_known=is_known),
+            accepts_jobs=is_taking_work,
+            exclusion_reason=""
+            if is_taking_work
+            else _exclusion_reason(gpu, now, is_known=is_known),
             ceiling_watts=gpu.ceiling_watts,
             must_drain=gpu.level >= ThermalLevel.SEVERE,
             must_stop=must_stop,
-            must_leave=must_stop or self._is_limiting_exhausted(gpu, now),
+            must_evict=must_stop or self._is_limiting_exhausted(gpu, now),
             is_degraded=gpu.is_degraded,
             level=gpu.level,
             sample=gpu.sample,
             is_cooling=is_known and gpu.newest < gpu.level,
-            lines=tuple(self._detail_lines(gpu, now, is_known=is_known)),
+            details=tuple(self._detail_lines(gpu, now, is_known=is_known)),
         )
 
     def _is_limiting_exhausted(self, gpu: _GpuState, now: float) -> bool:

@@ -26,24 +26,24 @@ class HotJob:
     owner: str
     can_save: bool
     """The job checkpoints on request."""
-    why_it_stays: str
+    unstoppable_reason: str
     """Why the job cannot be stopped; otherwise empty."""
 
     @property
-    def shown(self) -> str:
+    def label(self) -> str:
         """Name and short ID, for display."""
         return f"{self.name} ({self.id[-8:]})"
 
 
 def evidence_of(
-    care: ThermalDecision, *, now: float, interval_seconds: float
+    decision: ThermalDecision, *, now: float, interval_seconds: float
 ) -> tuple[Evidence, ...]:
     """Return the GPU's available sensor readings as evidence."""
-    sample = care.sample
+    sample = decision.sample
     if sample is None:
         return ()
     age = max(0.0, now - sample.at_seconds)
-    source = f"gpu {care.gpu}"
+    source = f"gpu {decision.gpu}"
     evidence = [
         Evidence(
             what=f"{warmth.sensor} temperature" if warmth.sensor != "margin" else "margin to limit",
@@ -68,22 +68,22 @@ def evidence_of(
     return tuple(evidence)
 
 
-def exclude_gpu(care: ThermalDecision, facts: tuple[Evidence, ...]) -> Proposal:
+def exclude_gpu(decision: ThermalDecision, evidence: tuple[Evidence, ...]) -> Proposal:
     """Propose excluding the GPU from scheduling."""
     return Proposal(
         feature=THERMAL.name,
         rule=NO_NEW_WORK,
-        target=f"gpu {care.gpu}",
+        target=f"gpu {decision.gpu}",
         action="exclude the GPU from scheduling",
-        evidence=facts,
+        evidence=evidence,
         expects="running jobs continue; no new jobs start",
-        about=(care.gpu,),
+        about=(decision.gpu,),
     )
 
 
 def lower_power_limit(
-    care: ThermalDecision,
-    facts: tuple[Evidence, ...],
+    decision: ThermalDecision,
+    evidence: tuple[Evidence, ...],
     *,
     in_force: Evidence,
     jobs: tuple[HotJob, ...],
@@ -92,30 +92,32 @@ def lower_power_limit(
     return Proposal(
         feature=THERMAL.name,
         rule=LESS_POWER,
-        target=f"gpu {care.gpu}",
-        action=f"lower the power limit to {care.ceiling_watts} W, and further while the GPU "
+        target=f"gpu {decision.gpu}",
+        action=f"lower the power limit to {decision.ceiling_watts} W, and further while the GPU "
         "stays hot",
-        evidence=(*facts, in_force),
+        evidence=(*evidence, in_force),
         expects="the GPU cools; after recovery the limit rises by 2% every 30 s",
-        about=(care.gpu, *_names(jobs)),
+        about=(decision.gpu, *_names(jobs)),
     )
 
 
-def drain(care: ThermalDecision, facts: tuple[Evidence, ...], jobs: tuple[HotJob, ...]) -> Proposal:
+def drain(
+    decision: ThermalDecision, evidence: tuple[Evidence, ...], jobs: tuple[HotJob, ...]
+) -> Proposal:
     """Propose checkpointing the GPU's jobs. A job may exit after saving, and is then requeued."""
-    labels = ", ".join(job.shown for job in jobs)
+    labels = ", ".join(job.label for job in jobs)
     return Proposal(
         feature=THERMAL.name,
         rule=DRAIN,
-        target=f"gpu {care.gpu}",
+        target=f"gpu {decision.gpu}",
         action=f"checkpoint {labels} and start no new jobs on the GPU",
-        evidence=facts,
+        evidence=evidence,
         expects="little progress is lost if the jobs must stop",
-        about=(care.gpu, *_names(jobs)),
+        about=(decision.gpu, *_names(jobs)),
     )
 
 
-def stop(care: ThermalDecision, facts: tuple[Evidence, ...], job: HotJob) -> Proposal:
+def stop(decision: ThermalDecision, evidence: tuple[Evidence, ...], job: HotJob) -> Proposal:
     """Propose stopping and requeueing a job, with a checkpoint if supported."""
     action = (
         "L4: checkpoint and stop the job"
@@ -127,12 +129,12 @@ def stop(care: ThermalDecision, facts: tuple[Evidence, ...], job: HotJob) -> Pro
         rule=STOP,
         target=f"job {job.id}",
         action=f"{action}, then requeue it",
-        evidence=facts,
+        evidence=evidence,
         expects=(
-            f"GPU {care.gpu} cools; the job restarts elsewhere "
+            f"GPU {decision.gpu} cools; the job restarts elsewhere "
             f"within {RESTART_DEADLINE_SECONDS / 3600:g} h"
         ),
-        about=(care.gpu, job.name),
+        about=(decision.gpu, job.name),
         gpu_owners=(job.owner,),
     )
 
@@ -156,7 +158,7 @@ def limit_evidence(
     )
 
 
-def effect_line(before: ThermalDecision, after: ThermalDecision | None) -> str:
+def describe_effect(before: ThermalDecision, after: ThermalDecision | None) -> str:
     """Format draw and temperatures before and after, with a dash for unknown values."""
     rows = zip(
         ("draw", "core", "margin"),

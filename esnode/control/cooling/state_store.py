@@ -36,8 +36,8 @@ class _NewerThermalState(InvalidThermalState, NewerStateFile):
 class SavedThermalState:
     """Contents of the thermal state file."""
 
-    kept: tuple[SavedGpuThermalState, ...] = ()
-    befores: tuple[tuple[str, int], ...] = ()
+    gpus: tuple[SavedGpuThermalState, ...] = ()
+    original_limits: tuple[tuple[str, int], ...] = ()
     """(GPU, its limit before this agent lowered it, in watts)."""
 
 
@@ -54,8 +54,8 @@ def load_thermal_state(folder: Path, unix_seconds: float) -> SavedThermalState:
     stored = convert(document, _StoredState, InvalidThermalState)
     elapsed = max(0.0, unix_seconds - stored.saved_at_unix_seconds)
     return SavedThermalState(
-        kept=tuple(_restore_gpu(gpu, elapsed) for gpu in stored.gpus),
-        befores=tuple(
+        gpus=tuple(_restore_gpu(gpu, elapsed) for gpu in stored.gpus),
+        original_limits=tuple(
             (gpu.gpu, int(gpu.before_watts)) for gpu in stored.gpus if gpu.before_watts is not None
         ),
     )
@@ -68,8 +68,8 @@ def set_aside(folder: Path) -> None:
 
 def save_thermal_state(
     folder: Path,
-    kept: Iterable[SavedGpuThermalState],
-    befores: Mapping[str, int],
+    states: Iterable[SavedGpuThermalState],
+    original_limits: Mapping[str, int],
     unix_seconds: float,
 ) -> None:
     """Write the thermal state atomically, with mode 0600.
@@ -86,12 +86,12 @@ def save_thermal_state(
                 "gpu": state.gpu,
                 "level": state.level,
                 "ceiling_watts": state.ceiling_watts,
-                "before_watts": befores.get(state.gpu),
+                "before_watts": original_limits.get(state.gpu),
                 "flap_count": state.flap_count,
                 "left_age_seconds": round(min(state.left_age_seconds, 1e9), 3),
                 "penalty_seconds": round(state.penalty_seconds, 3),
             }
-            for state in kept
+            for state in states
         ],
     }
     write_document(folder / FILE, document)

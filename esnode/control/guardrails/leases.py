@@ -30,12 +30,12 @@ class Lease:
     until_seconds: float
 
     @property
-    def line(self) -> str:
+    def description(self) -> str:
         """Description of the change."""
         return f"{self.id}: {self.kind} of {self.target} {self.original} -> {self.changed}"
 
     @property
-    def line_after(self) -> str:
+    def revert_description(self) -> str:
         """Description of the revert."""
         return f"{self.id}: {self.kind} of {self.target} is {self.original} again"
 
@@ -51,7 +51,7 @@ class Leases:
         """All leases, oldest first."""
         return tuple(self._leases.values())
 
-    def take(self, lease: Lease) -> None:
+    def add(self, lease: Lease) -> None:
         """Add a lease, replacing any on the same target but keeping its original value."""
         for existing in self._leases.values():
             if (existing.kind, existing.target) == (lease.kind, lease.target):
@@ -66,7 +66,7 @@ class Leases:
             self._leases[lease_id] = replace(lease, until_seconds=until_seconds)
 
     def expired(self, now: float) -> tuple[Lease, ...]:
-        """Return expired leases. They remain until `put_back`, so failed reverts are retried."""
+        """Return expired leases. They remain until `remove`, so failed reverts are retried."""
         return tuple(lease for lease in self._leases.values() if now >= lease.until_seconds)
 
     def end(self, lease_id: str | None, now: float) -> tuple[Lease, ...]:
@@ -76,6 +76,6 @@ class Leases:
             self._leases[lease.id] = replace(lease, until_seconds=min(now, lease.until_seconds))
         return tuple(self._leases[lease.id] for lease in ended)
 
-    def put_back(self, lease_id: str) -> None:
+    def remove(self, lease_id: str) -> None:
         """Remove a lease that has been reverted."""
         self._leases.pop(lease_id, None)

@@ -118,9 +118,9 @@ class GuardrailState:
     pauses: dict[str, Pause] = field(default_factory=dict)
     tripped: dict[str, str] = field(default_factory=dict)
     """Why each rate-limited controller switched to observe mode."""
-    spent: dict[str, list[float]] = field(default_factory=dict)
+    action_times: dict[str, list[float]] = field(default_factory=dict)
     """Action times within the last hour, by controller."""
-    conditions: dict[tuple[str, str, str], RuleState] = field(default_factory=dict)
+    rule_states: dict[tuple[str, str, str], RuleState] = field(default_factory=dict)
     owner: str = ""
     """The user who last lost a GPU."""
     owner_at_seconds: float | None = None
@@ -151,7 +151,7 @@ class Guardrails:
         self.freeze = freeze
         self.features = {feature.name: feature for feature in features}
         self._modes = dict(modes or {})
-        self.memory = memory or GuardrailState()
+        self.state = memory or GuardrailState()
         self.actions: Counter[tuple[str, str, str]] = Counter()
         """Keyed by (feature, mode, result), since agent start."""
         self.skipped: Counter[tuple[str, str]] = Counter()
@@ -162,7 +162,7 @@ class Guardrails:
         self._settling_until = now + settling_seconds
         self.interrupted: tuple[tuple[str, str], ...] = ()
         """(ticket, target) of actions interrupted by a restart; their results are unknown."""
-        for (_, _, target), state in self.memory.conditions.items():
+        for (_, _, target), state in self.state.rule_states.items():
             if state.ticket:
                 self.interrupted += ((state.ticket, target),)
                 state.ticket = ""
@@ -174,7 +174,7 @@ class Guardrails:
     def mode(self, feature: str) -> Mode:
         """Return the effective mode, which is observe if the rate limit tripped."""
         mode = self.configured_mode(feature)
-        is_rate_limited = mode is Mode.ENFORCE and feature in self.memory.tripped
+        is_rate_limited = mode is Mode.ENFORCE and feature in self.state.tripped
         return Mode.OBSERVE if is_rate_limited else mode
 
     def pause_of(self, feature: str) -> Pause | None:
@@ -184,25 +184,25 @@ class Guardrails:
 
     def local_pause_of(self, feature: str) -> Pause | None:
         """Like `pause_of`, but without a freeze."""
-        return self.memory.pauses.get(EVERYTHING) or self.memory.pauses.get(feature)
+        return self.state.pauses.get(EVERYTHING) or self.state.pauses.get(feature)
 
     def pause(self, feature: str, pause: Pause) -> None:
         """Pause a controller or `EVERYTHING`."""
-        self.memory.pauses[feature] = pause
+        self.state.pauses[feature] = pause
 
     def resume(self, feature: str) -> None:
         """Clear the controller's pause, tripped rate limit and no-effect counts."""
-        self.memory.pauses.pop(feature, None)
+        self.state.pauses.pop(feature, None)
         if feature == EVERYTHING:
-            self.memory.pauses.clear()
+            self.state.pauses.clear()
         for name in list(self.features):
             if feature in (EVERYTHING, name):
-                self.memory.tripped.pop(name, None)
-        for (name, _, _), state in self.memory.conditions.items():
+                self.state.tripped.pop(name, None)
+        for (name, _, _), state in self.state.rule_states.items():
             if feature in (EVERYTHING, name):
                 state.ineffective_count = 0
 
-    def unsettle(self, now: float) -> None:
+    def restart_settling(self, now: float) -> None:
         """Restart the settling period after a clock step or suspend."""
         self._settling_until = max(self._settling_until, now + self._settling_seconds)
 
@@ -297,8 +297,8 @@ class Guardrails:
 
     def _check_owners(self, proposal: Proposal, now: float) -> Skip | None:
         """Let only one user lose GPUs at a time, so that a faulty rule cannot hit them all."""
-        owner = self.memory.owner
-        since = self.memory.owner_at_seconds
+        owner = self.state.owner
+        since = self.state.owner_at_seconds
         if len(proposal.gpu_owners) > 1:
             line = f"would take GPUs from {' and '.join(proposal.gpu_owners)} at once"
             return Skip(reason="owner", line=line)
@@ -323,22 +323,22 @@ class Guardrails:
             "switched to observe mode; find the cause, then run `esnode control resume "
             f"{feature.name}`"
         )
-        self.memory.tripped[feature.name] = alarm
+        self.state.tripped[feature.name] = alarm
         return Skip(reason="budget", line="hourly action limit reached", alarm=alarm)
 
     def _issue_ticket(self, proposal: Proposal, state: RuleState, now: float) -> Execute:
-        self.memory.last_number += 1
-        ticket = Ticket(id=f"act-{self.memory.last_number}", proposal=proposal, at_seconds=now)
+        self.state.last_number += 1
+        ticket = Ticket(id=f"act-{self.state.last_number}", proposal=proposal, at_seconds=now)
         state.ticket = ticket.id
         state.acted_at_seconds = now
-        self.memory.spent.setdefault(proposal.feature, []).append(now)
+        self.state.action_times.setdefault(proposal.feature, []).append(now)
         for owner in proposal.gpu_owners:
-            self.memory.owner = owner
-            self.memory.owner_at_seconds = now
+            self.state.owner = owner
+            self.state.owner_at_seconds = now
         self._tickets[ticket.id] = ticket
         return Execute(ticket=ticket)
 
-    def done(
+    def record_result(
         self, ticket: Ticket, result: ActionResult, *, has_effect: bool | None, now: float
     ) -> str:
         """Record a result and return an alarm or "". `has_effect` is None if unknown."""
@@ -365,7 +365,7 @@ class Guardrails:
         """Refund a ticket whose action never started because it could not be audited."""
         self._release(ticket)
         feature = ticket.proposal.feature
-        spent = self.memory.spent.get(feature, [])
+        spent = self.state.action_times.get(feature, [])
         if ticket.at_seconds in spent:
             spent.remove(ticket.at_seconds)
         self.skipped[feature, "no-audit"] += 1
@@ -374,18 +374,18 @@ class Guardrails:
         """End a ticket, and return the state of its rule if that is still remembered."""
         self._tickets.pop(ticket.id, None)
         proposal = ticket.proposal
-        state = self.memory.conditions.get((proposal.feature, proposal.rule, proposal.target))
+        state = self.state.rule_states.get((proposal.feature, proposal.rule, proposal.target))
         if state is not None and state.ticket == ticket.id:
             state.ticket = ""
         return state
 
     def remaining_count(self, feature: str, now: float) -> int:
         """Return the number of actions left in the hourly budget."""
-        spent = [at for at in self.memory.spent.get(feature, []) if now - at < HOUR_SECONDS]
-        self.memory.spent[feature] = spent
+        spent = [at for at in self.state.action_times.get(feature, []) if now - at < HOUR_SECONDS]
+        self.state.action_times[feature] = spent
         return max(0, self.features[feature].per_hour_count - len(spent))
 
-    def standing(
+    def recent_verdicts(
         self, now: float, *, age_seconds: float = VERDICT_TTL_SECONDS
     ) -> list[RecentVerdict]:
         """Return the latest verdict on each recent proposal, oldest first."""
@@ -404,7 +404,7 @@ class Guardrails:
 
     def _record_proposal(self, key: _RuleKey, now: float) -> RuleState:
         """Return a rule's state, after recording that its action is proposed now."""
-        conditions = self.memory.conditions
+        conditions = self.state.rule_states
         state = conditions.pop(key, None)
         if state is None:
             state = RuleState(since_seconds=now, seen_at_seconds=now)

@@ -38,7 +38,8 @@ def encode_guardrail_state(memory: GuardrailState, leases: Sequence[Lease], now:
         },
         "tripped": dict(memory.tripped),
         "spent_ages_seconds": {
-            name: [round(now - at, 3) for at in times] for name, times in memory.spent.items()
+            name: [round(now - at, 3) for at in times]
+            for name, times in memory.action_times.items()
         },
         "owner": memory.owner,
         "owner_age_seconds": None if owner_at is None else round(now - owner_at, 3),
@@ -51,7 +52,7 @@ def encode_guardrail_state(memory: GuardrailState, leases: Sequence[Lease], now:
                 "ineffective_count": state.ineffective_count,
                 "ticket": state.ticket,
             }
-            for (feature, rule, target), state in memory.conditions.items()
+            for (feature, rule, target), state in memory.rule_states.items()
             if state.acted_at_seconds is not None
         ],
         "leases": [
@@ -87,14 +88,14 @@ def decode_guardrail_state(
     for name, pause in stored.pauses.items():
         memory.pauses[name] = Pause(**msgspec.structs.asdict(pause))
     for name, ages in stored.spent_ages_seconds.items():
-        memory.spent[name] = [
+        memory.action_times[name] = [
             saved_seconds - age for age in ages if now - (saved_seconds - age) < HOUR_SECONDS
         ]
     if stored.owner_age_seconds is not None:
         owner_seconds = saved_seconds - stored.owner_age_seconds
         memory.owner_at_seconds = owner_seconds if now - owner_seconds < OWNER_SECONDS else None
     for condition in stored.conditions:
-        memory.conditions[condition.feature, condition.rule, condition.target] = RuleState(
+        memory.rule_states[condition.feature, condition.rule, condition.target] = RuleState(
             since_seconds=now,
             seen_at_seconds=now,
             acted_at_seconds=saved_seconds - condition.acted_age_seconds,

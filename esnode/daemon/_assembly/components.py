@@ -105,7 +105,7 @@ class Components:
         self.fallback_recorder = FallbackRecorder(self.power, self.emitter("power"))
 
     def _build_jobs(self, config: Config) -> None:
-        self.thermal_monitor = ThermalMonitor(self.executor.rules_line, self.emitter("heat"))
+        self.thermal_monitor = ThermalMonitor(self.executor.why_cannot_act, self.emitter("heat"))
         self.work = make_workloads(
             config,
             self.hardware,

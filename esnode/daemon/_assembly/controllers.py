@@ -64,7 +64,7 @@ def _local_controllers(components: Components) -> dict[str, Controller]:
         "control": Controller(  # guardrails and the kill switch
             run=executor.run,
             status=lambda: replace(
-                count_control(executor.rules, executor.now), policy=policies.stats()
+                count_control(executor.guardrails, executor.now), policy=policies.stats()
             ),
             reports_started=True,
         ),

@@ -139,7 +139,7 @@ def make_migration_service(
         condition=monitor.poll,
         rules=rules,
         restarts=LocalRestarts(work, local_scheduler, rules),
-        is_enforcing=lambda: not executor.rules_line("migration"),
+        is_enforcing=lambda: not executor.why_cannot_act("migration"),
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         history_file=StateFile(state_folder / "evacuations.json", list[float]),
@@ -222,7 +222,7 @@ def _backups(
 
 def _excluded_gpus(monitor: ConditionMonitor) -> dict[str, str]:
     """Return the GPUs that get no new jobs, with the reason."""
-    return {**monitor.heat.refusals(), **monitor.unusable_gpus()}
+    return {**monitor.heat.excluded_gpus(), **monitor.unusable_gpus()}
 
 
 def _inbound(
@@ -303,8 +303,8 @@ def _destination(
         return None if peer is None else peer.node_id
 
     return MigrationDestination(
-        own=own,
-        rights=JournalOwnership(lambda: workloads.job_table, peers),
+        own_id=own,
+        ownership=JournalOwnership(lambda: workloads.job_table, peers),
         admission=admission,
         progress_of=receiver.progress_of,
     )

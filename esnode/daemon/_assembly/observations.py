@@ -48,7 +48,7 @@ def node_conditions(
     )
     executor = components.executor
     yield from controller_conditions(
-        executor.rules, executor.now, is_budget_observed=is_budget_observed
+        executor.guardrails, executor.now, is_budget_observed=is_budget_observed
     )
     if components.scheduler:
         yield from components.scheduler.conditions()

@@ -67,9 +67,9 @@ def make_workloads(
         node=partial(_node_name, power),
         power=partial(_power_headroom, power),
         boot_id=power.read_boot_id,
-        why_no_preemption=partial(executor.rules_line, "preemption"),
+        why_no_preemption=partial(executor.why_cannot_act, "preemption"),
         is_preemption_off=config.control_preemption == "off",
-        refusals=heat.refusals,
+        refusals=heat.excluded_gpus,
         risk_scores=risk_scores,
         snapshot_age_seconds=lambda snapshot: monotonic_seconds() - snapshot.taken_at_seconds,
     )
@@ -116,9 +116,9 @@ def make_local_controllers(
     limits = ThermalLimits(power)
     cooling = CoolingController(
         executor=executor,
-        heat=heat,
+        monitor=heat,
         limits=limits,
-        work=work,
+        workloads=work,
         interval_seconds=config.scrape_interval,
         unix_clock=unix_seconds,
         notify=notify,

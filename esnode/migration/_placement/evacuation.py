@@ -141,7 +141,7 @@ class Evacuator:
             move.began_unix_seconds
             for move in (*self.outbound.past, *self.outbound.migrations.values())
             if move.cause in AUTOMATIC_CAUSES
-            and not move.departure.may_be_given_up
+            and not move.departure.is_abortable
             and move.departure.outcome in (None, MigrationStep.RELEASED)
         ]
 

@@ -136,7 +136,7 @@ class Evictions:
         now = self._clock()
         conditions = self._conditions()
         if not self._has_peers():  # Slurm and Kubernetes need no esnode cluster
-            conditions = replace(conditions, why_alone="", steady_seconds=STEADY_SECONDS)
+            conditions = replace(conditions, why_unable="", steady_seconds=STEADY_SECONDS)
         loads = [migration_backend.load() for migration_backend in self.backends]
         offset = now - self._unix_clock()
         moves_at = [at + offset for load in loads for at in load.moved_unix_seconds]

@@ -50,7 +50,7 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
         "by": migration.by,
         "step": str(departure.step),
         "outcome": None if outcome is None else str(outcome),
-        "may_be_given_up": departure.may_be_given_up,
+        "may_be_given_up": departure.is_abortable,
         "detail": departure.reason or migration.last_error,
         "loss": migration.loss or None,
         "is_save_failed": migration.loss in FAILED_SAVES,

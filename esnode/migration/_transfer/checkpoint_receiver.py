@@ -190,7 +190,7 @@ class CheckpointReceiver:
         if transfer is None:
             if digest in self._whole:
                 self._mark_in_use(digest)  # the caller is about to rely on the checkpoint
-            return Progress(is_whole=digest in self._whole)
+            return Progress(is_complete=digest in self._whole)
         if transfer.error:
             del self._coming[digest]
             return Progress(error=transfer.error)

@@ -64,9 +64,9 @@ class InboundMigrations:
         while True:
             await trio.sleep(EXPIRE_SECONDS)
             self.arrivals.advance(self.clock())
-            if self.arrivals.places:
+            if self.arrivals.reservations:
                 gone = [peer.node_id for peer in self.peers.others() if not peer.is_here]
-                self.arrivals.give_up(gone)
+                self.arrivals.release_reservations_of(gone)
 
     async def answer_job(self, asker: NodeId, body: bytes) -> bytes:
         """Serve one migration request from a source node. Raises `PeerFault` to refuse it."""
@@ -122,7 +122,7 @@ class InboundMigrations:
             raise PeerFault(str(contradicted)) from None
         if record.kind is InboundRecordKind.ACCEPTED:
             self.scheduler.expect(job)  # before the reservation is released
-        self.arrivals.kept(record)
+        self.arrivals.confirm_persisted(record)
         source_name = self.peers.name_of(record.source)
         if record.kind is InboundRecordKind.ACCEPTED:
             self.notify("came", job, f"from {source_name}")

@@ -226,7 +226,7 @@ class OutboundMigration:
                 nursery.start_soon(self._stop, reason)
             case TransferOwnership(data_digest=data_digest):
                 await self._give(data_digest)
-            case PersistOutcome(what=what, reason=reason):
+            case PersistOutcome(kind=what, reason=reason):
                 await self._persist(what, reason)
             case MigrationEnded(step=step, reason=reason):
                 self.deps.notify(self, reason or str(step))
@@ -356,7 +356,7 @@ class OutboundMigration:
         except (StorageError, InvalidJobTransition, PeerRequestFailed) as failed:
             self._come(PersistFailed(reason=str(failed)))
             return
-        self._come(WritePersisted(right=signed))
+        self._come(WritePersisted(signed_token=signed))
 
     async def _persist(self, what: OutboundRecordKind, reason: str) -> None:
         plan = self.departure.plan

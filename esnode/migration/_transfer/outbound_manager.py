@@ -121,7 +121,7 @@ class OutboundManager:
     @property
     def leaving_count(self) -> int:
         """The number of migrations that have not committed yet."""
-        return sum(migration.departure.may_be_given_up for migration in self.migrations.values())
+        return sum(migration.departure.is_abortable for migration in self.migrations.values())
 
     def why_paused(self, job: JobId) -> str:
         """Return why automatic migration of the job is backing off; empty if it is not."""

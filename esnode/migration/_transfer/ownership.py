@@ -53,9 +53,9 @@ def ownership_of(job: Job | None) -> JobOwnership | None:
     if job is None:
         return None
     return JobOwnership(
-        standing=_STANDINGS[job.phase],
+        status=_STANDINGS[job.phase],
         epoch=job.epoch,
-        came_epoch=job.came_epoch,
+        arrival_epoch=job.came_epoch,
         source=NodeId(bytes.fromhex(job.from_node)) if job.from_node else None,
         is_settled=job.is_settled,
         passed_to=NodeId(bytes.fromhex(job.to_node)) if job.phase is Phase.HANDED else None,
@@ -88,7 +88,7 @@ def record_of(record: InboundRecord, *, now_unix_seconds: float) -> AnyRecord:
     source = record.source.hex()
     match record.kind:
         case InboundRecordKind.ACCEPTED:
-            assert record.right is not None
+            assert record.signed_token is not None
             work = decode_job(record.work)
             return Submitted(
                 job=job,
@@ -100,8 +100,8 @@ def record_of(record: InboundRecord, *, now_unix_seconds: float) -> AnyRecord:
                 groups=work.owner.groups,
                 user=work.owner.user,
                 from_node=source,
-                right=record.right.encoded.hex(),
-                data_digest=record.right.token.data_digest.hex(),
+                right=record.signed_token.encoded.hex(),
+                data_digest=record.signed_token.token.data_digest.hex(),
                 waits_since_unix_seconds=work.waits_since_unix_seconds,
                 moved_unix_seconds=work.moved_unix_seconds,
                 history=work.history,
@@ -166,7 +166,7 @@ def departure_of(job: Job, *, now_unix_seconds: float) -> MigrationSource | None
             reason=job.reason,
             work=job.handed_work.encode(),
         )
-        return MigrationSource(plan, right=token)
+        return MigrationSource(plan, token=token)
     if (
         job.phase is not Phase.STOPPING
         or job.stop is None

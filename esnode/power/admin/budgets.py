@@ -117,7 +117,7 @@ def plan_budget(
     config: DomainConfig,
     watts: int,
     *,
-    known: InventoryDomain | None,
+    domain: InventoryDomain | None,
     machines: Sequence[InventoryNode],
     settles: tuple[bytes, ...],
     peak_watts: int | None = None,
@@ -129,7 +129,7 @@ def plan_budget(
     """
     if watts < lowest_budget_watts(config):
         raise _budget_too_low(config, watts, machines)
-    support = {} if known is None else known.layout_support or {}
+    support = {} if domain is None else domain.layout_support or {}
     outdated = [
         node.name
         for node in machines
@@ -143,7 +143,7 @@ def plan_budget(
     if watts > WATTS_MAX:
         raise PowerCommandError(f"the budget cannot exceed {watts_text(WATTS_MAX)}", is_usage=True)
     shared = config.layout.shared_watts(peak_watts or watts)
-    changes = cap_changes(config, shared, known)
+    changes = cap_changes(config, shared, domain)
     return BudgetPlan(
         command=BudgetSet(
             domain_id=config.domain_id, budget_watts=watts, settles=settles, peak_watts=peak_watts
@@ -154,7 +154,7 @@ def plan_budget(
         old_shared_watts=config.version.watts,
         new_shared_watts=shared,
         changes=changes,
-        parked=parked_slots(changes, shared, known),
+        parked=parked_slots(changes, shared, domain),
         notes=tuple(_notes(config, watts, changes, machines, settles, peak_watts)),
         old_peak_watts=config.peak_watts,
     )
@@ -183,7 +183,7 @@ def _budget_too_low(
 
 
 def cap_changes(
-    config: DomainConfig, shared_watts: int, known: InventoryDomain | None
+    config: DomainConfig, shared_watts: int, domain: InventoryDomain | None
 ) -> tuple[CapChange, ...]:
     """Return each node's cap now and with a shared pool of `shared_watts`."""
     retired = config.retired_nodes
@@ -191,7 +191,7 @@ def cap_changes(
     for slot in config.slots:
         if slot.is_static or slot.node_id is None or slot.node_id in retired:
             continue
-        reported = None if known is None else known.slot_of(slot.node_id)
+        reported = None if domain is None else domain.slot_of(slot.node_id)
         before = None if reported is None else reported.share_watts
         changes.append(
             CapChange(
@@ -216,12 +216,12 @@ def _scaled(before: int | None, floor: int, old_shared: int, new_shared: int) ->
 
 
 def parked_slots(
-    changes: Sequence[CapChange], shared_watts: int, known: InventoryDomain | None
+    changes: Sequence[CapChange], shared_watts: int, domain: InventoryDomain | None
 ) -> tuple[str, ...]:
     """Predict which slots park, using the nodes' rule: lowest priority first, then by ID."""
     demands = {}
     for change in changes:
-        reported = None if known is None else known.slot_of(change.node_id)
+        reported = None if domain is None else domain.slot_of(change.node_id)
         if change.minimum_watts is None or reported is None:
             continue
         above_floor_watts = max(0, change.minimum_watts - change.floor_watts)

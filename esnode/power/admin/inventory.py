@@ -28,7 +28,7 @@ class InventoryNode:
     rack: str
     state: str
     last_contact_seconds: float | None = None
-    is_asked: bool = False
+    is_queried: bool = False
     """Whether this is the node whose agent was queried."""
     draw_watts: float | None = None
     is_draw_estimated: bool = False
@@ -110,7 +110,7 @@ def read_machines(cluster: Document) -> tuple[InventoryNode, ...]:
             rack=str(node["rack"]),
             state=str(node["state"]),
             last_contact_seconds=number_of(node, "last_heard_seconds"),
-            is_asked=node.get("is_asked") is True,
+            is_queried=node.get("is_asked") is True,
             draw_watts=number_of(node, "power", "draw_watts", "value"),
             is_draw_estimated=find(node, "power", "draw_watts", "estimated") is True,
             draw_source=str(find(node, "power", "draw_watts", "source") or ""),
@@ -147,10 +147,10 @@ def read_domains(power: Document) -> tuple[InventoryDomain, ...]:
 
 
 def find_domain(
-    known: Sequence[InventoryDomain], domain_id: PowerDomainId
+    domains: Sequence[InventoryDomain], domain_id: PowerDomainId
 ) -> InventoryDomain | None:
     """Return the power domain with this name, if any."""
-    return next((domain for domain in known if domain.domain_id == domain_id), None)
+    return next((domain for domain in domains if domain.domain_id == domain_id), None)
 
 
 def is_outside(power: Document) -> bool:

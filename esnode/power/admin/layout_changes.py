@@ -51,7 +51,7 @@ def plan_change(
     config: DomainConfig,
     change: ChangePrepared,
     *,
-    known: InventoryDomain,
+    domain: InventoryDomain,
     machines: Sequence[InventoryNode],
     is_nested: bool = False,
 ) -> ChangePlan:
@@ -69,8 +69,8 @@ def plan_change(
         raise PowerCommandError(str(error), is_usage=True) from None
     if change not in config.layout.pending.values():
         check_no_pending_change(config)
-    covered = _coverable(config, change, known, machines) if is_nested else {}
-    raise_if_any(_node_problems(config, known, machines, covered))
+    covered = _coverable(config, change, domain, machines) if is_nested else {}
+    raise_if_any(_node_problems(config, domain, machines, covered))
     before = replace(config.layout, pending={})
     after = before.applying(change)
     if len(after.slots) > (slot_count_max := slots_max(config.domain_id)):
@@ -83,7 +83,7 @@ def plan_change(
     check_room(config, change)
     shared = after.shared_watts(config.limit_watts)
     floors = {slot.name: slot.floor_watts for slot in after.slots}
-    caps = tuple(_with_floor(cap, floors[cap.slot]) for cap in cap_changes(config, shared, known))
+    caps = tuple(_with_floor(cap, floors[cap.slot]) for cap in cap_changes(config, shared, domain))
     notes = []
     if covered:
         notes.append(
@@ -102,7 +102,7 @@ def plan_change(
         before=before,
         after=after,
         caps=caps,
-        parked=parked_slots(caps, shared, known),
+        parked=parked_slots(caps, shared, domain),
         notes=tuple(notes),
         covered=(*covered.values(), *(node_id.short for node_id in covered)),
     )
@@ -167,17 +167,17 @@ def check_room(config: DomainConfig, change: ChangePrepared) -> None:
         )
 
 
-def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str]:
+def support_problems(machine: InventoryNode, domain: InventoryDomain) -> list[str]:
     """Return why a node cannot take part in a change to slots or margin; empty if it can."""
-    if known.layout_support is None and not machine.is_asked:
+    if domain.layout_support is None and not machine.is_queried:
         return []  # the local agent is too old to know, and gets its own error
-    is_supported = known.layout_support is not None and known.layout_support.get(machine.node_id)
+    is_supported = domain.layout_support is not None and domain.layout_support.get(machine.node_id)
     if not machine.is_reporting:
         return [_not_reporting(machine.name, udp_advice([machine], [machine.node_id]))]
     if is_supported is None:
         return [
             f"{machine.name} is {machine.state}, but is not reporting its power state in "
-            f"{known.domain_id}. Retry in a few seconds, or check `esnode power status` there"
+            f"{domain.domain_id}. Retry in a few seconds, or check `esnode power status` there"
         ]
     if not is_supported:
         return [
@@ -263,7 +263,7 @@ def _node_problems(
     for machine in machines:
         is_in_rack = machine.rack == rack_of(config.domain_id) and machine.is_reporting
         is_old = (domain.layout_support or {}).get(machine.node_id) is False
-        is_old_local = machine.is_asked and domain.layout_support is None
+        is_old_local = machine.is_queried and domain.layout_support is None
         if machine.node_id in holders or is_old_local or (is_in_rack and is_old):
             problems += support_problems(machine, domain)
     return problems

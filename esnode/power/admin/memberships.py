@@ -44,7 +44,7 @@ class RetirePlan:
     """A retirement record and its effect."""
 
     command: RetireCommand
-    gone: tuple[str, ...]
+    retired: tuple[str, ...]
     """Names of the retired nodes."""
     signers: tuple[str, ...]
     """Nodes whose closing statement is required."""
@@ -57,7 +57,7 @@ def plan_join(
     config: DomainConfig,
     newcomer: SlotAssignment,
     *,
-    known: InventoryDomain,
+    domain: InventoryDomain,
     machines: Sequence[InventoryNode],
     creates_slot: bool = False,
 ) -> JoinCommand:
@@ -66,13 +66,13 @@ def plan_join(
     Raises:
         PowerCommandError: the record would be ignored, or the slot is occupied.
     """
-    epoch = _epoch_of(config, known)
+    epoch = _epoch_of(config, domain)
     raise_if_any(
         _newcomer_problems(config, newcomer, epoch, machines, leaving=(), creates_slot=creates_slot)
     )
-    _check_layout(config, newcomer, known)
+    _check_layout(config, newcomer, domain)
     if config.closings_of(epoch):
-        absent = ", ".join(known.absent) or "unknown nodes"
+        absent = ", ".join(domain.absent) or "unknown nodes"
         raise PowerCommandError(
             f"a retirement is in progress in {config.domain_id} (waiting for {absent}); retry "
             "when it completes, or add the node with `esnode cluster recover ... --replace-with`"
@@ -91,7 +91,7 @@ def plan_retire(
     *,
     evidence: str,
     newcomer: SlotAssignment | None,
-    known: InventoryDomain,
+    domain: InventoryDomain,
     machines: Sequence[InventoryNode],
     is_insisting: bool,
 ) -> RetirePlan:
@@ -100,7 +100,7 @@ def plan_retire(
     Raises:
         PowerCommandError: the node is alive, or a required signer is not reporting.
     """
-    epoch = _epoch_of(config, known)
+    epoch = _epoch_of(config, domain)
     _check_retirable(config, machine, epoch)
     if len(evidence) > TEXT_CHARACTERS_MAX or not evidence.isprintable():
         raise PowerCommandError(
@@ -110,10 +110,10 @@ def plan_retire(
     if newcomer is not None:
         problems = _newcomer_problems(config, newcomer, epoch, machines, leaving=(machine.node_id,))
         raise_if_any(problems)
-        _check_layout(config, newcomer, known)
+        _check_layout(config, newcomer, domain)
     command = _next_retirement(config, epoch, machine.node_id, newcomer, evidence)
     names = {node.node_id: node.name for node in machines}
-    absent = _absent_signers(command, known, machines)
+    absent = _absent_signers(command, domain, machines)
     if absent and not is_insisting:
         raise PowerCommandError(
             "retirement requires an acknowledgement from every remaining node, and these have "
@@ -125,7 +125,7 @@ def plan_retire(
         notes.append(f"supersedes the pending retirement of rank {pending[-1].rank}")
     return RetirePlan(
         command=command,
-        gone=tuple(names.get(node_id, node_id.short) for node_id in command.out),
+        retired=tuple(names.get(node_id, node_id.short) for node_id in command.retired),
         signers=tuple(names.get(node_id, node_id.short) for node_id in command.signers),
         absent=absent,
         notes=tuple(notes),
@@ -136,7 +136,7 @@ def plan_release(
     config: DomainConfig,
     leaving: Sequence[NodeId],
     *,
-    known: InventoryDomain,
+    domain: InventoryDomain,
     machines: Sequence[InventoryNode],
 ) -> RetireCommand:
     """Build the record that ends the epoch without the running nodes of racks that leave.
@@ -144,16 +144,16 @@ def plan_release(
     Raises:
         PowerCommandError: a remaining node is not reporting.
     """
-    epoch = _epoch_of(config, known)
+    epoch = _epoch_of(config, domain)
     command = RetireCommand(
         domain_id=config.domain_id,
         epoch=epoch,
         rank=0,
         members=config.members_of(epoch),
-        out=tuple(leaving),
+        retired=tuple(leaving),
         evidence=RELEASE_EVIDENCE,
     )
-    if absent := _absent_signers(command, known, machines):
+    if absent := _absent_signers(command, domain, machines):
         advice = udp_advice(machines, command.signers) or (
             "Start their agents, or run `esnode cluster recover NODE --powered-off`"
         )
@@ -164,9 +164,9 @@ def plan_release(
     return command
 
 
-def is_member(config: DomainConfig, node_id: NodeId, known: InventoryDomain | None) -> bool:
+def is_member(config: DomainConfig, node_id: NodeId, domain: InventoryDomain | None) -> bool:
     """Whether the node is known to be a member of the current epoch."""
-    epoch = known.epoch if known is not None else None
+    epoch = domain.epoch if domain is not None else None
     return epoch is not None and node_id in config.members_of(epoch)
 
 
@@ -228,7 +228,7 @@ def _check_retirable(config: DomainConfig, machine: InventoryNode, epoch: Epoch)
         raise PowerCommandError(f"a node that draws power cannot be retired: {advice}")
     if machine.is_reporting:
         ago = ""
-        if machine.last_contact_seconds is not None and not machine.is_asked:
+        if machine.last_contact_seconds is not None and not machine.is_queried:
             ago = f", last seen {machine.last_contact_seconds:.0f} s ago"
         raise PowerCommandError(
             f"{machine.name} is {machine.state}{ago}: it may still draw power, so its allocation "
@@ -249,7 +249,7 @@ def _next_retirement(
         last = pending[-1]
         rank = last.rank + 1
         members = last.members
-        out = (*last.out, retiring)
+        out = (*last.retired, retiring)
         retained = tuple((node_id, slot) for node_id, slot in last.added if node_id != retiring)
     else:
         rank = 0
@@ -261,7 +261,7 @@ def _next_retirement(
         epoch=epoch,
         rank=rank,
         members=members,
-        out=tuple(node_id for node_id in dict.fromkeys(out) if node_id in members),
+        retired=tuple(node_id for node_id in dict.fromkeys(out) if node_id in members),
         added=(*retained, *added),
         evidence=evidence,
     )
@@ -281,7 +281,7 @@ def _absent_signers(
     for node_id in command.signers:
         machine = by_id.get(node_id)
         slot = domain.slot_of(node_id)
-        if machine is not None and machine.is_asked:
+        if machine is not None and machine.is_queried:
             continue
         name = node_id.short if machine is None else machine.name
         ages = [

@@ -112,7 +112,7 @@ def propose(
 def _propose_slot(
     number: int, machine: InventoryNode, machines: Sequence[InventoryNode], own: LocalPowerBounds
 ) -> ProposedSlot:
-    queried = next((node for node in machines if node.is_asked), None)
+    queried = next((node for node in machines if node.is_queried), None)
     is_alike = (
         queried is not None
         and own.gpu_count > 0
@@ -121,10 +121,10 @@ def _propose_slot(
     )
     rest = _rest_watts(machine)
     highest = round_up(machine.gpu_limit_watts)
-    if (machine.is_asked or is_alike) and own.gpu_maximum_watts is not None:
+    if (machine.is_queried or is_alike) and own.gpu_maximum_watts is not None:
         highest = own.gpu_maximum_watts
     maximum = None if highest is None else _round_up(rest + highest)
-    reported_watts = own.highest_watts if machine.is_asked else round_up(machine.highest_watts)
+    reported_watts = own.highest_watts if machine.is_queried else round_up(machine.highest_watts)
     if reported_watts is not None:
         maximum = reported_watts
     floor, reason = _floor(
@@ -144,7 +144,7 @@ def _floor(
     highest: int | None,
 ) -> tuple[int, str]:
     """Return a proposed floor and the reason for it."""
-    reported_watts = own.lowest_watts if machine.is_asked else machine.lowest_watts
+    reported_watts = own.lowest_watts if machine.is_queried else machine.lowest_watts
     if reported_watts is not None:
         reason = "reported by the node: minimum device limits plus uncapped load"
         return _round_up(reported_watts), reason
@@ -159,11 +159,11 @@ def _floor(
             and node_watts <= queried_watts * ALIKE_RATIO
         ):
             return _round_up(own.lowest_watts), f"copied from {asked.name}, which has the same GPUs"
-    lowest = own.gpu_minimum_watts if machine.is_asked or is_alike else None
+    lowest = own.gpu_minimum_watts if machine.is_queried or is_alike else None
     rest_text = f"{rest} W non-GPU load (estimate)"
     if lowest is not None:
         source = "from the queried node, which has the same GPUs"
-        if machine.is_asked:
+        if machine.is_queried:
             source = "reported by the node"
         return _round_up(rest + lowest), f"GPUs at {lowest} W ({source}), {rest_text}"
     if highest is not None:

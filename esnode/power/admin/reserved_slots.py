@@ -80,19 +80,19 @@ def next_slot_command(
     declared: DeclaredRack,
     config: DomainConfig,
     *,
-    known: InventoryDomain,
+    domain: InventoryDomain,
     waiting_for: Mapping[str, Sequence[str]],
     machines: Sequence[InventoryNode],
 ) -> ChangePrepared | ChangeFinished | JoinCommand | None:
     """Return the next record; None if the rack is as declared and no node waits.
 
-    `known` and `waiting_for`, the missing acknowledgements by change ID, must come from one
+    `domain` and `waiting_for`, the missing acknowledgements by change ID, must come from one
     report of a node that holds a slot.
 
     Raises:
         PowerCommandError: what the rack is waiting for.
     """
-    reported_slots = {slot.slot: slot.node_id for slot in known.slots}
+    reported_slots = {slot.slot: slot.node_id for slot in domain.slots}
     signed_slots = {slot.name: slot.node_id for slot in config.slots}
     if waiting_for.keys() != config.layout.pending.keys() or reported_slots != signed_slots:
         raise PowerCommandError("waiting for the operator log to reach every node")
@@ -102,25 +102,25 @@ def next_slot_command(
     newcomers = [node for node in _nodes_with_floor(outside) if node.name not in predecessors]
     if config.layout.pending:
         wanted = _layout_change(declared, config, newcomers)
-        return _continue_pending(config, wanted, known, waiting_for, machines)
+        return _continue_pending(config, wanted, domain, waiting_for, machines)
 
     if len(config.holders) < declared.nodes:
         for node in newcomers:
             slots = [
                 slot for slot in _free_slots(config) if slot.floor_watts >= floor_for(node, None)
             ]
-            if slots and not support_problems(node, known):
+            if slots and not support_problems(node, domain):
                 assignment = SlotAssignment(machine=node, slot=slots[0].name)
-                plan_join(config, assignment, known=known, machines=machines)  # only validates
+                plan_join(config, assignment, domain=domain, machines=machines)  # only validates
                 claim = claim_slot(config.domain_id, slots[0], node.node_id)
-                return plan_change(config, claim, known=known, machines=machines).change
+                return plan_change(config, claim, domain=domain, machines=machines).change
     if change := _layout_change(declared, config, newcomers):
-        return plan_change(config, change, known=known, machines=machines).change
+        return plan_change(config, change, domain=domain, machines=machines).change
 
     # No record can help, so say what each waiting node needs.
     problems = [
         udp_advice((machine for machine in machines if machine.name == node.name), config.holders)
-        or _why_waiting(declared, node, known, predecessors)
+        or _why_waiting(declared, node, domain, predecessors)
         for node in outside
     ]
     if len(config.holders) > declared.nodes:
@@ -181,7 +181,7 @@ def _join_claimant(
             f"is gone, run `esnode power slot cancel {domain_argument(config.domain_id)}`"
         )
     assignment = SlotAssignment(machine=node, slot=claim.slots[0].name)
-    return plan_join(config, assignment, known=domain, machines=machines)
+    return plan_join(config, assignment, domain=domain, machines=machines)
 
 
 def _layout_change(

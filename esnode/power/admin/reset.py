@@ -52,7 +52,7 @@ def plan_reset(
         epoch=Epoch(*closed),
         rank=0,
         members=config.holders,
-        out=tuple(node_id for node_id in config.holders if node_id in off),
+        retired=tuple(node_id for node_id in config.holders if node_id in off),
         added=added,
         reset_tokens=(),
     )
@@ -89,6 +89,6 @@ def plan_reopening(first: RetireCommand, tokens: Mapping[NodeId, str]) -> Retire
         epoch=Epoch(first.epoch.number + 1, first.rank),
         rank=0,
         members=first.signers,
-        out=(),
+        retired=(),
         reset_tokens=tuple(tokens[node_id] for node_id in first.signers),
     )

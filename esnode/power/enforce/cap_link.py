@@ -118,7 +118,7 @@ class CapLink:
         """
         in_force_watts = self._above_floor(await self.writer.poll())
         self._rebalanced_seconds = self.clock()
-        self.execute(self.power.observed(in_force_watts, self.clock()))
+        self.execute(self.power.handle_poll(in_force_watts, self.clock()))
         self.report_demand()
 
     def report_demand(self) -> None:
@@ -155,7 +155,9 @@ class CapLink:
         now = self.clock()
         is_settled = self.actuator.view(now).is_settled
         chassis_before = self.writer.devices.chassis
-        alarms = self.estimator.take(snapshot, self.writer.devices, is_settled=is_settled, now=now)
+        alarms = self.estimator.record_snapshot(
+            snapshot, self.writer.devices, is_settled=is_settled, now=now
+        )
         self._report_demand(self.estimator)
         tracker = self.estimator.tracker
         self.meter = tracker.meter
@@ -168,7 +170,7 @@ class CapLink:
         self._update_lending(tracker, now)
         self.power.set_draw_bound(tracker.bound_watts)
         self.execute(
-            self.power.node_metered(
+            self.power.handle_node_draw(
                 tracker.feedback_watts, now, reserve_watts=tracker.unused_reserve_watts
             )
         )
@@ -204,8 +206,8 @@ class CapLink:
         """Report the estimated demand, adjusted for a slow driver, a departure or a freeze."""
         devices = self.writer.devices
         now = self.clock()
-        self._reported_revision = devices.draws.forecast_revision
-        demand = estimator.wants(
+        self._reported_revision = devices.draws.demand_revision
+        demand = estimator.demand(
             devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts(now)
         )
         is_newly_static = self._is_static and now - self._suspected_seconds < _ONSET_SECONDS
@@ -229,7 +231,7 @@ class CapLink:
             demand = replace(demand, gain_ratio=0.0)
         elif self.power.older_peers:
             demand = replace(demand, gain_ratio=1.0)  # they would compute other targets from a gain
-        self.execute(self.power.want(demand, now))
+        self.execute(self.power.set_demand(demand, now))
 
     async def _poll(self) -> None:
         """Poll the devices, report the result, and split the cap again if that is due."""
@@ -248,7 +250,7 @@ class CapLink:
                 is_slow=self._is_static or self._is_suspect,
             )
 
-        revision = devices.draws.forecast_revision
+        revision = devices.draws.demand_revision
         is_due = (
             devices.is_raise_waiting
             or revision != self._arranged_revision
@@ -262,7 +264,7 @@ class CapLink:
         elif is_due and not should_wait:
             self._rebalanced_seconds = now
             self._arranged_revision = revision
-            await self.writer.arrange("rebalancing under the same cap")
+            await self.writer.rebalance("rebalancing under the same cap")
 
     def _check_driver_speed(self, in_force_watts: int | None) -> None:
         """Fall back to static caps after two slow polls in a row. One stall counts little."""
@@ -288,8 +290,8 @@ class CapLink:
         """Whether no demand has changed for a while, and no limit is still settling."""
         devices = self.writer.devices
         view = self.actuator.view(now)
-        if devices.draws.forecast_revision != self._latest_revision:
-            self._latest_revision = devices.draws.forecast_revision
+        if devices.draws.demand_revision != self._latest_revision:
+            self._latest_revision = devices.draws.demand_revision
             self._latest_revision_seconds = now
         return (
             now - self._latest_revision_seconds >= _STEADY_SECONDS
@@ -325,7 +327,9 @@ class CapLink:
         lowered_seconds = devices.lowered_seconds
         now = self.clock()
         self.execute(
-            self.power.written(self._above_floor(after), now, taken_seconds=lowered_seconds)
+            self.power.handle_write_result(
+                self._above_floor(after), now, taken_seconds=lowered_seconds
+            )
         )
 
     def _report_during_write(self, in_force_watts: int | None, started_at: float) -> None:
@@ -339,8 +343,8 @@ class CapLink:
         now = self.clock()
         self.actuator.set_driver_busy(is_busy=self.writer.is_driver_busy)
         drawn = self._above_floor(self.writer.devices.drawn_watts(now))
-        self.execute(self.power.observed(in_force, now, begun=started_at, drawn_watts=drawn))
-        revision = self.writer.devices.draws.forecast_revision
+        self.execute(self.power.handle_poll(in_force, now, begun=started_at, drawn_watts=drawn))
+        revision = self.writer.devices.draws.demand_revision
         if self.estimator is not None and self._reported_revision != revision:
             self._report_demand(self.estimator)  # without waiting for the next snapshot
         self.on_poll()

@@ -108,12 +108,12 @@ class CapWriter:
         """Describes a GPU on the bus that cannot be capped because NVML is missing."""
 
     @property
-    def standing(self) -> tuple[str, ...]:
+    def ongoing_problems(self) -> tuple[str, ...]:
         """Current setter and device problems."""
         contested = (
             line
             for device, line in self._contested.items()
-            if self.devices.external_writers.is_given_up(device)
+            if self.devices.external_writers.is_contested(device)
         )
         problems = [line for line in (self.error, self.busy_reason, self._journal_problem) if line]
         problems += self.devices.refused_reductions()
@@ -148,7 +148,7 @@ class CapWriter:
         lost = {
             absence.what: absence.reason for absence in absent if absence.what.startswith("gpu:")
         }
-        self.devices.found(reply.ranges, lost=lost)
+        self.devices.record_discovery(reply.ranges, lost=lost)
         self.devices.set_unlisted(self._unlisted(absent))
         self.nvml_problem = ""
         if any(absence.code == ReasonCode.NVML_MISSING for absence in absent):
@@ -178,7 +178,7 @@ class CapWriter:
                 yield f"{absence.reason}; include its maximum draw in power_rest_watts"
 
     async def accepts_reductions(
-        self, seen: Callable[[int | None, float], None], is_overtaken: Callable[[], bool]
+        self, on_poll: Callable[[int | None, float], None], is_superseded: Callable[[], bool]
     ) -> bool:
         """Lower each device by one watt, and return whether all of them enforce that.
 
@@ -192,10 +192,10 @@ class CapWriter:
         deadline = self._clock() + max(APPLY_SECONDS_MIN, devices.settle_seconds)
         while True:
             started_at = self._clock()
-            seen(await self.poll(), started_at)
+            on_poll(await self.poll(), started_at)
             if all(self._is_applied(limit) for limit in limits):
                 return True
-            if devices.refused_reductions() or is_overtaken() or self._clock() >= deadline:
+            if devices.refused_reductions() or is_superseded() or self._clock() >= deadline:
                 return False
             await self._sleep(POLL_SECONDS)
 
@@ -215,11 +215,11 @@ class CapWriter:
         self.is_driver_busy = len(gpus) > 1 and all(f"limit:{gpu}" in timed_out for gpu in gpus)
         if self.is_driver_busy:
             self.devices.forget_timeouts()
-        findings = self.devices.seen(reply.limits, self._clock())
+        findings = self.devices.record_poll(reply.limits, self._clock())
         for finding in findings:
             self._handle_finding(finding)
         if any(isinstance(finding, ExternallyRaised | LimitReset) for finding in findings):
-            await self.arrange("a limit was changed externally")
+            await self.rebalance("a limit was changed externally")
         return self.devices.in_force_watts
 
     async def read(self, device: str = "") -> tuple[EnforcedLimit, ...]:
@@ -231,13 +231,13 @@ class CapWriter:
         self,
         cap_watts: int,
         reason: str,
-        seen: Callable[[int | None, float], None],
+        on_poll: Callable[[int | None, float], None],
         *,
         is_overtaken: Callable[[], bool] = lambda: False,
     ) -> int | None:
         """Apply an inlet cap and return the enforced cap, or None if unknown.
 
-        `seen` receives the result and start time of each poll. The wait ends as soon as
+        `on_poll` receives the result and start time of each poll. The wait ends as soon as
         `is_overtaken` reports that a lower cap is pending.
         """
         self.devices.set_cap(cap_watts)
@@ -249,10 +249,10 @@ class CapWriter:
         while not (self._is_enforced(cap_watts) or is_overtaken() or self._clock() >= deadline):
             await self._sleep(POLL_SECONDS)
             started_at = self._clock()
-            seen(await self.poll(), started_at)
+            on_poll(await self.poll(), started_at)
         return None if self.error is not None else self.devices.in_force_watts
 
-    async def arrange(self, reason: str, source: str = "rack") -> None:
+    async def rebalance(self, reason: str, source: str = "rack") -> None:
         """Rebalance device limits after a change in load or claims."""
         await self._write_plan(reason, source)
 
@@ -294,12 +294,12 @@ class CapWriter:
     async def _send(self, request: SetLimits) -> None:
         self._written_seconds = self._clock()
         # Record the request first: the write may apply even if no reply arrives.
-        self.devices.asked(request.limits, self._written_seconds)
+        self.devices.record_request(request.limits, self._written_seconds)
         if self.before_write is not None:
             await self.before_write()
         reply = await self._request(request)
         if isinstance(reply, LimitsSet):
-            self.devices.answered(reply.outcomes, self._clock())
+            self.devices.record_outcomes(reply.outcomes, self._clock())
             was_journal_working = self.journal_fault is None
             self.journal_fault = reply.journal_fault
             if was_journal_working and self._journal_problem:

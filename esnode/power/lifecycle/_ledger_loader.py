@@ -59,7 +59,7 @@ class LedgerLoader:
             # One that it did create has left a marker.
             has_governed = await store.in_thread(has_budget_limits, store.folder)
             founded &= {domain_id} if has_governed else set()
-        ledgers = await store.in_thread(store.begin, host.keys.identity.node_id, domain_id, founded)
+        ledgers = await store.in_thread(store.load, host.keys.identity.node_id, domain_id, founded)
         self._deps.record(ledger_error="")
         for note in ledgers.notes:
             self._deps.alarm(note)

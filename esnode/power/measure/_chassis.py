@@ -45,9 +45,9 @@ class NodeChassis(UncappedLoadBound):
 
     def reserve_source(self, ranges: Ranges, rest_watts: int) -> str:
         """Return the `FloorParts.reserve_source` of the reserve in use."""
-        if rest_watts > self.figure_watts + self._extra_reserve_watts(ranges):
+        if rest_watts > self.nominal_watts + self._extra_reserve_watts(ranges):
             return "metered"
-        if self.is_said:
+        if self.is_configured:
             return "configured"
         if not is_workstation(ranges.values()):
             return "server"
@@ -70,7 +70,7 @@ class NodeChassis(UncappedLoadBound):
         chassis = self.chassis
         extra = self._extra_reserve_watts(ranges)
         if extra and not self.needed_floor_watts(ranges, floor_watts):
-            scaled = self.figure_watts + extra + self.rest.surplus_watts
+            scaled = self.nominal_watts + extra + self.rest.surplus_watts
             chassis = replace(chassis, rest_watts=max(chassis.rest_watts, scaled))
         if not (modules := self._module_limits()):
             return chassis
@@ -79,7 +79,7 @@ class NodeChassis(UncappedLoadBound):
         outside = [
             limits.maximum_watts for device, limits in ranges.items() if device not in self._modules
         ]
-        cpu_watts = 0 if self.is_said else MODULE_CPU_WATTS_PER_GPU * len(self._modules)
+        cpu_watts = 0 if self.is_configured else MODULE_CPU_WATTS_PER_GPU * len(self._modules)
         load_watts = sum(modules.values()) + sum(outside) + chassis.rest_watts - cpu_watts
         return replace(chassis, load_watts_max=load_watts)
 
@@ -94,12 +94,12 @@ class NodeChassis(UncappedLoadBound):
 
     def _extra_reserve_watts(self, ranges: Ranges) -> int:
         """Return what the default reserve adds for GPUs above 700 W. Modules have no big fans."""
-        if self.is_said:
+        if self.is_configured:
             return 0
         whole_watts = default_reserve_watts(
             ranges.values(), self._modules, may_be_workstation=self._may_be_workstation
         )
-        return whole_watts - self.figure_watts
+        return whole_watts - self.nominal_watts
 
     def needed_floor_watts(self, ranges: Ranges, floor_watts: int | None) -> int | None:
         """Return the floor that the scaled reserve needs, if the slot's is lower; otherwise None.
@@ -109,5 +109,5 @@ class NodeChassis(UncappedLoadBound):
         if floor_watts is None or not (extra := self._extra_reserve_watts(ranges)):
             return None
         load_watts = sum(entry.minimum_watts for entry in ranges.values()) + extra
-        needed = round_up(self._efficiency.wall_watts(load_watts + self.figure_watts))
+        needed = round_up(self._efficiency.wall_watts(load_watts + self.nominal_watts))
         return needed if needed > floor_watts else None

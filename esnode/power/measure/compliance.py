@@ -144,7 +144,9 @@ class ComplianceMonitor:
         self._settle_seconds = settle_seconds
         self._states: dict[str, _DeviceState] = {}
 
-    def limited(self, device: str, watts: int | None, now: float, minimum_watts: int = 0) -> None:
+    def record_limit(
+        self, device: str, watts: int | None, now: float, minimum_watts: int = 0
+    ) -> None:
         """Record the limit that a device reports; None if unknown."""
         state = self._states.setdefault(device, _DeviceState())
         state.minimum_watts = minimum_watts or state.minimum_watts
@@ -152,14 +154,14 @@ class ComplianceMonitor:
         if state.limit_watts != limit_watts:
             state.record_limit(limit_watts, now)
 
-    def averaged(self, device: str, watts: int | None, now: float) -> None:
-        """Record the driver's average that belongs to the next reading, after `limited`."""
+    def record_driver_mean(self, device: str, watts: int | None, now: float) -> None:
+        """Record the driver's average that belongs to the next reading, after `record_limit`."""
         if watts:
             state = self._states[device]
             state.driver_mean_watts = watts
             state.driver_mean_seconds = now
 
-    def drew(self, draws: Mapping[str, tuple[float, float]], now: float) -> tuple[str, ...]:
+    def record_draws(self, draws: Mapping[str, tuple[float, float]], now: float) -> tuple[str, ...]:
         """Record (watts, reading age) per device and return new alarms."""
         alarms: list[str] = []
         for device, (watts, age_seconds) in draws.items():

@@ -95,9 +95,9 @@ class DrawTracker:
         self._equal_watts: Mapping[str, int] = {}
         self._demands: Mapping[str, int | None] = {}
         """The demands of the latest revision."""
-        self.forecast_revision = 0
+        self.demand_revision = 0
         """Increases whenever a device's demand changes."""
-        self.lockstep = GangBalance()
+        self.gang_balance = GangBalance()
         self.reserves: Mapping[str, _Reserve] = {}
         self.is_lending = False
         """Whether other nodes can borrow the power that this node leaves unused."""
@@ -165,7 +165,9 @@ class DrawTracker:
 
     def set_uses(self, uses: Mapping[str, GpuUse]) -> None:
         """Record each GPU's work. CPUs hold their demand while any GPU does."""
-        self.lockstep.set_uses({gpu: use for gpu, use in uses.items() if gpu not in self.reserves})
+        self.gang_balance.set_uses(
+            {gpu: use for gpu, use in uses.items() if gpu not in self.reserves}
+        )
         gpus = [hold for hold in self._holds.values() if hold.range.kind == "gpu"]
         for hold in gpus:
             if hold.range.device in uses:
@@ -214,18 +216,18 @@ class DrawTracker:
         fastest = (self.snapshot_loads.get(device) or load).clock_max_hertz
         clock_ratio = load.clock_hertz / fastest if load.clock_hertz and fastest else None
         if clock_ratio:
-            self.lockstep.observe(hold.range, limit or load.draw_watts, clock_ratio, now)
+            self.gang_balance.observe(hold.range, limit or load.draw_watts, clock_ratio, now)
         is_decoding = device in self.reserves and self.reserves[device].request.is_decode_only
         if is_decoding and (clock_ratio is None or clock_ratio < _DECODE_CLOCK_RATIO_MIN):
             self._low_clock_seconds[device] = now
 
     def _update_revision(self, now: float) -> None:
         demands = {device: self.demand_watts(device) for device in self._holds}
-        if self.lockstep.update(now) or demands != self._demands:
-            self.forecast_revision += 1
+        if self.gang_balance.update(now) or demands != self._demands:
+            self.demand_revision += 1
         self._demands = demands
 
-    def seen(self, limits: Iterable[EnforcedLimit], now: float) -> None:
+    def record_poll(self, limits: Iterable[EnforcedLimit], now: float) -> None:
         """Record draws from a limit poll."""
         self._now_seconds = now
         draws: dict[str, tuple[float, float]] = {}
@@ -250,7 +252,7 @@ class DrawTracker:
         if draws:
             self._update_revision(now)
 
-    def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
+    def record_loads(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
         """Record draws from a snapshot and return new alarms for exceeded limits."""
         self.snapshot_loads = loads
         self._now_seconds = now
@@ -316,8 +318,8 @@ class DrawTracker:
         return bool(polls) and self._now_seconds - polls[-1].at_seconds <= POLL_AGE_SECONDS_MAX
 
     def _check_draws(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
-        self.settling.drew(draws, now)
-        self._new_alarms += self.compliance.drew(draws, now)
+        self.settling.record_draws(draws, now)
+        self._new_alarms += self.compliance.record_draws(draws, now)
 
 
 def _make_reserve(request: ReserveRequest, limits: LimitRange) -> _Reserve:

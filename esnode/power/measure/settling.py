@@ -60,14 +60,14 @@ class SettleTimeTracker:
         self._samples: deque[tuple[float, float]] = deque(maxlen=SEEN_MAX)
         """A lower and an upper bound on the settle time of each recent reduction."""
 
-    def limited(self, device: str, watts: int, *, is_lowering: bool, now: float) -> None:
+    def record_limit(self, device: str, watts: int, *, is_lowering: bool, now: float) -> None:
         """Record that a device accepted a limit."""
         if is_lowering:
             self._pending[device] = _PendingReduction(watts=watts, since_seconds=now)
         else:
             self._pending.pop(device, None)
 
-    def drew(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
+    def record_draws(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
         """Record (watts, reading age) per device."""
         for device, (watts, age_seconds) in draws.items():
             reduction = self._pending.get(device)
@@ -84,7 +84,7 @@ class SettleTimeTracker:
             del self._pending[device]
 
     @property
-    def seen(self) -> ObservedSettleTime | None:
+    def observed(self) -> ObservedSettleTime | None:
         """Observed settle times; None before the first sample."""
         if not self._samples:
             return None

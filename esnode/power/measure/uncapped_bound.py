@@ -35,18 +35,18 @@ def extra_reserve_watts(gpu_maximum_watts: int) -> int:
 class UncappedLoadBound:
     """Bounds this node's uncapped load."""
 
-    def __init__(self, said_watts: int | None, efficiency: Efficiency) -> None:
-        """`said_watts` is the configured `power_rest_watts`, if any."""
+    def __init__(self, configured_watts: int | None, efficiency: Efficiency) -> None:
+        """`configured_watts` is the configured `power_rest_watts`, if any."""
         self._efficiency = efficiency
-        self._nominal_watts = REST_BASE_WATTS if said_watts is None else said_watts
+        self._nominal_watts = REST_BASE_WATTS if configured_watts is None else configured_watts
         self._has_devices = False
-        self.is_said = said_watts is not None
+        self.is_configured = configured_watts is not None
         """Whether an operator configured the bound."""
         self.rest = _initial_estimator(self._nominal_watts)
         """The meter-based estimate, which can also fall."""
 
     @property
-    def figure_watts(self) -> int:
+    def nominal_watts(self) -> int:
         """The configured or default bound, whatever the meter shows."""
         return self._nominal_watts
 
@@ -55,7 +55,7 @@ class UncappedLoadBound:
         self._set_default(REST_BASE_WATTS + REST_PER_GPU_WATTS * count)
 
     def _set_default(self, watts: int) -> None:
-        if self.is_said:
+        if self.is_configured:
             return
         self._nominal_watts = watts
         if not self._has_devices:
@@ -70,7 +70,7 @@ class UncappedLoadBound:
         """
         messages: list[str] = []
         for gpu, is_unsupported in gpus.items():
-            if gpu in limited or (is_unsupported and self.is_said):
+            if gpu in limited or (is_unsupported and self.is_configured):
                 continue
             reason = "power limit range not reported yet"
             if is_unsupported:

@@ -29,7 +29,7 @@ from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
 from esnode.power.plan._policy import CapPolicy, policy_field
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.plan.external_writers import ExternalWriters, Finding
-from esnode.power.plan.rejected_raises import TRY_WATTS, RejectedRaises
+from esnode.power.plan.rejected_raises import PROBE_WATTS, RejectedRaises
 from esnode.power.plan.split import NodePart, _lowest, bound_watts, floor_watts, maximum_watts
 from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
 from esnode.readings.schemas._floors import FloorParts
@@ -145,7 +145,9 @@ class DeviceStates:
         """Return the lowest claim of this agent's controllers on a device."""
         return arbitrate(claim for (_, claimed), claim in self._claims.items() if claimed == device)
 
-    def found(self, ranges: Iterable[LimitRange], *, lost: Mapping[str, str] | None = None) -> None:
+    def record_discovery(
+        self, ranges: Iterable[LimitRange], *, lost: Mapping[str, str] | None = None
+    ) -> None:
         """Record discovery results. Devices are never dropped: lost ones may still draw power."""
         self._lost = lost or {}
         self._ranges = self._ranges | {entry.device: entry for entry in ranges}
@@ -153,11 +155,11 @@ class DeviceStates:
         if self._ranges:
             self._uncapped_load.record_devices(self._ranges)
 
-    def saw_gpus(self, gpus: Mapping[str, bool]) -> None:
+    def record_gpus(self, gpus: Mapping[str, bool]) -> None:
         """Record all GPUs, each mapped to whether it reports that limits are unsupported."""
         self._gpus = gpus
 
-    def saw_unknown_limits(self, gpus: Iterable[str]) -> None:
+    def record_unknown_limits(self, gpus: Iterable[str]) -> None:
         """Record the GPUs whose limit telemetry cannot read."""
         self._unknown_limits = tuple(gpus)
 
@@ -178,7 +180,7 @@ class DeviceStates:
     @property
     def is_rest_configured(self) -> bool:
         """Whether an operator set `power_rest_watts`."""
-        return self._uncapped_load.is_said
+        return self._uncapped_load.is_configured
 
     def refused_reductions(self, *, only_uncapped: bool = False) -> tuple[str, ...]:
         """Describe each GPU that rejected its last reduction.
@@ -188,7 +190,7 @@ class DeviceStates:
         messages = []
         for device, refusal in self._refusals.items():
             upper_watts = self.upper_bound_watts(device) or 0
-            is_capped = upper_watts <= (self.external_writers.ours_watts(device) or 0)
+            is_capped = upper_watts <= (self.external_writers.written_watts(device) or 0)
             is_reduction = self._ranges[device].kind == "gpu" and refusal.asked_watts < upper_watts
             if not is_reduction or refusal.is_postponed or (only_uncapped and is_capped):
                 continue
@@ -297,7 +299,7 @@ class DeviceStates:
             if self._is_locked(limits):
                 continue
             watts = self.pending_lower_watts(device) or self.upper_bound_watts(device) or 0
-            written_watts = self.external_writers.ours_watts(device) or 0
+            written_watts = self.external_writers.written_watts(device) or 0
             if watts > min(self._allowed(limits).maximum_watts, written_watts):
                 return False
         return True
@@ -305,7 +307,7 @@ class DeviceStates:
     @property
     def is_held_above(self) -> bool:
         """Whether an external writer holds devices too high for the others to compensate."""
-        is_any_contested = any(map(self.external_writers.is_given_up, self._ranges))
+        is_any_contested = any(map(self.external_writers.is_contested, self._ranges))
         return (
             is_any_contested and self.cap_watts is not None and self.lowest_watts > self.cap_watts
         )
@@ -328,7 +330,7 @@ class DeviceStates:
         """Whether a reading confirms that every device respects its current limit."""
         return bool(self._ranges) and all(map(self.draws.compliance.is_measured, self._ranges))
 
-    def seen(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
+    def record_poll(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
         """Record polled limits and return new findings about external writers."""
         polls = [self._with_throttle_flag(poll) for poll in limits if poll.device in self._ranges]
         for poll in polls:
@@ -341,7 +343,7 @@ class DeviceStates:
             self._uncapped_load.record_module(poll)
             if self.originals and poll.enforced_watts is not None:
                 requested = poll.requested_watts or poll.enforced_watts
-                self.originals.seen(self._ranges[poll.device], requested, now)
+                self.originals.record_poll(self._ranges[poll.device], requested, now)
             reductions = self._reductions.pop(poll.device, None)
             if reductions and self.pending_lower_watts(poll.device):
                 # Only the reductions that this poll does not confirm remain pending.
@@ -350,9 +352,9 @@ class DeviceStates:
                     reduction for reduction in reductions if reduction.watts < upper_watts
                 ]
             minimum = self._ranges[poll.device].minimum_watts
-            self.draws.compliance.limited(poll.device, poll.shows_watts, now, minimum)
-            self.draws.compliance.averaged(poll.device, poll.mean_draw_watts, now)
-        self.draws.seen(polls, now)
+            self.draws.compliance.record_limit(poll.device, poll.shows_watts, now, minimum)
+            self.draws.compliance.record_driver_mean(poll.device, poll.mean_draw_watts, now)
+        self.draws.record_poll(polls, now)
         return self.external_writers.detect(polls, now)
 
     def _with_throttle_flag(self, poll: EnforcedLimit) -> EnforcedLimit:
@@ -374,16 +376,16 @@ class DeviceStates:
             if not refusal.is_result_unknown
         }
 
-    def asked(self, limits: Iterable[Limit], now: float) -> None:
+    def record_request(self, limits: Iterable[Limit], now: float) -> None:
         """Record limits about to be written. Raises count from this moment."""
         for limit in limits:
             self._note_peak(limit.device, limit.watts, now)
             self._note_current(limit.device, now)
-            self.external_writers.asked(limit.device, limit.watts)
+            self.external_writers.record_request(limit.device, limit.watts)
             if self.originals:
-                self.originals.asked(limit.device, limit.watts)
+                self.originals.record_request(limit.device, limit.watts)
 
-    def answered(self, outcomes: Iterable[LimitOutcome], now: float) -> None:
+    def record_outcomes(self, outcomes: Iterable[LimitOutcome], now: float) -> None:
         """Record the outcomes of a write."""
         for outcome in outcomes:
             device = outcome.device
@@ -394,9 +396,9 @@ class DeviceStates:
             if isinstance(outcome, LimitRefused):
                 self._refusals[device] = outcome
                 self._reductions.pop(device, None)
-                self.external_writers.refused(outcome)
+                self.external_writers.record_refusal(outcome)
                 if is_raise:
-                    self._raises.refused(device, now, is_postponed=outcome.is_postponed)
+                    self._raises.record_rejection(device, now, is_postponed=outcome.is_postponed)
                 requested = None if before is None else before.requested_watts
                 # A failed write may have applied all the same.
                 lowest_watts = self._lowest_known_watts.get(device, outcome.asked_watts)
@@ -405,30 +407,30 @@ class DeviceStates:
                 self._refusals.pop(device, None)
                 is_lowering = upper_watts is not None and outcome.asked_watts < upper_watts
                 if is_raise or is_lowering:
-                    self.draws.settling.limited(
+                    self.draws.settling.record_limit(
                         device, outcome.asked_watts, is_lowering=is_lowering, now=now
                     )
                 if is_lowering:
                     self.lowered_seconds = now
                 self._note_accepted(device, outcome.asked_watts, is_lowering=is_lowering, now=now)
                 if is_raise:
-                    self._raises.took(device)
+                    self._raises.record_acceptance(device)
                 requested = outcome.asked_watts
                 self._lowest_known_watts[device] = requested
-                self.external_writers.wrote(device, requested, now)
+                self.external_writers.record_write(device, requested, now)
             self._limits[device] = EnforcedLimit(
                 device=device, enforced_watts=outcome.enforced_watts, requested_watts=requested
             )
-            self.draws.compliance.limited(device, self.upper_bound_watts(device), now)
+            self.draws.compliance.record_limit(device, self.upper_bound_watts(device), now)
 
     def release(self) -> None:
         """Forget external writes because an operator released the devices."""
         for device in self._ranges:
             self.external_writers.release(device)
 
-    def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
+    def record_loads(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
         """Record device loads and return new alarms for exceeded limits."""
-        return self.draws.loaded(loads, now)
+        return self.draws.record_loads(loads, now)
 
     @property
     def devices_watts(self) -> float | None:
@@ -449,7 +451,7 @@ class DeviceStates:
         return limits.kind == "cpu" and refused is not None and not refused.is_postponed
 
     def _is_settable(self, limits: LimitRange) -> bool:
-        return not (self.external_writers.is_given_up(limits.device) or self._is_locked(limits))
+        return not (self.external_writers.is_contested(limits.device) or self._is_locked(limits))
 
     def _part(
         self, limits: LimitRange, *, ignore_claims: bool = False, ignore_contest: bool = False
@@ -462,7 +464,7 @@ class DeviceStates:
         device = limits.device
         is_locked = self._is_locked(limits)
         demand = self.draws.demand_watts(device)
-        if (self.external_writers.is_given_up(device) and not ignore_contest) or is_locked:
+        if (self.external_writers.is_contested(device) and not ignore_contest) or is_locked:
             # The limit is beyond this agent's control, so count the most that it may become.
             found = max(limits.minimum_watts, self._enforced(device) or limits.maximum_watts)
             raised = self.external_writers.raised_watts(device)  # may be set again at any moment
@@ -483,7 +485,7 @@ class DeviceStates:
             is_settable=True,
             enforced_watts=self.upper_bound_watts(device),
             weight=self.policy.weights.get(device, 1),
-            scale_watts=limits.maximum_watts * self.draws.lockstep.shifts.get(device, 1.0),
+            scale_watts=limits.maximum_watts * self.draws.gang_balance.shifts.get(device, 1.0),
             requested_watts=self.pending_lower_watts(device),
         )
 
@@ -520,7 +522,7 @@ class DeviceStates:
             and (upper_watts := self.upper_bound_watts(device)) is not None
         ):
             # The watts that the device cannot take go to the others, except for a probe.
-            claims.append(LimitClaim(source=ClaimSource.DEVICE, watts=upper_watts + TRY_WATTS))
+            claims.append(LimitClaim(source=ClaimSource.DEVICE, watts=upper_watts + PROBE_WATTS))
         return claims
 
     def _foreign_ceiling_watts(self, device: str) -> int | None:
@@ -532,7 +534,7 @@ class DeviceStates:
         ceiling = self.external_writers.ceiling_watts(device)
         if ceiling is None or not self.external_writers.is_ceiling_out_of_band(device):
             return ceiling
-        return max(ceiling, self._ranges[device].minimum_watts) + TRY_WATTS
+        return max(ceiling, self._ranges[device].minimum_watts) + PROBE_WATTS
 
     def _enforced(self, device: str) -> int | None:
         limit = self._limits.get(device)

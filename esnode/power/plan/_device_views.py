@@ -51,7 +51,7 @@ class DeviceViews(DeviceStates):
             original_watts=self.original_watts(device),
             lowest_draw_watts=self.draws.compliance.lowest_draw_watts(device),
             reserve=reserve.view if reserve else None,
-            is_given_up=self.external_writers.is_given_up(device),
+            is_given_up=self.external_writers.is_contested(device),
             is_refusing=self._raises.is_refusing(device),
             refusal="" if refusal is None else refusal.reason,
         )
@@ -82,7 +82,7 @@ class DeviceViews(DeviceStates):
         writers = self.external_writers
         # A limit below the requested one is the BMC's, unless a raise is still being applied.
         has_settled = (
-            writers.ours_watts(device) is None or writers.ceiling_watts(device) == enforced
+            writers.written_watts(device) is None or writers.ceiling_watts(device) == enforced
         )
         if enforced < (limit.requested_watts or 0) and has_settled:
             return "bmc"
@@ -93,7 +93,7 @@ class DeviceViews(DeviceStates):
         if module_watts and module_watts <= enforced:
             return "module"
         original = self.original_watts(device) or limits.maximum_watts
-        if enforced != original and not writers.is_given_up(device):
+        if enforced != original and not writers.is_contested(device):
             return None if self.cap_watts is None else "budget"
         return "vendor" if enforced == (limits.default_watts or limits.maximum_watts) else "site"
 
@@ -106,12 +106,12 @@ class DeviceViews(DeviceStates):
             return "firmware"
         writers = self.external_writers
         is_external = (
-            writers.is_given_up(device)
+            writers.is_contested(device)
             or writers.ceiling_watts(device)
             or self._held_by(device) == "site"
         )
         # The requested limit counts too, because it may still be being applied.
         current_watts = (limit.enforced_watts, limit.requested_watts)
-        if not is_external and writers.ours_watts(device) in current_watts:
+        if not is_external and writers.written_watts(device) in current_watts:
             return "esnode"
         return "default" if limit.enforced_watts == limits.default_watts else "other"

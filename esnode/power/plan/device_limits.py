@@ -16,7 +16,7 @@ from esnode.power.measure.uncapped_bound import (
 from esnode.power.plan._device_views import DeviceViews
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.plan.external_writers import SETTLE_SECONDS, ExternalWriters
-from esnode.power.plan.rejected_raises import TRY_WATTS
+from esnode.power.plan.rejected_raises import PROBE_WATTS
 from esnode.power.plan.split import (
     NodePart,
     split,
@@ -91,11 +91,11 @@ class PowerDevices(DeviceViews):
             upper_watts = self.upper_bound_watts(limit.device)
             limit = self._writable_limit(limit)
             if upper_watts is not None and limit.watts >= upper_watts:
-                if self._raises.is_resting(limit.device, now):
+                if self._raises.is_backing_off(limit.device, now):
                     continue
-                if self._raises.is_to_try(limit.device, now):  # bypass the deadband
+                if self._raises.is_probe_due(limit.device, now):  # bypass the deadband
                     limit = replace(
-                        limit, watts=min(upper_watts + TRY_WATTS, part.range.maximum_watts)
+                        limit, watts=min(upper_watts + PROBE_WATTS, part.range.maximum_watts)
                     )
                     limit = self._writable_limit(limit)
             if upper_watts is None:
@@ -162,7 +162,7 @@ class PowerDevices(DeviceViews):
 
     def _is_unowned(self, limit: Limit) -> bool:
         """Whether another program set this limit, so that it must be rewritten to be watched."""
-        written_watts = self.external_writers.ours_watts(limit.device)
+        written_watts = self.external_writers.written_watts(limit.device)
         is_writable = limit.watts >= self._ranges[limit.device].minimum_watts
         return is_writable and (written_watts is None or written_watts < limit.watts)
 
@@ -200,20 +200,20 @@ class PowerDevices(DeviceViews):
     def _limit_for_unreadable(self, limit: Limit, room_watts: int) -> Limit:
         """Plan a device whose limit is unreadable: exceed its last limit only within the room."""
         lowest = self._ranges[limit.device].minimum_watts
-        last_watts = self.external_writers.ours_watts(limit.device) or lowest
+        last_watts = self.external_writers.written_watts(limit.device) or lowest
         # A reduction that was reported as failed may have applied.
         last_watts = min(last_watts, self._lowest_known_watts.get(limit.device, last_watts))
         return replace(limit, watts=min(limit.watts, max(last_watts, room_watts, lowest)))
 
     def _contested_reductions(self, cap_watts: int) -> list[Limit]:
         """Return the periodic reductions due for contested devices, at their normal split."""
-        if not any(map(self.external_writers.is_to_lower, self._ranges)):
+        if not any(map(self.external_writers.is_reduction_due, self._ranges)):
             return []
         parts = tuple(self._part(entry, ignore_contest=True) for entry in self._ranges.values())
         return [
             limit
             for limit in map(self._writable_limit, self._split(cap_watts, parts))
-            if self.external_writers.is_to_lower(limit.device)
+            if self.external_writers.is_reduction_due(limit.device)
             and limit.watts < (self.upper_bound_watts(limit.device) or 0)
         ]
 
@@ -228,13 +228,13 @@ class PowerDevices(DeviceViews):
             watts = min(max(claim.watts, limits.minimum_watts), limits.maximum_watts)
             upper_watts = self.upper_bound_watts(device)
             is_raise = upper_watts is not None and watts > upper_watts
-            if self.external_writers.is_given_up(device) and (
-                is_raise or not self.external_writers.is_to_lower(device)
+            if self.external_writers.is_contested(device) and (
+                is_raise or not self.external_writers.is_reduction_due(device)
             ):
                 continue  # a contested device gets only its periodic reduction
-            if watts == upper_watts and self.external_writers.ours_watts(device) is not None:
+            if watts == upper_watts and self.external_writers.written_watts(device) is not None:
                 continue  # a limit that is not yet ours is written, to detect later changes
-            if not (is_raise and self._raises.is_resting(device, now)):
+            if not (is_raise and self._raises.is_backing_off(device, now)):
                 targets.append(Limit(device=device, watts=watts))
         return tuple(targets)
 

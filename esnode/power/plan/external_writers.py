@@ -19,11 +19,11 @@ from dataclasses import field
 from cluster.base.structs import dataclass
 from esnode.readings.limits import EnforcedLimit, LimitRefused
 
-LOWERINGS_MAX = 3
+CORRECTIONS_MAX = 3
 """How often a higher limit is reverted before the device counts as contested."""
 QUIET_SECONDS = 600.0
 """How long it takes for the count of reversions, and an unseen out-of-band ceiling, to expire."""
-LOWER_GIVEN_UP_SECONDS = 60.0
+CONTESTED_RETRY_SECONDS = 60.0
 """Interval between reductions of a contested device; slow, to avoid thrashing."""
 SETTLE_SECONDS = 2.0
 """Default of `power_settle`."""
@@ -61,9 +61,9 @@ class ExternallyRaised:
     @property
     def reason(self) -> str:
         """Message for the audit log."""
-        progress = f"{self.attempt_count} of {LOWERINGS_MAX}"
-        if self.attempt_count > LOWERINGS_MAX:
-            progress = f"from now on every {LOWER_GIVEN_UP_SECONDS:g} s"
+        progress = f"{self.attempt_count} of {CORRECTIONS_MAX}"
+        if self.attempt_count > CORRECTIONS_MAX:
+            progress = f"from now on every {CONTESTED_RETRY_SECONDS:g} s"
         return (
             f"an unknown writer raised the limit from {self.watts} W to {self.found_watts} W: "
             f"lowered again ({progress})"
@@ -104,8 +104,9 @@ class LimitContested:
         """Alarm message."""
         return (
             f"an unknown writer raised the limit from {self.ours_watts} W to {self.found_watts} W "
-            f"again after {LOWERINGS_MAX} corrections: find and stop it; the device is counted at "
-            f"{self.found_watts} W and lowered every {LOWER_GIVEN_UP_SECONDS:g} s"
+            f"again after {CORRECTIONS_MAX} corrections: find and stop it; the device is "
+            "counted at "
+            f"{self.found_watts} W and lowered every {CONTESTED_RETRY_SECONDS:g} s"
         )
 
 
@@ -150,7 +151,7 @@ class ExternalWriters:
         self._settle_seconds = settle_seconds
         self._states: dict[str, _DeviceState] = {}
 
-    def wrote(self, device: str, watts: int, now: float) -> None:
+    def record_write(self, device: str, watts: int, now: float) -> None:
         """Record that the device accepted our limit."""
         quiet_until = now + self._settle_seconds
         state = self._states.get(device)
@@ -164,17 +165,17 @@ class ExternalWriters:
             state.is_released = False
             state.asked_watts.clear()
 
-    def ours_watts(self, device: str) -> int | None:
+    def written_watts(self, device: str) -> int | None:
         """Return the last limit of ours that the device accepted, if any."""
         state = self._states.get(device)
         return None if state is None else state.ours_watts
 
-    def asked(self, device: str, watts: int) -> None:
+    def record_request(self, device: str, watts: int) -> None:
         """Record a pending write, which may take effect even if no reply arrives."""
         if (state := self._states.get(device)) is not None:
             state.asked_watts.add(watts)
 
-    def refused(self, refusal: LimitRefused) -> None:
+    def record_refusal(self, refusal: LimitRefused) -> None:
         """Record a failed write. One that timed out may still apply, whatever was read back."""
         state = self._states.get(refusal.device)
         if state is None:
@@ -200,7 +201,7 @@ class ExternalWriters:
                 continue
             found = _last_requested_watts(limit)
             if found != state.ours_watts and found in state.asked_watts:
-                self.wrote(limit.device, found, now)  # the reply was lost or late
+                self.record_write(limit.device, found, now)  # the reply was lost or late
                 continue
             state.is_to_lower = False
             finding: Finding | None
@@ -229,7 +230,7 @@ class ExternalWriters:
         state = self._states.get(device)
         return state is not None and state.is_ceiling_out_of_band
 
-    def is_given_up(self, device: str) -> bool:
+    def is_contested(self, device: str) -> bool:
         """Whether the device is contested and only lowered periodically."""
         state = self._states.get(device)
         return state is not None and state.is_given_up
@@ -239,7 +240,7 @@ class ExternalWriters:
         state = self._states.get(device)
         return state.raised_watts if state is not None and state.is_given_up else 0
 
-    def is_to_lower(self, device: str) -> bool:
+    def is_reduction_due(self, device: str) -> bool:
         """Whether a contested device is due for its periodic reduction."""
         state = self._states.get(device)
         return state is not None and state.is_given_up and state.is_to_lower
@@ -271,13 +272,13 @@ class ExternalWriters:
         state.ceiling_watts = None
         state.disturbed_at_seconds = now
         state.raised_watts = max(state.raised_watts, found_watts)
-        if state.attempt_count >= LOWERINGS_MAX and not state.is_given_up:
+        if state.attempt_count >= CORRECTIONS_MAX and not state.is_given_up:
             state.is_given_up = True
             return LimitContested(
                 device=device, ours_watts=state.ours_watts, found_watts=found_watts
             )
         if state.is_given_up:
-            if now - state.lowered_seconds < LOWER_GIVEN_UP_SECONDS:
+            if now - state.lowered_seconds < CONTESTED_RETRY_SECONDS:
                 return None
             state.is_to_lower = True
         state.lowered_seconds = now

@@ -52,37 +52,37 @@ class NodeDemandEstimator:
         """The last demand and gain."""
         self._gpu_model = ""
         self.tracker = NodeDrawTracker()
-        self.promised_watts = promised_watts
+        self.reserved_watts = promised_watts
         """Power reserved for jobs above the devices' minimum limits."""
         self.draw = NodeDraw(watts=None, source="", is_estimated=True)
 
     def attach_jobs(self, promised_watts: Callable[[], int]) -> None:
         """Include the power that this agent's jobs have reserved."""
-        self.promised_watts = promised_watts
+        self.reserved_watts = promised_watts
 
     def attach_scheduler(self, scheduler: _SchedulerHooks) -> None:
         """Take the node's priority and gangs from Slurm or Kubernetes."""
         self.power_class, self.gpu_gangs = scheduler.power_class, scheduler.gpu_gangs
 
-    def take(
+    def record_snapshot(
         self, snapshot: Snapshot, devices: PowerDevices, *, is_settled: bool, now: float
     ) -> tuple[str, ...]:
         """Process a snapshot and return new alarms for devices that exceed their limits.
 
         `is_settled` means that the cap has been enforced for the settle time.
         """
-        devices.saw_gpus(gpus_without_limit(snapshot))
-        devices.saw_unknown_limits(_gpus_with_unknown_limit(snapshot))
+        devices.record_gpus(gpus_without_limit(snapshot))
+        devices.record_unknown_limits(_gpus_with_unknown_limit(snapshot))
         _, gang = self.power_class()
         if (gangs := self.gpu_gangs()) is None:
             gangs = {gpu.uuid: gang for gpu in snapshot.gpus if gang}
         devices.draws.set_uses(gpu_uses(snapshot, gangs))
         self._gpu_model = gang and model_digest(snapshot)
-        alarms = devices.loaded(device_loads(snapshot), now)
+        alarms = devices.record_loads(device_loads(snapshot), now)
         self.draw = self.tracker.observe(snapshot, devices, is_settled=is_settled, now=now)
         return alarms
 
-    def wants(
+    def demand(
         self,
         devices: PowerDevices,
         floor_watts: int,
@@ -115,7 +115,7 @@ class NodeDemandEstimator:
             gain = min(1.0, usable_watts / (above_floor(busy_limits) or 1.0))
         demand, gain = self._apply_hysteresis(wanted_watts, gain, maximum)
 
-        promised = self.promised_watts()
+        promised = self.reserved_watts()
         minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
         priority, gang = self.power_class()
         is_balanced = gang and self._gpu_model and not devices.draws.reserves
@@ -127,7 +127,7 @@ class NodeDemandEstimator:
             gain_ratio=gain,
             gang=gang,
             gpu_model=gang and self._gpu_model,
-            need_watts=devices.draws.lockstep.need_watts if is_balanced else None,
+            need_watts=devices.draws.gang_balance.need_watts if is_balanced else None,
         )
 
     def _smooth_level(self, ratio: float, now: float) -> float:

@@ -94,7 +94,7 @@ class OriginalLimits:
         state.original_watts = watts
         state.is_assumed = False
 
-    def asked(self, device: str, watts: int) -> None:
+    def record_request(self, device: str, watts: int) -> None:
         """Record a limit that is about to be written."""
         if (state := self._devices.get(device)) is None:
             return
@@ -105,7 +105,7 @@ class OriginalLimits:
             oldest = next(known for known in state.known if known != state.seen_watts)
             del state.known[oldest]
 
-    def seen(self, limits: LimitRange, watts: int, now: float) -> None:
+    def record_poll(self, limits: LimitRange, watts: int, now: float) -> None:
         """Record a device's requested limit."""
         state = self._devices.get(limits.device)
         if state is None:

@@ -12,12 +12,12 @@ REFUSALS_MIN = 3
 """The rejections, over at least `REFUSING_SECONDS`, after which a device is held at its limit."""
 REFUSING_SECONDS = 5.0
 """Longer than the settle time, during which the setter postpones raises."""
-TRY_SECONDS = 5.0
+PROBE_SECONDS = 5.0
 """The first pause between probes. It doubles after each rejection, up to the maximum."""
-TRY_SECONDS_MAX = 10.0
-TRY_POSTPONED_SECONDS = 3.0
+PROBE_SECONDS_MAX = 10.0
+POSTPONED_PROBE_SECONDS = 3.0
 """The pause after a probe that never reached the device."""
-TRY_WATTS = 1
+PROBE_WATTS = 1
 """Probe size: negligible cost, yet as informative as a full raise."""
 
 
@@ -29,7 +29,7 @@ class _Backoff:
     is_refusing: bool = False
     try_seconds: float = 0.0
     """Time of the next probe."""
-    pause_seconds: float = TRY_SECONDS
+    pause_seconds: float = PROBE_SECONDS
 
 
 class RejectedRaises:
@@ -38,24 +38,24 @@ class RejectedRaises:
     def __init__(self) -> None:
         self._backoffs: dict[str, _Backoff] = {}
 
-    def refused(self, device: str, now: float, *, is_postponed: bool = False) -> None:
+    def record_rejection(self, device: str, now: float, *, is_postponed: bool = False) -> None:
         """Record a rejected raise. `is_postponed` means that it never reached the device."""
         backoff = self._backoffs.setdefault(device, _Backoff(first_seconds=now))
         backoff.refusals_count += 1
         if backoff.is_refusing and is_postponed:
-            backoff.try_seconds = now + TRY_POSTPONED_SECONDS
+            backoff.try_seconds = now + POSTPONED_PROBE_SECONDS
         elif backoff.is_refusing:
-            backoff.pause_seconds = min(TRY_SECONDS_MAX, 2 * backoff.pause_seconds)
+            backoff.pause_seconds = min(PROBE_SECONDS_MAX, 2 * backoff.pause_seconds)
             backoff.try_seconds = now + backoff.pause_seconds
         elif (
             backoff.refusals_count >= REFUSALS_MIN
             and now - backoff.first_seconds >= REFUSING_SECONDS
         ):
             backoff.is_refusing = True
-            pause_seconds = TRY_POSTPONED_SECONDS if is_postponed else backoff.pause_seconds
+            pause_seconds = POSTPONED_PROBE_SECONDS if is_postponed else backoff.pause_seconds
             backoff.try_seconds = now + pause_seconds
 
-    def took(self, device: str) -> None:
+    def record_acceptance(self, device: str) -> None:
         """Record an accepted raise."""
         self._backoffs.pop(device, None)
 
@@ -64,11 +64,11 @@ class RejectedRaises:
         backoff = self._backoffs.get(device)
         return backoff is not None and backoff.is_refusing
 
-    def is_resting(self, device: str, now: float) -> bool:
+    def is_backing_off(self, device: str, now: float) -> bool:
         """Whether the device is in backoff."""
         backoff = self._backoffs.get(device)
         return backoff is not None and backoff.is_refusing and now < backoff.try_seconds
 
-    def is_to_try(self, device: str, now: float) -> bool:
-        """Whether a probe of `TRY_WATTS` is due."""
-        return self.is_refusing(device) and not self.is_resting(device, now)
+    def is_probe_due(self, device: str, now: float) -> bool:
+        """Whether a probe of `PROBE_WATTS` is due."""
+        return self.is_refusing(device) and not self.is_backing_off(device, now)

@@ -29,7 +29,7 @@ READERS = 2
 def rack_reading(
     rack_state: RackStateCache,
     domain_id: PowerDomainId,
-    own: NodeId,
+    own_id: NodeId,
     now: float,
     metered: MeteredDraw | None = None,
 ) -> MeterReading | None:
@@ -38,13 +38,13 @@ def rack_reading(
     A domain above the rack also uses its racks' meters; `metered` is this rack's.
     """
     config = rack_state.domain_configs.get(domain_id)
-    if config is None or own not in _readers(rack_state, domain_id, now):
+    if config is None or own_id not in _readers(rack_state, domain_id, now):
         return None
     meters = {}
     if not is_rack_domain(domain_id):
         meters = rack_state.remote_meters(now)
         if metered is not None and metered.age_seconds <= AGE_SECONDS_MAX:
-            meters[rack_state.racks.get(own, "")] = metered
+            meters[rack_state.racks.get(own_id, "")] = metered
         meters = {
             rack: meters[rack] for rack in contained_racks(config, rack_state.racks) & set(meters)
         }

@@ -94,11 +94,11 @@ class LedgerStore:
     cannot change a log that the next governor has already read.
     """
 
-    def __init__(self, state_folder: Path, complain: Callable[[str], None]) -> None:
-        """`complain` is called once when writes start to fail."""
+    def __init__(self, state_folder: Path, on_error: Callable[[str], None]) -> None:
+        """`on_error` is called once when writes start to fail."""
         self.state_folder = state_folder
         self.folder = state_folder / FOLDER
-        self._on_error = complain
+        self._on_error = on_error
         self._logs: dict[PowerDomainId, _Log] = {}
         self._queues: dict[PowerDomainId, deque[tuple[int, LedgerEntry]]] = {}
         self._has_work = trio.Event()
@@ -106,7 +106,7 @@ class LedgerStore:
         """Makes readers wait for a write that outlived its cancelled task."""
         self._load_numbers = count(1)
         self._latest_load = 0
-        """Number of the latest `begin`; earlier calls that are still waiting abort."""
+        """Number of the latest `load`; earlier calls that are still waiting abort."""
         self._generation = 0
         """Load generation. Writes from earlier generations are discarded."""
         self.error: str | None = None
@@ -114,7 +114,7 @@ class LedgerStore:
         self.written_total = 0
         self._rack_domain_id = PowerDomainId("")
         self._truncation_notes: list[str] = []
-        """Truncation warnings for the next `begin`; any reader may truncate a torn tail."""
+        """Truncation warnings for the next `load`; any reader may truncate a torn tail."""
         self._limiter = trio.CapacityLimiter(THREADS_MAX)
 
     async def in_thread(
@@ -125,13 +125,13 @@ class LedgerStore:
             call, *arguments, abandon_on_cancel=True, limiter=self._limiter
         )
 
-    def begin(
-        self, own: NodeId, rack_domain_id: PowerDomainId, named: frozenset[PowerDomainId]
+    def load(
+        self, own_id: NodeId, rack_domain_id: PowerDomainId, expected: frozenset[PowerDomainId]
     ) -> LoadedLedgers:
         """Load all logs, creating the rack's if it never existed. Blocks.
 
-        `named` lists domains in which the stored operator log gives this node shares, so their logs
-        must exist.
+        `expected` lists domains in which the stored operator log gives this node shares, so their
+        logs must exist.
 
         Raises:
             LedgerUnusable: no shares may be used.
@@ -151,13 +151,13 @@ class LedgerStore:
             except OSError as error:
                 raise LedgerUnusable(f"{self.folder}: {error.strerror}") from None
             for path in paths:
-                self._read(path, own, notes)
+                self._read(path, own_id, notes)
             try:
                 self._rack_domain_id = rack_domain_id
-                is_lost = self._is_any_lost(named)
+                is_lost = self._is_any_lost(expected)
                 # A new, empty ledger must not hide the loss of one that held shares.
                 if rack_domain_id not in self._logs and not is_lost:
-                    self._create_log(own, rack_domain_id)
+                    self._create_log(own_id, rack_domain_id)
                 for domain_id in (rack_domain_id, *sorted(self._logs)):
                     _touch(self._marker_path(domain_id))
             except (StorageError, OSError) as error:
@@ -184,7 +184,7 @@ class LedgerStore:
         name = MARK if is_rack else f"{MARK}-{quote(domain_id, safe=':')}"
         return node_folder(self.state_folder) / name
 
-    def holds_any(self, removals: Mapping[PowerDomainId, float] | None = None) -> bool:
+    def may_hold_shares(self, removals: Mapping[PowerDomainId, float] | None = None) -> bool:
         """Whether this node may hold shares: a ledger is open, unreadable or lost. Blocks.
 
         A ledger does not count if its last budget precedes its domain's entry in `removals`.
@@ -258,20 +258,20 @@ class LedgerStore:
         except StorageError as error:
             raise LedgerUnusable(str(error)) from None
 
-    def keep(self, domain_id: PowerDomainId, number: int, entry: LedgerEntry) -> None:
+    def enqueue(self, domain_id: PowerDomainId, number: int, entry: LedgerEntry) -> None:
         """Queue an entry for writing, in order."""
         self._queues.setdefault(domain_id, deque()).append((number, entry))
         self._has_work.set()
 
-    async def run(self, own: NodeId, kept: OnPersisted) -> None:
-        """Write entries until cancelled, calling `kept` in order as each becomes durable."""
+    async def run(self, own_id: NodeId, on_persisted: OnPersisted) -> None:
+        """Write entries until cancelled, calling `on_persisted` in order once each is durable."""
         wait_seconds = RETRY_SECONDS
         while True:
             await self._has_work.wait()
             self._has_work = trio.Event()
             error: str | None = None
             for domain_id in [domain_id for domain_id, queue in self._queues.items() if queue]:
-                error = await self._write_queue(own, domain_id, kept) or error
+                error = await self._write_queue(own_id, domain_id, on_persisted) or error
             if error is None:
                 self.error = None
                 wait_seconds = RETRY_SECONDS

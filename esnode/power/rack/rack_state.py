@@ -317,12 +317,12 @@ class RackStateCache:
         if reason:
             self._closed_gates[node_id] = name, reason
 
-    def record_local_state(self, name: str, own: NodeId, state: NodeState, now: float) -> None:
+    def record_local_state(self, name: str, own_id: NodeId, state: NodeState, now: float) -> None:
         """Record this node's own state."""
-        self.own_id = own
-        self._rack_peers[own] = _RackPeer(name, state, now)
+        self.own_id = own_id
+        self._rack_peers[own_id] = _RackPeer(name, state, now)
         for domain_id, row in state.power_rows:
-            self._rows[domain_id, own] = _StoredRow(row, now)
+            self._rows[domain_id, own_id] = _StoredRow(row, now)
 
     def rows(self, now: float) -> Mapping[tuple[PowerDomainId, NodeId], RowFact]:
         """Return members' ledger rows with their ages."""
@@ -441,10 +441,10 @@ def nodes_of(config: DomainConfig) -> tuple[NodeId, ...]:
     )
 
 
-def floor_of(configs: Iterable[DomainConfig], own: NodeId) -> int | None:
+def floor_of(configs: Iterable[DomainConfig], own_id: NodeId) -> int | None:
     """Return this node's floor. With several domains, the lowest is the safe choice."""
     floors = [
-        slot.floor_watts for config in configs for slot in config.slots if slot.node_id == own
+        slot.floor_watts for config in configs for slot in config.slots if slot.node_id == own_id
     ]
     return min(floors, default=None)
 

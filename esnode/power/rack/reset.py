@@ -68,5 +68,5 @@ class ResetTokens:
             members=reset.signers,
             own_shares=equal_shares + (remainder if old.node_id == reset.signers[0] else 0),
             version=config.version,
-            founded=config.genesis.digest,
+            genesis_digest=config.genesis.digest,
         )

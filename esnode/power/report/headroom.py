@@ -39,9 +39,11 @@ def spare_watts(status: PowerStatus) -> int:
         for domain in status.domain_configs
     ]
     traded = min((unclaimed_watts(reports) or 0 for reports in domains), default=0)
-    if status.view is not None and status.view.wants.is_fixed:  # a frozen node has only its own cap
-        traded = max(0, (status.view.actuator.wanted_watts or 0) - status.view.wants.demand_watts)
-    if status.view is None or status.view.wants.demand_watts or status.lowest_watts is None:
+    if (
+        status.view is not None and status.view.demand.is_fixed
+    ):  # a frozen node has only its own cap
+        traded = max(0, (status.view.actuator.wanted_watts or 0) - status.view.demand.demand_watts)
+    if status.view is None or status.view.demand.demand_watts or status.lowest_watts is None:
         # An idle node also has the part of its floor that its lowest limits do not need.
         return traded
     return traded + max(0, (status.floor_watts or 0) - status.lowest_watts)

@@ -227,47 +227,47 @@ class PowerStatus:
         return self.floor_watts + dynamic_watts
 
 
-def describe_cap(known: PowerStatus) -> CapStatus:
+def describe_cap(status: PowerStatus) -> CapStatus:
     """Return this node's cap as JSON."""
-    view = known.view
+    view = status.view
     actuator = None if view is None else view.actuator
-    demand = None if view is None else view.wants.demand_watts
+    demand = None if view is None else view.demand.demand_watts
     cap: CapStatus = {
-        "floor_watts": known.floor_watts,
-        "lowest_watts": known.lowest_watts,
-        "highest_watts": known.highest_watts,
-        "is_calibrated": known.is_calibrated,
-        "may_raise_limits": known.may_raise_limits,
-        "is_raise_waiting": known.is_raise_waiting,
-        "is_diskless": known.is_diskless,
-        "speed_curve": [list(point) for point in known.speed_curve],
-        "needed_floor_watts": known.needed_floor_watts,
-        "wanted_watts": None if actuator is None else known.cap_watts(actuator.wanted_watts),
-        "in_force_watts": None if actuator is None else known.cap_watts(actuator.in_force_watts),
-        "bound_watts": None if actuator is None else known.cap_watts(actuator.bound_watts),
-        "bound_source": None if actuator is None else _bound_source(known),
-        "draw_watts": whole(known.draw_watts),
-        "draw_source": known.draw_source or None,
-        "demand_watts": known.cap_watts(demand),
+        "floor_watts": status.floor_watts,
+        "lowest_watts": status.lowest_watts,
+        "highest_watts": status.highest_watts,
+        "is_calibrated": status.is_calibrated,
+        "may_raise_limits": status.may_raise_limits,
+        "is_raise_waiting": status.is_raise_waiting,
+        "is_diskless": status.is_diskless,
+        "speed_curve": [list(point) for point in status.speed_curve],
+        "needed_floor_watts": status.needed_floor_watts,
+        "wanted_watts": None if actuator is None else status.cap_watts(actuator.wanted_watts),
+        "in_force_watts": None if actuator is None else status.cap_watts(actuator.in_force_watts),
+        "bound_watts": None if actuator is None else status.cap_watts(actuator.bound_watts),
+        "bound_source": None if actuator is None else _bound_source(status),
+        "draw_watts": whole(status.draw_watts),
+        "draw_source": status.draw_source or None,
+        "demand_watts": status.cap_watts(demand),
         "reason": "" if view is None else view.reason,
         "cover_watts": 0 if view is None else view.cover_watts,
         "throttle_watts": 0 if view is None else view.throttle_watts,
-        "settle_seconds": known.settle_seconds,
-        "settle_seen": describe_settle(known.settle_seen),
+        "settle_seconds": status.settle_seconds,
+        "settle_seen": describe_settle(status.settle_seen),
         "is_settled": actuator is not None and actuator.is_settled,
         "is_refusing": actuator is not None and actuator.is_refusing,
     }
-    if known.binding_domain:
-        cap["binding_domain"] = known.binding_domain
-        cap["is_peak_binding"] = known.is_peak_binding
-    if known.floor_parts:
-        cap["floor_parts"] = known.floor_parts
-    if known.highest_without_modules_watts:
-        cap["highest_without_modules_watts"] = known.highest_without_modules_watts
-    if known.is_persistence_off:
+    if status.binding_domain:
+        cap["binding_domain"] = status.binding_domain
+        cap["is_peak_binding"] = status.is_peak_binding
+    if status.floor_parts:
+        cap["floor_parts"] = status.floor_parts
+    if status.highest_without_modules_watts:
+        cap["highest_without_modules_watts"] = status.highest_without_modules_watts
+    if status.is_persistence_off:
         cap["is_persistence_off"] = True
-    if known.node_limit_watts is not None:
-        cap["node_limit_watts"] = known.node_limit_watts
+    if status.node_limit_watts is not None:
+        cap["node_limit_watts"] = status.node_limit_watts
     if view is not None and view.allowance_watts is not None:
         cap["allowance_watts"] = view.allowance_watts
         if view.borrowed_watts:
@@ -280,24 +280,24 @@ def _bound_source(status: PowerStatus) -> str:
     return "measured" if status.is_draw_measured else "modelled"
 
 
-def describe_settle(seen: ObservedSettleTime | None) -> Document | None:
+def describe_settle(observed: ObservedSettleTime | None) -> Document | None:
     """Return observed settle times as JSON, or None without samples."""
-    if seen is None:
+    if observed is None:
         return None
     return {
-        "at_least_seconds": round(seen.at_least_seconds, 2),
-        "at_most_seconds": round(seen.at_most_seconds, 2),
-        "lowerings_count": seen.lowerings_count,
+        "at_least_seconds": round(observed.at_least_seconds, 2),
+        "at_most_seconds": round(observed.at_most_seconds, 2),
+        "lowerings_count": observed.lowerings_count,
     }
 
 
-def settle_alarm(known: PowerStatus) -> str:
+def settle_alarm(status: PowerStatus) -> str:
     """Return an alarm if the configured settle time is shorter than observed, else empty."""
-    observed = known.settle_seen
-    if observed is None or observed.at_least_seconds <= known.settle_seconds:
+    observed = status.settle_seen
+    if observed is None or observed.at_least_seconds <= status.settle_seconds:
         return ""
     return (
-        f"power_settle is {known.settle_seconds:g} s, but draw took at least "
+        f"power_settle is {status.settle_seconds:g} s, but draw took at least "
         f"{observed.at_least_seconds:.1f} s to fall after a cap reduction (99th percentile of "
         f"{observed.lowerings_count}): set it to {ceil(observed.at_most_seconds)}s"
     )
@@ -309,11 +309,11 @@ def _describe_reserve(reserve: ReserveView | None) -> ServingReserveStatus | Non
     return {"watts": reserve.watts, "burst_watts": reserve.burst_watts, "reason": reserve.reason}
 
 
-def describe_devices(known: PowerStatus) -> list[DeviceStatus]:
+def describe_devices(status: PowerStatus) -> list[DeviceStatus]:
     """Return this node's devices as JSON."""
     last_index: dict[str, int] = {}
     described: list[DeviceStatus] = []
-    for fact in known.devices:
+    for fact in status.devices:
         kind = fact.range.kind
         index = last_index.get(kind, -1) + 1
         last_index[kind] = index

@@ -73,42 +73,42 @@ FRESH_SECONDS = 10.0
 """Older node reports are stale."""
 
 
-def describe_power(known: PowerStatus) -> NodePowerStatus:
+def describe_power(status: PowerStatus) -> NodePowerStatus:
     """Build the power status document. Phases and banks come after their rack."""
     domain_ids = sorted(
-        known.domain_configs, key=lambda domain_id: (bool(rack_tag_in(domain_id)), domain_id)
+        status.domain_configs, key=lambda domain_id: (bool(rack_tag_in(domain_id)), domain_id)
     )
     return {
         "schema": SCHEMA,
-        "node": known.node,
-        "rack": known.rack,
-        "state": known.state,
-        "detail": known.detail,
-        "gate": {"is_open": known.is_gate_open, "reason": known.gate_reason},
-        "cap": describe_cap(known),
-        "devices": describe_devices(known),
-        "currencies": [describe_domain(known, domain_id) for domain_id in domain_ids],
-        "alarms": [alarm for alarm in (*known.alarms, settle_alarm(known)) if alarm],
-        "meters": to_builtins(list(known.meters)),
-        "rack_meter": to_builtins(known.rack_meter),
-        "pue": to_builtins(known.pue),
-        "node_meter": known.node_meter,
+        "node": status.node,
+        "rack": status.rack,
+        "state": status.state,
+        "detail": status.detail,
+        "gate": {"is_open": status.is_gate_open, "reason": status.gate_reason},
+        "cap": describe_cap(status),
+        "devices": describe_devices(status),
+        "currencies": [describe_domain(status, domain_id) for domain_id in domain_ids],
+        "alarms": [alarm for alarm in (*status.alarms, settle_alarm(status)) if alarm],
+        "meters": to_builtins(list(status.meters)),
+        "rack_meter": to_builtins(status.rack_meter),
+        "pue": to_builtins(status.pue),
+        "node_meter": status.node_meter,
         "feed_meters": {
             role: {
                 name: {"watts": watts, "interval_seconds": interval, "reader_count": count}
                 for name, (watts, _, interval, count) in readings.items()
             }
-            for role, readings in known.feed_readings.items()
+            for role, readings in status.feed_readings.items()
         },
         "peak_support": {
             node_id.hex(): report.budget_control is not None
-            for node_id, report in known.peer_reports.items()
+            for node_id, report in status.peer_reports.items()
             if _is_fresh(report)
         },
-        "findings": [{"kind": kind.value, "detail": detail} for kind, detail in known.findings],
+        "findings": [{"kind": kind.value, "detail": detail} for kind, detail in status.findings],
         "requires_budget": {
             node_id.hex(): report.checks.requires_budget
-            for node_id, report in known.peer_reports.items()
+            for node_id, report in status.peer_reports.items()
             if report.checks
         },
     }
@@ -149,18 +149,18 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
     )
 
 
-def describe_domain(known: PowerStatus, domain_id: PowerDomainId) -> DomainStatus:
+def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
-    config = known.domain_configs[domain_id]
+    config = status.domain_configs[domain_id]
     noun = domain_kind(domain_id)
-    known = scoped_to(known, config)
-    ledger = known.ledger(domain_id)
-    graded = grade(known, config)
-    is_own_rack = domain_id == rack_domain_id(known.rack)
-    slots = _describe_slots(known, config, graded)
-    caps_watts, draw_watts = _slot_totals(known, config, slots)
+    status = scoped_to(status, config)
+    ledger = status.ledger(domain_id)
+    graded = grade(status, config)
+    is_own_rack = domain_id == rack_domain_id(status.rack)
+    slots = _describe_slots(status, config, graded)
+    caps_watts, draw_watts = _slot_totals(status, config, slots)
     epoch = None if ledger is None else ledger.epoch
-    pending = _pending_changes(known, config)
+    pending = _pending_changes(status, config)
     is_observed = is_shadow(graded, slots)
     guarantee, reason = current_guarantee(
         graded.grade, slots, has_peak=bool(config.peak_watts), noun=noun
@@ -174,7 +174,7 @@ def describe_domain(known: PowerStatus, domain_id: PowerDomainId) -> DomainStatu
         f"the ledger of {slot['node']} is quarantined; run `esnode power reset "
         f"{domain_argument(domain_id)}`"
         for slot in slots
-        if slot["state"] == "quarantined" and slot["node"] != known.node
+        if slot["state"] == "quarantined" and slot["node"] != status.node
     )
     alarms += (_pending_line(domain_id, change) for change in pending)
     document: DomainStatus = {
@@ -194,42 +194,42 @@ def describe_domain(known: PowerStatus, domain_id: PowerDomainId) -> DomainStatu
         "version": config.version.sequence,
         "is_unanimous": config.version.is_unanimous,
         "epoch": None if epoch is None else list(epoch),
-        "closing": _describe_closing(known, config, ledger),
+        "closing": _describe_closing(status, config, ledger),
         "caps_watts": caps_watts,
         "draw_watts": draw_watts,
-        "metered_watts": whole(metered_watts(known, config)),
+        "metered_watts": whole(metered_watts(status, config)),
         "draw_known_count": sum(slot["draw_watts"] is not None for slot in slots),
         "draw_modelled_count": sum(
-            _is_modelled(_peer_report(known, slot.node_id)) for slot in config.slots
+            _is_modelled(_peer_report(status, slot.node_id)) for slot in config.slots
         ),
-        "stranded_watts": stranded_watts(known, config),
-        "absent_nodes": _absent_names(known, config),
+        "stranded_watts": stranded_watts(status, config),
+        "absent_nodes": _absent_names(status, config),
         "alarms": list(dict.fromkeys(alarms)),
         "slots": slots,
         "pending_changes": pending,
-        "reset_token": known.reset_tokens.get(domain_id),
+        "reset_token": status.reset_tokens.get(domain_id),
         "layout_support": {
             node_id.hex(): report.supports_layout_changes
-            for node_id, report in known.peer_reports.items()
+            for node_id, report in status.peer_reports.items()
             if _is_fresh(report)
         },
     }
     document["nesting_support"] = {
         node_id.hex(): report.supports_nested_domains
-        for node_id, report in known.peer_reports.items()
+        for node_id, report in status.peer_reports.items()
         if _is_fresh(report)
     }
-    document["is_binding"] = _is_binding(known, config)
+    document["is_binding"] = _is_binding(status, config)
     if is_own_rack:
-        unmet = _unmet_conditions(known, config)
+        unmet = _unmet_conditions(status, config)
         document["unmet_conditions"] = [condition.describe() for condition in unmet]
     if not is_rack_domain(domain_id):
-        document["racks"] = sorted({*contained_racks(config, known.racks), *fixed_racks(config)})
-        document["meter"] = to_builtins(_domain_meter(known, config))
-        document["alarms"] += _older_agent_alarms(known, config)
-    _add_limits(document, known, config)
+        document["racks"] = sorted({*contained_racks(config, status.racks), *fixed_racks(config)})
+        document["meter"] = to_builtins(_domain_meter(status, config))
+        document["alarms"] += _older_agent_alarms(status, config)
+    _add_limits(document, status, config)
     if is_own_rack:
-        document["verdict"] = verdict_of_domain(document, _rack_work(known, config))
+        document["verdict"] = verdict_of_domain(document, _rack_work(status, config))
     return document
 
 
@@ -446,17 +446,17 @@ def slots_of(config: DomainConfig) -> BudgetConsumers:
     )
 
 
-def grade(known: PowerStatus, config: DomainConfig) -> EnforcementStatus:
+def grade(status: PowerStatus, config: DomainConfig) -> EnforcementStatus:
     """Grade how well a domain's budget is enforced."""
-    known = scoped_to(known, config)
+    status = scoped_to(status, config)
     return grade_enforcement(
-        [_observe_slot(known, config, slot) for slot in config.slots],
+        [_observe_slot(status, config, slot) for slot in config.slots],
         config.version,
         # List a node that rejoined with a new key only once.
         outside=tuple(
-            dict.fromkeys(report.name for report in _nodes_outside(known, config).values())
+            dict.fromkeys(report.name for report in _nodes_outside(status, config).values())
         ),
-        is_rack_metered=metered_watts(known, config) is not None,
+        is_rack_metered=metered_watts(status, config) is not None,
         is_below_floors=config.layout.spare_watts(config.budget_watts) < 0,
         limit_watts=config.limit_watts,
     )
@@ -486,43 +486,50 @@ def _domain_meter(status: PowerStatus, config: DomainConfig) -> RackTotal | None
     )
 
 
-def grade_reason(graded: EnforcementStatus, noun: str = "rack") -> str:
+def grade_reason(enforcement: EnforcementStatus, noun: str = "rack") -> str:
     """Explain the grade in one line."""
     reasons = []
-    if graded.missing:
-        reasons.append(f"no confirmed cap for {shortened_list(graded.missing, _NAMES_MAX)}")
-    if graded.outside:
-        verb = "is" if len(graded.outside) == 1 else "are"
+    if enforcement.missing:
+        reasons.append(f"no confirmed cap for {shortened_list(enforcement.missing, _NAMES_MAX)}")
+    if enforcement.outside:
+        verb = "is" if len(enforcement.outside) == 1 else "are"
         reasons.append(
-            f"{', '.join(graded.outside)} {verb} not included in the {noun}'s power budget"
+            f"{', '.join(enforcement.outside)} {verb} not included in the {noun}'s power budget"
         )
-    if graded.is_below_floors:
+    if enforcement.is_below_floors:
         reasons.append("the budget minus its margin is below the sum of the slot floors")
-    elif graded.excess_watts:
+    elif enforcement.excess_watts:
         late = ""
-        if graded.late:
-            late = f" (not within the present budget: {shortened_list(graded.late, _NAMES_MAX)})"
-        reasons.append(f"caps total {graded.excess_watts:,} W too much{late}")
+        if enforcement.late:
+            late = (
+                f" (not within the present budget: {shortened_list(enforcement.late, _NAMES_MAX)})"
+            )
+        reasons.append(f"caps total {enforcement.excess_watts:,} W too much{late}")
     if reasons:
         return f"budget NOT enforced: {'; '.join(reasons)}"
-    if graded.late:
-        return f"still on an older budget: {shortened_list(graded.late, _NAMES_MAX)}"
-    if graded.unread:
-        return f"cap unreadable, assumed unchanged: {shortened_list(graded.unread, _NAMES_MAX)}"
-    if graded.silent:
-        return f"not reporting, last known cap assumed: {shortened_list(graded.silent, _NAMES_MAX)}"
-    return "enforced and metered" if graded.grade == "A" else "enforced; some draws are modelled"
+    if enforcement.late:
+        return f"still on an older budget: {shortened_list(enforcement.late, _NAMES_MAX)}"
+    if enforcement.unread:
+        return (
+            f"cap unreadable, assumed unchanged: {shortened_list(enforcement.unread, _NAMES_MAX)}"
+        )
+    if enforcement.silent:
+        silent_names = shortened_list(enforcement.silent, _NAMES_MAX)
+        return f"not reporting, last known cap assumed: {silent_names}"
+    return (
+        "enforced and metered" if enforcement.grade == "A" else "enforced; some draws are modelled"
+    )
 
 
-def stranded_watts(known: PowerStatus, config: DomainConfig) -> int | None:
+def stranded_watts(status: PowerStatus, config: DomainConfig) -> int | None:
     """Return the power reserved for members that are not reporting, or None if unknown.
 
     Rows add up only within one epoch, so a live member in another epoch makes it unknown.
     """
-    live = {row.node_id: row for row in live_reports(known, config.domain_id)}
+    live = {row.node_id: row for row in live_reports(status, config.domain_id)}
     if not live:
         return None
-    ledger = known.ledger(config.domain_id)
+    ledger = status.ledger(config.domain_id)
     if ledger is not None and ledger.epoch is not None:
         epoch = ledger.epoch
         members = ledger.members
@@ -539,17 +546,17 @@ def stranded_watts(known: PowerStatus, config: DomainConfig) -> int | None:
     observed = sum(
         shares
         for node_id, shares in config.genesis.shares
-        if (report := _peer_report(known, node_id)) and report.is_observing and node_id not in live
+        if (report := _peer_report(status, node_id)) and report.is_observing and node_id not in live
     )
     in_transit = sum(
         promise.shares for row in rows for promise in row.promises if promise.to in live
     )
     shares = max(0, SHARES_TOTAL - held - observed - in_transit)
-    watts = watts_of(shares, config.version.watts) + _missed_cut_watts(known, config)
-    for node_id in _absent_members(known, config):
-        if _row(known, config, node_id) is None and known.view and known.view.cover_watts:
+    watts = watts_of(shares, config.version.watts) + _missed_cut_watts(status, config)
+    for node_id in _absent_members(status, config):
+        if _row(status, config, node_id) is None and status.view and status.view.cover_watts:
             # The others count a member that never reported at the highest budget that it may use.
-            highest = watts_of(shares, member_budget_watts(known, config, node_id))
+            highest = watts_of(shares, member_budget_watts(status, config, node_id))
             watts = max(watts, min(highest, config.version.watts))
     return watts
 

@@ -54,9 +54,9 @@ class Budget(NamedTuple):
         return Budget(watts, limit if limit > watts else None)
 
 
-def budget_of(one: SiteDomain | DomainConfig | Declaration) -> Budget:
+def budget_of(domain: SiteDomain | DomainConfig | Declaration) -> Budget:
     """Return a declared or signed budget."""
-    return Budget(one.budget_watts, one.peak_watts)
+    return Budget(domain.budget_watts, domain.peak_watts)
 
 
 class Action(IntEnum):

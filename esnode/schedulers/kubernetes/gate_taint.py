@@ -53,7 +53,9 @@ class GateTaint:
 
     async def _publish(self, is_open: bool, *, is_restarting: bool) -> None:
         node, host = self._api.node, self._cluster.host
-        is_member = host is not None and host.withdrawn is None and host.peer.roster.is_own_in
+        is_member = (
+            host is not None and host.withdrawn is None and host.peer.roster.is_local_node_admitted
+        )
         is_labelled = MEMBER_LABEL in node["metadata"].get("labels", {})
         if (self._key not in taints_of(node), is_labelled) == (is_open, is_member):
             return

@@ -77,7 +77,7 @@ class Joiner:
             if not await trio.to_thread.run_sync(is_node, self._identity):
                 token = format_token(await self._invite())
                 await self._cluster.join(token, self._client.settings.node_name)
-        elif not host.peer.roster.is_own_in:
+        elif not host.peer.roster.is_local_node_admitted:
             await self._enrol_again(host)
         elif path := files.get(f"issuer.{host.keys.identity.rack}"):
             text = await trio.to_thread.run_sync(read_file, path)

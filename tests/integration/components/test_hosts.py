@@ -88,7 +88,7 @@ async def test_seed_aliasing_a_known_node_is_contacted_once(tmp_path: Path, is_o
     """A name with two addresses, a virtual one, one behind a translator."""
     cluster = Cluster(tmp_path)
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
-    often = GossipSettings(reach_interval_seconds=0.2, join_interval_seconds=0.2)
+    often = GossipSettings(reconnect_interval_seconds=0.2, join_interval_seconds=0.2)
     async with first.running(host="0.0.0.0", gossip=often) as founder:
         port = founder.address.rpartition(":")[2]
         second.seek(founder.address)
@@ -106,7 +106,7 @@ async def test_seed_aliasing_a_known_node_is_contacted_once(tmp_path: Path, is_o
 async def test_shared_seed_that_resolves_to_self_is_retried(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     cluster.enrol("n1", may_found=True)
-    often = GossipSettings(reach_interval_seconds=0.1, join_interval_seconds=0.1)
+    often = GossipSettings(reconnect_interval_seconds=0.1, join_interval_seconds=0.1)
     async with cluster.enrol("n2").running(host="0.0.0.0", gossip=often) as host:
         port = host.address.rpartition(":")[2]
         host.submit(host.peer.set_seeds([Address(f"127.0.0.9:{port}")], host.now))

@@ -53,7 +53,7 @@ async def joining(tmp_path, monkeypatch, cluster):
 
 
 def is_member(service):
-    return service.host is not None and service.host.peer.roster.is_own_in
+    return service.host is not None and service.host.peer.roster.is_local_node_admitted
 
 
 async def test_reimaged_founder_reports_each_obstacle_and_joins_the_others(tmp_path, monkeypatch):

@@ -165,7 +165,7 @@ async def test_externally_raised_gpu_is_unprotected_and_lowered_repeatedly(
     rack: Rack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(devices_module, "SETTLE_SECONDS", 0.1)
-    monkeypatch.setattr(foreign_module, "LOWER_GIVEN_UP_SECONDS", 0.5)
+    monkeypatch.setattr(foreign_module, "CONTESTED_RETRY_SECONDS", 0.5)
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: slot_of(node, "gpu-01").get("grade") == "A")

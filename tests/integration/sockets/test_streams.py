@@ -106,7 +106,7 @@ async def test_concurrent_requests_to_one_address_are_serialized(tmp_path: Path)
 async def test_idle_pooled_connection_is_closed(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
-    limits = StreamLimits(kept_seconds=0.2)
+    limits = StreamLimits(pool_idle_seconds=0.2)
 
     async with serving(end) as served, end.keeping_client(limits) as client:
         await client.ask(served.address, "echo")
@@ -118,7 +118,7 @@ async def test_idle_pooled_connection_is_closed(tmp_path: Path) -> None:
 
 async def test_connection_pool_is_bounded(tmp_path: Path) -> None:
     end = End.make(tmp_path)
-    limits = StreamLimits(kept_max=2)
+    limits = StreamLimits(pool_size_max=2)
 
     async with (
         serving(end) as one,

@@ -89,7 +89,7 @@ def view(**more: Any) -> PowerView:
             is_refusing=False,
             is_settled=True,
         ),
-        wants=PowerDemand(demand_watts=2000, maximum_watts=4000),
+        demand=PowerDemand(demand_watts=2000, maximum_watts=4000),
         reason="shares of rack:r01",
         cover_watts=0,
         throttle_watts=0,

@@ -108,7 +108,7 @@ class Node:
             setter,
             devices,
             clock=boottime_seconds,
-            tell=lambda told: self.notices.append(told.line),
+            notify=lambda notice: self.notices.append(notice.line),
         )
         deps = PowerDependencies(
             terms=terms,
@@ -118,7 +118,7 @@ class Node:
             clock=boottime_seconds,
             rng=random.Random(self.name),
             read_boot_id=lambda: "boot",
-            tell=self.notices.append,
+            notify=self.notices.append,
         )
         return PowerController(deps, hardware)
 
@@ -157,7 +157,7 @@ class Node:
     @asynccontextmanager
     async def running(self, terms: NodePowerSettings | None = None) -> AsyncIterator["Node"]:
         router = PowerEffectRouter()
-        self.machine.heard = router
+        self.machine.received = router
         self.controller = self.make(terms or NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         router.controller = self.controller
         async with self.machine.running() as host, trio.open_nursery() as nursery:

@@ -153,7 +153,7 @@ class CoolingBench:
             notify=self.reported.append,
             settling_seconds=self.settling_seconds,
         )
-        heat = ThermalMonitor(executor.rules_line, self.reported.append, self.settings)
+        heat = ThermalMonitor(executor.why_cannot_act, self.reported.append, self.settings)
         power = self._make_power()
         journal = JobJournal(self.folder, unix)
         work = WorkloadManager(
@@ -165,7 +165,7 @@ class CoolingBench:
                     power=PowerHeadroom,
                     boot_id=lambda: "b1",
                     refusals=heat.refusals,
-                    why_no_preemption=lambda: executor.rules_line("preemption"),
+                    why_no_preemption=lambda: executor.why_cannot_act("preemption"),
                 ),
                 gate=power.deps.gate,
                 room_rules=PreemptionAuthorizer(executor, interval_seconds=5.0, unix_clock=unix),
@@ -178,9 +178,9 @@ class CoolingBench:
         )
         cooling = CoolingController(
             executor=executor,
-            heat=heat,
+            monitor=heat,
             limits=ThermalLimits(power),
-            work=work,
+            workloads=work,
             interval_seconds=5.0,
             unix_clock=unix,
             notify=self.reported.append,

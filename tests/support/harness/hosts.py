@@ -154,7 +154,7 @@ class HostState:
             unix_clock=unix_seconds,
             rng=random.Random(secrets.token_bytes(8)),
             on_effect=self.received.append,
-            answers=answers,
+            rpc_handlers=answers,
         )
         try:
             async with trio.open_nursery() as nursery:

@@ -121,7 +121,7 @@ class BenchNode:
             verifier=_KEYS,
             public_key_of=PUBLIC_KEYS.get,
             rng=random.Random(1),
-            may_found=may_found,
+            may_open=may_found,
         )
         self.take(self.ledger.start(NOW))
 

@@ -41,7 +41,7 @@ class BenchNode:
             verifier=self.bench.keys,
             public_key_of=self.bench.public_keys.get,
             rng=random.Random(1),
-            may_found=may_found,
+            may_open=may_found,
         )
         self.take(self.ledger.start(self.now))
 

@@ -129,7 +129,7 @@ async def serving(
         introduce=end.introduce,
         answer=answering,
         limits=limits,
-        note=lambda source, line: notes.append(line),
+        on_error=lambda source, line: notes.append(line),
     )
     address = read_socket_address(listener.getsockname())
     async with trio.open_nursery() as nursery:

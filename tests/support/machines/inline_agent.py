@@ -120,7 +120,7 @@ class InlineAgent:
         budget_watts = round(cap_watts / (1 - MARGIN_PPM / 1e6))
         setting = Setting(Layout(margin_ppm=MARGIN_PPM, slots=(slot,)), budget_watts)
         node = InventoryNode(
-            node_id=NODE_ID, name="gpu-01", rack="r01", state="alive", is_asked=True
+            node_id=NODE_ID, name="gpu-01", rack="r01", state="alive", is_queried=True
         )
         return " ".join(slowdown._describe(None, [node], None, setting).split())
 

@@ -444,24 +444,24 @@ def _error_text(error: Exception) -> str:
 def entry_before(
     number: int,
     at_unix_seconds: float,
-    order: SetLimits,
+    request: SetLimits,
     limits: Sequence[Limit],
-    befores: Mapping[str, EnforcedLimit],
+    limits_before: Mapping[str, EnforcedLimit],
 ) -> dict[str, object]:
     """Build the record of requested and current limits, written before a change."""
     changes = [
         {
             "device": limit.device,
             "asked_watts": limit.watts,
-            "before_watts": befores[limit.device].enforced_watts,
+            "before_watts": limits_before[limit.device].enforced_watts,
         }
         for limit in limits
     ]
-    return {**_journal_header(number, at_unix_seconds, order, "before"), "changes": changes}
+    return {**_journal_header(number, at_unix_seconds, request, "before"), "changes": changes}
 
 
 def entry_after(
-    number: int, at_unix_seconds: float, order: SetLimits, outcomes: Sequence[LimitOutcome]
+    number: int, at_unix_seconds: float, request: SetLimits, outcomes: Sequence[LimitOutcome]
 ) -> dict[str, object]:
     """Build the record of a change's outcomes."""
     entries: list[dict[str, object]] = []
@@ -474,7 +474,7 @@ def entry_after(
         if isinstance(outcome, LimitRefused):
             entry["refused"] = outcome.reason[:TEXT_MAX]
         entries.append(entry)
-    return {**_journal_header(number, at_unix_seconds, order, "after"), "outcomes": entries}
+    return {**_journal_header(number, at_unix_seconds, request, "after"), "outcomes": entries}
 
 
 def _journal_header(

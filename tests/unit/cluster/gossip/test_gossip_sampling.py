@@ -121,7 +121,7 @@ def test_peer_list_is_compacted_after_many_removals() -> None:
     taken = {turns.next() for _ in range(40)}
 
     assert taken == set(ids(*range(190, 200)))
-    assert roll.places_count < 60
+    assert roll.index_count < 60
 
 
 def test_empty_peer_list_yields_no_peer() -> None:

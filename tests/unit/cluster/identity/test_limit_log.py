@@ -156,7 +156,7 @@ def test_revoking_a_key_lifts_its_limits():
     revocation = CertificateRevoked(serial=keys.operator.serial)
     cluster.roster.learn([cluster.chained(cluster.lab.keys, revocation)])
     assert cluster.roster.limit_log.limits == ()
-    assert len(cluster.roster.give_records()) == len(cluster.roster.log.records)
+    assert len(cluster.roster.operator_records()) == len(cluster.roster.log.records)
 
 
 @pytest.mark.parametrize("order", [1, -1])
@@ -209,7 +209,7 @@ def test_expired_limits_do_not_accumulate_in_memory_on_disk_or_in_a_join(tmp_pat
     newest = set(limits[-LIMITS_PER_KEY_MAX:])
     assert set(cluster.roster.limit_log.records) == newest
     assert set(ClusterStateStore(tmp_path).begin(NODE).records) == newest
-    assert len(cluster.roster.give_records()) == 1 + LIMITS_PER_KEY_MAX
+    assert len(cluster.roster.operator_records()) == 1 + LIMITS_PER_KEY_MAX
     assert cluster.roster.learn(limits[:20]).records == ()
 
 

@@ -85,20 +85,20 @@ def test_concurrent_raises_of_different_racks_both_apply_without_an_alert():
     log.sign(budget(R02, 2300), log.base)
 
     assert log.budgets() == [(2200, True), (2300, True)]
-    assert log.roster.standing_alarms() == ()
+    assert log.roster.active_alarms() == ()
 
 
 def test_conflicting_budgets_keep_the_lower_until_the_next_budget():
     log = TwoRackLog()
     cut = log.sign(budget(R01, 1500), log.base)
     log.sign(budget(R01, 2200), log.base)
-    assert "forks" in log.roster.standing_alarms()[0]
+    assert "forks" in log.roster.active_alarms()[0]
 
     log.sign(budget(R02, 2100, cut))
     assert log.budgets() == [(1500, False), (2100, True)]
     log.sign(budget(R01, 1800, cut))
     assert log.budgets() == [(1800, True), (2100, True)]
-    assert log.roster.standing_alarms() == ()
+    assert log.roster.active_alarms() == ()
 
 
 def test_concurrent_raises_cannot_exceed_a_divided_domain():
@@ -204,7 +204,7 @@ def test_records_beyond_the_marks_of_a_request_are_not_sent_again():
     own, peer = RecordStore(), RecordStore()
     for number in range(8000):
         for store in (own, peer) if number else (peer,):
-            store.keep_chain(number.to_bytes(16), b"%d" % number)
+            store.add_chain(number.to_bytes(16), b"%d" % number)
     request = SyncRequest(marks=own.summary()[1], buckets=own.buckets())
     request = decode_request(encode_request(request))
 
@@ -230,9 +230,11 @@ def test_long_log_is_verified_once_and_syncs_only_the_difference(monkeypatch):
     )
 
     log.sign(budget(R01, 1500))
-    assert len(checks) == len(log.roster.give_records(request.marks, request.digests)) == 1
+    assert len(checks) == len(log.roster.operator_records(request.marks, request.digests)) == 1
     log.sign(budget(R02, 1500), log.base)
-    assert len(log.roster.give_records(request.marks, request.digests)) == 257  # and one old block
+    assert (
+        len(log.roster.operator_records(request.marks, request.digests)) == 257
+    )  # and one old block
     assert _verify(log.records, log.lab.keys.authority) == log.roster.log
     assert len(checks) < 10
     versions = domain_configs_of(log.roster.log)[R01].budgets

@@ -53,7 +53,7 @@ def test_fake_admissions_do_not_consume_invite_uses(club: RosterBuilder, liar: N
     club.roster.learn([word(liar, honest, **invented(number)) for number in range(9)])
 
     assert club.roster.identity_of(honest.identity.node_id) is not None
-    assert club.roster.standing_alarms() == ()
+    assert club.roster.active_alarms() == ()
 
 
 def test_fake_admissions_are_not_stored(club: RosterBuilder, liar: NodeKeys) -> None:
@@ -85,7 +85,7 @@ def test_pending_admission_flood_does_not_block_a_valid_node(
 
     send_records(other, club.roster)
 
-    assert other.is_own_in
+    assert other.is_local_node_admitted
 
 
 @pytest.mark.parametrize(

@@ -27,8 +27,8 @@ def test_only_the_founder_can_admit_itself() -> None:
 
     other.found(now_unix_seconds=NOW)
 
-    assert club.roster.is_own_in
-    assert not other.is_own_in
+    assert club.roster.is_local_node_admitted
+    assert not other.is_local_node_admitted
 
 
 def test_joining_node_is_countersigned_and_learns_of_its_admission() -> None:
@@ -41,7 +41,7 @@ def test_joining_node_is_countersigned_and_learns_of_its_admission() -> None:
 
     assert refused is None
     assert [one.name for one in learned.introduced] == ["n2"]
-    assert mine.is_own_in
+    assert mine.is_local_node_admitted
     assert names(mine) == ["n1", "n2"]
 
 
@@ -156,7 +156,7 @@ def test_removed_node_is_excluded_with_a_reason(kind: str) -> None:
     _, refused = welcome(club.roster, keys)
     assert refused is not None
     assert refused.rule in (ValidationRule.REVOKED, ValidationRule.REMOVED)
-    reported = mine.learn(decode_membership_records(club.roster.give_records()))
+    reported = mine.learn(decode_membership_records(club.roster.operator_records()))
     assert identity.node_id in dict(reported.excluded)
 
 

@@ -56,7 +56,7 @@ def test_batch_signature_is_invalid_for_other_admissions() -> None:
     first, *others = [one for one in records if isinstance(one, SignedAdmission) and one.beside]
     fresh = roster_of(newcomers[0])
 
-    forged = [replace(first, beside=one.beside) for one in others if one.beside != first.beside]
+    forged = [replace(first, proof=one.beside) for one in others if one.beside != first.beside]
     chains = [one for one in records if isinstance(one, Chain)]
     founding = [one for one in records if isinstance(one, SignedAdmission) and not one.beside]
     fresh.learn([*chains, *founding, *forged])

@@ -83,7 +83,7 @@ def roster(lab: Lab) -> Roster:
     def watch_victim(node_id: NodeId) -> bytes:
         return chain_of(lab.victim).hash if node_id == lab.victim.identity.node_id else b""
 
-    roster.chain_named_by = watch_victim
+    roster.advertised_chain_hash = watch_victim
     return roster
 
 
@@ -136,7 +136,7 @@ def test_conflicting_certificates_are_resolved_by_asking_the_member(lab: Lab) ->
     def peer_of(keys: NodeKeys, address: str) -> Peer:
         peer = make_peer(
             keys,
-            PersistedClusterState(epoch=1, records=(), heads={}, addresses=()),
+            PersistedClusterState(epoch=1, records=(), marks={}, addresses=()),
             address=Address(address),
             seeds=(),
             settings=GossipSettings(),
@@ -146,7 +146,7 @@ def test_conflicting_certificates_are_resolved_by_asking_the_member(lab: Lab) ->
         return peer
 
     founder, victim = peer_of(lab.founder, "10.0.0.1:7947"), peer_of(lab.victim, "10.0.0.2:7947")
-    offered = victim.request_for(StartSync(ask=Address("10.0.0.1:7947"))).offered
+    offered = victim.request_for(StartSync(address=Address("10.0.0.1:7947"))).offered
     caller = Caller(chain=chain_of(lab.victim), address=Address("10.0.0.2:7947"), offered=offered)
     founder.admit([caller], 0.0, now_unix_seconds=NOW)
     forged = lab.forge(lab.used, serial=1 << 126, begin=NOW + 10)

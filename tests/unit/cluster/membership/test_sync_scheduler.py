@@ -9,9 +9,9 @@ from cluster.membership.sync_scheduler import is_covered_by, pop_next_sync
 
 ASK = Address("10.0.0.1:7947")
 SOMEBODY = NodeId(b"a" * 16)
-EVERYTHING = StartSync(ask=ASK)
-OF_ONE = StartSync(ask=ASK, node_ids=(SOMEBODY,))
-TELLING = StartSync(ask=ASK, offered=(b"a paper",))
+EVERYTHING = StartSync(address=ASK)
+OF_ONE = StartSync(address=ASK, node_ids=(SOMEBODY,))
+TELLING = StartSync(address=ASK, offered=(b"a paper",))
 
 
 @pytest.mark.parametrize(
@@ -31,13 +31,13 @@ def test_sync_request_is_skipped_if_a_running_sync_covers_it(
 
 def test_unknown_peer_sync_waits_for_a_running_sync_with_timeout() -> None:
     other = Address("10.0.0.2:7947")
-    stranger = StartSync(ask=other, node_ids=(SOMEBODY,))
+    stranger = StartSync(address=other, node_ids=(SOMEBODY,))
     running = {ASK: EVERYTHING}
 
     def take(wish: StartSync, *, is_patient: bool) -> StartSync | None:
-        return pop_next_sync({other: wish}, running, lambda one: one, is_patient=is_patient)
+        return pop_next_sync({other: wish}, running, lambda one: one, prefers_full_sync=is_patient)
 
     assert take(stranger, is_patient=True) is None
     assert take(stranger, is_patient=False) == stranger
-    for urgent in (StartSync(ask=other), StartSync(ask=other, offered=(b"a paper",))):
+    for urgent in (StartSync(address=other), StartSync(address=other, offered=(b"a paper",))):
         assert take(urgent, is_patient=True) == urgent

@@ -47,7 +47,7 @@ def test_persisted_state_is_restored(tmp_path: Path) -> None:
     keeping.begin(OWN)
 
     keeping.persist_records(records)
-    keeping.keep_heads([head(OTHER, 4), head(OWN, 1)], {OTHER: Address("10.0.0.2:7947")})
+    keeping.persist_marks([head(OTHER, 4), head(OWN, 1)], {OTHER: Address("10.0.0.2:7947")})
     remembered = ClusterStateStore(tmp_path).begin(OWN)
 
     assert sorted(map(repr, remembered.records)) == sorted(map(repr, records))
@@ -61,7 +61,7 @@ def test_departure_of_a_member_is_remembered_after_restart(tmp_path: Path) -> No
     keeping.begin(OWN)
     gone = replace(head(OTHER, 4), has_left=True)
 
-    keeping.keep_heads([gone], {OTHER: Address("10.0.0.2:7947")})
+    keeping.persist_marks([gone], {OTHER: Address("10.0.0.2:7947")})
 
     assert ClusterStateStore(tmp_path).begin(OWN).heads == {OTHER: gone}
 
@@ -69,7 +69,7 @@ def test_departure_of_a_member_is_remembered_after_restart(tmp_path: Path) -> No
 def test_lost_epoch_is_recovered_from_high_water_marks(tmp_path: Path) -> None:
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
-    keeping.keep_heads([head(OWN, 41)], {})
+    keeping.persist_marks([head(OWN, 41)], {})
     (tmp_path / EPOCH).write_bytes(b"\0" * 128)
 
     remembered = ClusterStateStore(tmp_path).begin(OWN)
@@ -148,7 +148,7 @@ def test_startup_fails_if_the_epoch_cannot_be_persisted(tmp_path: Path) -> None:
 def test_state_is_reset_for_a_different_cluster(tmp_path: Path) -> None:
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
-    keeping.keep_heads([head(OTHER, 4)], {})
+    keeping.persist_marks([head(OTHER, 4)], {})
 
     delete_cluster_state(tmp_path)
 

@@ -1,6 +1,6 @@
 """The sum of a rack's accounts: too much is told, and what is on its way is not too much."""
 
-from cluster.rack.conservation import SURE_SECONDS, ConservationMonitor
+from cluster.rack.conservation import SUSTAINED_SECONDS, ConservationMonitor
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import FIRST_EPOCH, Epoch
 from tests.support.builders.rack_rows import SHARES_PER_WATT, nodes, promise, row
@@ -30,7 +30,7 @@ def test_exact_share_total_reports_no_excess() -> None:
 def test_share_excess_is_reported_once_confirmed() -> None:
     found = report(*each_second(40, row(1, 5000), row(2, 3000), row(3, 2500)))
 
-    assert set(found[: int(SURE_SECONDS)]) == {0}
+    assert set(found[: int(SUSTAINED_SECONDS)]) == {0}
     assert found[-1] == 500
 
 

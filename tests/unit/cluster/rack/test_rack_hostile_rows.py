@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.rebalancing import Rebalancer, bounded_wants
+from cluster.rack.rebalancing import Rebalancer, bounded_demand
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import BudgetVersion
 from tests.support.builders.rack_rows import BUDGET, SHARES_PER_WATT, node, nodes, row, wants
@@ -61,7 +61,7 @@ def test_row_without_valid_budget_counts_at_the_largest_budget() -> None:
 def test_peer_demand_and_minimum_are_clamped(
     said: PowerDemand, counted: tuple[int, int, int]
 ) -> None:
-    bounded = bounded_wants(said, BUDGET.watts, 10)
+    bounded = bounded_demand(said, BUDGET.watts, 10)
 
     assert (bounded.demand_watts, bounded.minimum_watts, bounded.maximum_watts) == counted
 

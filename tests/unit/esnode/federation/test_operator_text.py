@@ -75,7 +75,7 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
                 epoch=FIRST_EPOCH,
                 rank=1,
                 members=(node_id(1), node_id(2)),
-                out=(node_id(2),),
+                retired=(node_id(2),),
                 evidence="outlet 2 is off",
             ),
             "a2a2a2a2 decommissioned from rack:r01 as powered off (outlet 2 is off)",

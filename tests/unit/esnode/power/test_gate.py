@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from esnode.power.gate import FILE, PowerGate, closed_line, gate_document
+from esnode.power.gate import FILE, PowerGate, gate_document, why_gate_closed
 
 
 def test_gate_starts_closed() -> None:
@@ -92,15 +92,15 @@ def test_gate_file_is_valid_only_for_its_boot(
 ) -> None:
     file = written(tmp_path, governed(reason))
 
-    assert closed_line(file, boot_id=boot_id) == expected
+    assert why_gate_closed(file, boot_id=boot_id) == expected
 
 
 def test_gate_file_allows_work_on_a_node_without_budget(tmp_path: Path) -> None:
     gate = PowerGate()
     gate.open()
 
-    assert closed_line(tmp_path / "absent", boot_id="boot-1") is None
-    assert closed_line(written(tmp_path, gate), boot_id="boot-2") is None
+    assert why_gate_closed(tmp_path / "absent", boot_id="boot-1") is None
+    assert why_gate_closed(written(tmp_path, gate), boot_id="boot-2") is None
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"is_open": true}', "\xff"])
@@ -108,7 +108,7 @@ def test_unreadable_gate_file_counts_as_closed(tmp_path: Path, content: str) -> 
     file = tmp_path / FILE
     file.write_bytes(content.encode("latin-1"))
 
-    assert closed_line(file, boot_id="boot-1") == f"{file} cannot be read"
+    assert why_gate_closed(file, boot_id="boot-1") == f"{file} cannot be read"
 
 
 async def test_fault_keeps_the_gate_closed_and_its_end_wakes_the_waiters() -> None:

@@ -70,7 +70,7 @@ def test_genesis_with_too_many_slots_is_refused(domain_id, count):
 def test_largest_ledger_can_retire_a_node(domain_id, outbox):
     members, epoch = tuple(NODES[: slots_max(domain_id)]), Epoch(1000, 1000)
     record = RetireCommand(
-        domain_id=domain_id, epoch=epoch, rank=1000, members=members, out=members[:100]
+        domain_id=domain_id, epoch=epoch, rank=1000, members=members, retired=members[:100]
     )
     statement = ClosingStatement(
         node_id=members[-1],

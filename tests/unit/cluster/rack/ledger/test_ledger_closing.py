@@ -267,7 +267,7 @@ def test_two_retirements_of_one_rank_are_not_signed() -> None:
         record = bench.desk.retire(FIRST_EPOCH, gone.id, None)
         if gone is fourth:
             bench.desk.records.pop()
-            bench.desk._sign(replace(record, rank=0, out=(fourth.id,)))
+            bench.desk._sign(replace(record, rank=0, retired=(fourth.id,)))
 
     first.apply_commands()
 
@@ -283,7 +283,7 @@ def test_retirement_omitting_a_member_is_not_signed() -> None:
         epoch=FIRST_EPOCH,
         rank=0,
         members=(first.id, third.id),
-        out=(third.id,),
+        retired=(third.id,),
     )
     bench.desk._sign(record)
 

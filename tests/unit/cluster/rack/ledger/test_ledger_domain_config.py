@@ -121,7 +121,7 @@ def test_invalid_join_is_ignored_with_alarm(slot: str, is_closed: bool, words: s
 
 def _retired(out: tuple[NodeId, ...], **rest: object) -> RetireCommand:
     record = RetireCommand(
-        domain_id=DOMAIN_ID, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=out
+        domain_id=DOMAIN_ID, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), retired=out
     )
     return replace(record, **rest)  # type: ignore[arg-type]  # a table's fields
 
@@ -218,7 +218,9 @@ def test_node_is_released_only_if_its_slot_above_racks_is_being_removed(
     if is_leaving:
         log.sign(ChangePrepared(domain_id=domain_id, removed=(slot,)))
     log.sign(
-        RetireCommand(domain_id=domain_id, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=(C,))
+        RetireCommand(
+            domain_id=domain_id, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), retired=(C,)
+        )
     )
     left = read_domain_configs(log.records)[domain_id]
     log.sign(JoinCommand(domain_id=domain_id, node_id=C, slot=slot, epoch=Epoch(2, 0)))

@@ -126,7 +126,7 @@ def test_released_slot_can_be_reused() -> None:
             epoch=FIRST_EPOCH,
             rank=0,
             members=(A, B, C),
-            out=(C,),
+            retired=(C,),
             added=((D, "u2"),),
         )
     )
@@ -136,7 +136,7 @@ def test_released_slot_can_be_reused() -> None:
             epoch=FIRST_EPOCH,
             rank=1,
             members=(A, B, C),
-            out=(C,),
+            retired=(C,),
             added=((E, "u2"),),
         )
     )
@@ -153,7 +153,7 @@ def test_join_to_an_occupied_slot_gets_no_slot() -> None:
             epoch=FIRST_EPOCH,
             rank=0,
             members=(A, B, C),
-            out=(C,),
+            retired=(C,),
             added=((D, "u0"), (E, "u9")),
         )
     )

@@ -178,7 +178,7 @@ class LedgerMachine(RuleBasedStateMachine):
                     epoch=FIRST_EPOCH,
                     rank=0,
                     members=(A, B, C),
-                    out=(one,),
+                    retired=(one,),
                     evidence="off",
                 )
             )

@@ -19,7 +19,7 @@ A, B, C, D = (NodeId(bytes([number]) * 16) for number in (1, 2, 3, 4))
 def retired_of(**changes: object) -> RetireCommand:
     """C goes, A and B stay."""
     record = RetireCommand(
-        domain_id=DOMAIN_ID, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=(C,)
+        domain_id=DOMAIN_ID, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), retired=(C,)
     )
     return replace(record, **changes)  # type: ignore[arg-type]  # by the tests
 

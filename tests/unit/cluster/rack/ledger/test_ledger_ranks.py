@@ -189,7 +189,7 @@ def test_record_omitting_a_creditor_raises_alarm_and_is_not_signed() -> None:
         epoch=FIRST_EPOCH,
         rank=0,
         members=(first.id, third.id, fourth.id),
-        out=(fourth.id,),
+        retired=(fourth.id,),
     )
     bench.desk._sign(wrong)
     first.apply_commands()
@@ -210,7 +210,7 @@ def test_new_member_retired_at_once_is_not_a_signer() -> None:
         epoch=FIRST_EPOCH,
         rank=0,
         members=(first.id, second.id, third.id),
-        out=(third.id, newcomer.id),
+        retired=(third.id, newcomer.id),
         added=((newcomer.id, "spare0"),),
     )
 

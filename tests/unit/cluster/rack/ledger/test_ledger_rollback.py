@@ -296,7 +296,7 @@ def test_peer_in_the_next_epoch_is_no_evidence_while_the_switch_is_being_written
     )
 
     assert not detector.claims
-    assert account.is_believed
+    assert account.is_trusted
 
 
 def test_response_is_evidence_of_a_rollback_even_without_a_credit_in_its_row() -> None:

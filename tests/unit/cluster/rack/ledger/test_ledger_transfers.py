@@ -87,7 +87,7 @@ def test_refusing_flag_clears_when_no_decrease_is_pending() -> None:
     node, *_ = Bench().begin()
     node.take(node.ledger.refused(node.now))
 
-    node.ledger.nothing_asked()
+    node.ledger.clear_refusal()
 
     assert not node.view.is_refusing
 

@@ -58,7 +58,7 @@ class Node:
 
 def arrivals(node: Node) -> MigrationDestination:
     return MigrationDestination(
-        own=lambda: OWN, rights=node, admission=node, progress_of=lambda _: Progress()
+        own_id=lambda: OWN, ownership=node, admission=node, progress_of=lambda _: Progress()
     )
 
 
@@ -105,7 +105,7 @@ def test_reservation_of_a_dead_source_passes_to_the_next_owner() -> None:
 
 def test_outgoing_job_can_return_only_from_its_destination() -> None:
     passed = JobOwnership(
-        standing=OwnershipStatus.PASSED, epoch=5, came_epoch=1, passed_to=SOURCE_ID
+        status=OwnershipStatus.PASSED, epoch=5, arrival_epoch=1, passed_to=SOURCE_ID
     )
 
     stolen = arrivals(Node(on_disk=passed)).receive(commit(900, by=1), OTHER, 0.0)
@@ -191,7 +191,7 @@ def test_reservation_lasts_until_the_acceptance_is_durable() -> None:
 
 @pytest.mark.parametrize(("epoch", "reply"), [(4, Refused), (5, Reserved)])
 def test_job_can_return_from_the_epoch_in_which_it_left(epoch, reply) -> None:
-    left = JobOwnership(standing=OwnershipStatus.PASSED, epoch=5, came_epoch=1)
+    left = JobOwnership(status=OwnershipStatus.PASSED, epoch=5, arrival_epoch=1)
     request = Reserve(job=JOB, epoch=epoch, decision="d", work=b"work")
 
     assert isinstance(arrivals(Node(on_disk=left)).receive(request, SOURCE_ID, 0.0).reply, reply)
@@ -206,7 +206,7 @@ def test_operator_reassignment_wins_over_a_token_of_the_same_epoch() -> None:
 
 @pytest.mark.parametrize(("epoch", "reply"), [(5, Refused), (6, Superseded)])
 def test_second_token_for_an_epoch_conflicts_until_the_job_has_advanced(epoch, reply) -> None:
-    held = JobOwnership(standing=OwnershipStatus.HELD, epoch=epoch, came_epoch=5, giver=OTHER)
+    held = JobOwnership(status=OwnershipStatus.HELD, epoch=epoch, arrival_epoch=5, giver=OTHER)
 
     assert isinstance(arrivals(Node(on_disk=held)).receive(commit(4), SOURCE_ID, 0.0).reply, reply)
 
@@ -216,7 +216,7 @@ def test_second_token_for_an_epoch_conflicts_until_the_job_has_advanced(epoch, r
     [(SOURCE_ID, 4, True), (SOURCE_ID, 6, False), (OTHER, 4, False)],
 )
 def test_only_the_migration_that_brought_a_job_settles_it(source, epoch, is_recorded) -> None:
-    held = JobOwnership(standing=OwnershipStatus.HELD, epoch=5, came_epoch=5, giver=SOURCE_ID)
+    held = JobOwnership(status=OwnershipStatus.HELD, epoch=5, arrival_epoch=5, giver=SOURCE_ID)
 
     response = arrivals(Node(on_disk=held)).receive(Settle(job=JOB, epoch=epoch), source, 0.0)
 

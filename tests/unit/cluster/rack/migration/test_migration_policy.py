@@ -66,7 +66,9 @@ def test_drain_migrates_one_job_at_a_time_cheapest_first() -> None:
 
 
 def test_proposal_reports_the_most_urgent_cause() -> None:
-    condition = replace(STEADY, hot={"g0": "hot"}, failing={"g0": "rows"}, short_line="short")
+    condition = replace(
+        STEADY, hot={"g0": "hot"}, failing={"g0": "rows"}, shortage_evidence="short"
+    )
     proposals, _ = decide(condition, JOBS, (), 0, NOW)
 
     assert [(one.job, one.cause, one.evidence) for one in proposals] == [
@@ -75,7 +77,7 @@ def test_proposal_reports_the_most_urgent_cause() -> None:
 
 
 def test_power_shortage_migrates_only_running_gpu_jobs() -> None:
-    condition = replace(STEADY, short_since_seconds=0.0, short_line="short")
+    condition = replace(STEADY, short_since_seconds=0.0, shortage_evidence="short")
 
     assert leaving(condition, MigrationCandidate(job="a")) == ""
     assert leaving(condition, MigrationCandidate(job="a", gpus=("g0",), is_running=False)) == ""
@@ -111,7 +113,7 @@ def test_cooldown_blocks_repeat_migration_except_for_drain(
     moved: tuple[float, ...], moves: tuple[float, ...], words: str
 ) -> None:
     job = MigrationCandidate(job="a", gpus=("g0",), moved_at_seconds=moved)
-    short = replace(STEADY, short_since_seconds=0.0, short_line="short")
+    short = replace(STEADY, short_since_seconds=0.0, shortage_evidence="short")
 
     assert leaving(short, job, moves=moves) == ""
     assert words in why_held(short, job, moves=moves)

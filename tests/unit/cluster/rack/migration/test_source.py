@@ -60,7 +60,7 @@ INPUTS = (
     Reserved(**JOB, ttl_seconds=120),
     JobStopped(checkpoint=CHECKPOINT),
     Staged(**JOB),
-    WritePersisted(right=TOKEN),
+    WritePersisted(signed_token=TOKEN),
     Accepted(**JOB),
     WritePersisted(),
     Done(**JOB),
@@ -95,7 +95,7 @@ def requests(effects) -> list[type]:
 )
 def test_migration_can_be_cancelled_only_before_the_transfer_is_written(step, can_abort):
     source = source_in(step)
-    assert source.may_be_given_up is can_abort
+    assert source.is_abortable is can_abort
 
     effects = source.receive(MigrationCancelled(reason="cancelled"), 1.0)
 
@@ -144,7 +144,7 @@ def test_commit_is_repeated_forever_with_a_bounded_backoff():
 
 
 def test_restarted_source_commits_the_persisted_token():
-    source = MigrationSource(PLAN, right=TOKEN)
+    source = MigrationSource(PLAN, token=TOKEN)
 
     (request,) = source.start(0.0)
 
@@ -198,7 +198,7 @@ def test_outcome_is_written_again_until_it_is_durable(reply, record, outcome):
 
     first = source.receive(reply, 0.0)
     repeated = source.advance(source.deadline())
-    assert first == repeated == [PersistOutcome(what=record, reason=source.reason)]
+    assert first == repeated == [PersistOutcome(kind=record, reason=source.reason)]
     assert source.outcome is None
     source.receive(WritePersisted(), 5.0)
 

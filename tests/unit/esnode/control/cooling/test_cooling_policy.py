@@ -305,17 +305,17 @@ def test_hot_job_drawing_below_the_minimum_limit_must_migrate() -> None:
 
     last = life.feel(1.0, 70.0, draw_watts=150.0)
 
-    assert last.must_leave
+    assert last.must_evict
 
 
 def test_excluded_gpu_has_a_short_reason() -> None:
     life = Life()
 
     said = [
-        life.feel(margin, seconds).away_line
+        life.feel(margin, seconds).exclusion_reason
         for margin, seconds in ((20.0, 5.0), (0.0, 5.0), (20.0, 5.0), (20.0, 125.0))
     ]
 
     assert said[:3] == ["", "thermal state is critical", "cooling down, was critical"]
     assert said[3].startswith("recently overheated, excluded for another ")
-    assert life.wait(20.0).away_line == "temperature unknown"
+    assert life.wait(20.0).exclusion_reason == "temperature unknown"

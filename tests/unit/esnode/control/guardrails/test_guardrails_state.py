@@ -113,7 +113,7 @@ def test_expired_lease_remains_until_reverted() -> None:
     assert leases.expired(199.0) == ()
     assert leases.expired(200.0) == (LEASE,)
     assert leases.expired(300.0) == (LEASE,)
-    leases.put_back("act-1")
+    leases.remove("act-1")
     assert leases.all == ()
 
 

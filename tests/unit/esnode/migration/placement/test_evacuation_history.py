@@ -13,7 +13,7 @@ NOW = 1_000_000.0
 
 
 def migration(cause, began_unix_seconds, outcome=MigrationStep.RELEASED):
-    departure = SimpleNamespace(may_be_given_up=False, outcome=outcome)
+    departure = SimpleNamespace(is_abortable=False, outcome=outcome)
     return SimpleNamespace(cause=cause, began_unix_seconds=began_unix_seconds, departure=departure)
 
 

@@ -78,7 +78,7 @@ async def test_policy_request_obeys_each_limit(conditions, history, message, aut
 
 async def test_node_outside_a_cluster_may_migrate_through_its_scheduler(autojump_clock):
     backend = Backend()
-    alone = NodeConditions(why_alone="not in a cluster")
+    alone = NodeConditions(why_unable="not in a cluster")
     evictions = make_evictions(backend, conditions=alone, has_peers=False)
     assert await evictions.request_all(backend, proposals("a")) == ()
 

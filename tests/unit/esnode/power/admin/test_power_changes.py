@@ -58,7 +58,7 @@ def known(*slots: InventorySlot, epoch: Epoch | None = FIRST_EPOCH) -> Inventory
 
 def test_a_budget_shows_each_cap_before_and_after() -> None:
     plan = plan_budget(
-        domain_config_of(founded()), 12_500, known=known(), machines=MACHINES, settles=()
+        domain_config_of(founded()), 12_500, domain=known(), machines=MACHINES, settles=()
     )
 
     assert plan.command == BudgetSet(domain_id=RACK, budget_watts=12_500)
@@ -72,9 +72,9 @@ def test_the_lowest_budget_pays_for_all_floors_and_the_margin() -> None:
     lowest = lowest_budget_watts(config)
 
     assert lowest == 4640  # 4500 / 0.97
-    plan_budget(config, lowest, known=known(), machines=MACHINES, settles=())
+    plan_budget(config, lowest, domain=known(), machines=MACHINES, settles=())
     with pytest.raises(PowerCommandError, match=r"4,639 W is too low.*the minimum is 4,640 W"):
-        plan_budget(config, lowest - 1, known=known(), machines=MACHINES, settles=())
+        plan_budget(config, lowest - 1, domain=known(), machines=MACHINES, settles=())
 
 
 def test_a_minimum_that_a_pending_change_raises_says_how_to_drop_the_change() -> None:
@@ -83,14 +83,14 @@ def test_a_minimum_that_a_pending_change_raises_says_how_to_drop_the_change() ->
     config = replace(config, changed_layout=replace(config.layout, pending={"a": added}))
 
     with pytest.raises(PowerCommandError, match="pending change; `esnode power slot cancel r01`"):
-        plan_budget(config, 4640, known=known(), machines=MACHINES, settles=())
+        plan_budget(config, 4640, domain=known(), machines=MACHINES, settles=())
 
 
 def test_budget_plan_parks_the_lowest_priority_first() -> None:
     slots = (slot(1, priority=0), slot(2, priority=2), slot(3))
 
     plan = plan_budget(
-        domain_config_of(founded()), 6500, known=known(*slots), machines=MACHINES, settles=()
+        domain_config_of(founded()), 6500, domain=known(*slots), machines=MACHINES, settles=()
     )
 
     assert plan.new_shared_watts == 2000  # and each of the three needs 1000 above its floor
@@ -101,7 +101,7 @@ def test_unknown_allocation_is_noted_not_treated_as_zero() -> None:
     slots = (slot(1), slot(2, share_watts=None, minimum_watts=None), slot(3))
 
     plan = plan_budget(
-        domain_config_of(founded()), 12_500, known=known(*slots), machines=MACHINES, settles=()
+        domain_config_of(founded()), 12_500, domain=known(*slots), machines=MACHINES, settles=()
     )
 
     assert plan.changes[1].after_watts is None
@@ -112,7 +112,7 @@ def test_budget_plan_names_a_floor_that_is_below_the_nodes_lowest_cap() -> None:
     machines = (machine(1, lowest_watts=900), machine(2, lowest_watts=1750), machine(3))
 
     plan = plan_budget(
-        domain_config_of(founded()), 9000, known=known(), machines=machines, settles=()
+        domain_config_of(founded()), 9000, domain=known(), machines=machines, settles=()
     )
 
     (note,) = (note for note in plan.notes if "cannot be capped" in note)
@@ -126,17 +126,17 @@ def test_refusal_gives_the_minimum_for_nodes_that_need_more_than_their_floors():
     machines = (machine(1, lowest_watts=900), machine(2, lowest_watts=needed), machine(3))
 
     with pytest.raises(PowerCommandError, match=r"nodes need 970 W more.*minimum is 5,470 W"):
-        plan_budget(config, 4000, known=known(), machines=machines, settles=())
+        plan_budget(config, 4000, domain=known(), machines=machines, settles=())
 
 
 def test_budget_cut_plan_lists_silent_nodes() -> None:
     machines = (machine(1), machine(2, state="failed"), machine(3))
 
     cut = plan_budget(
-        domain_config_of(founded()), 9000, known=known(), machines=machines, settles=()
+        domain_config_of(founded()), 9000, domain=known(), machines=machines, settles=()
     )
     rise = plan_budget(
-        domain_config_of(founded()), 29_000, known=known(), machines=machines, settles=()
+        domain_config_of(founded()), 29_000, domain=known(), machines=machines, settles=()
     )
 
     assert any(note.startswith("gpu-02: not reporting") for note in cut.notes)
@@ -150,7 +150,7 @@ def test_budget_command_resolves_a_fork_by_naming_other_heads() -> None:
     low = log.say(BudgetSet(domain_id=RACK, budget_watts=11_000), after=genesis)
     forked = log.domain_config()
 
-    plan = plan_budget(forked, 15_000, known=known(), machines=MACHINES, settles=(low.hash,))
+    plan = plan_budget(forked, 15_000, domain=known(), machines=MACHINES, settles=(low.hash,))
     log.say(plan.command, after=high)
 
     assert (forked.budget_watts, forked.version.is_unanimous) == (11_000, False)
@@ -195,7 +195,7 @@ def join(
     return plan_join(
         domain_config_of(*config_commands),
         SlotAssignment(machine=machine, slot=slot_name),
-        known=more.get("known", known()),
+        domain=more.get("known", known()),
         machines=MACHINES,
     )
 
@@ -209,7 +209,7 @@ def test_a_node_joins_an_empty_slot_in_the_present_epoch() -> None:
 
 OPEN = RetireCommand(
     domain_id=RACK, epoch=FIRST_EPOCH, rank=0, members=(node_id(1), node_id(2), node_id(3)),
-    out=(node_id(3),),
+    retired=(node_id(3),),
 )  # fmt: skip
 
 
@@ -282,7 +282,7 @@ def test_powered_off_node_can_be_retired() -> None:
         epoch=FIRST_EPOCH,
         rank=0,
         members=(node_id(1), node_id(2), node_id(3)),
-        out=(node_id(3),),
+        retired=(node_id(3),),
         evidence="outlet 3 is switched off",
     )
     assert (plan.gone, plan.signers, plan.absent) == (("gpu-03",), ("gpu-01", "gpu-02"), ())
@@ -411,7 +411,7 @@ def test_multi_rack_domain_accepts_nodes_of_each_rack() -> None:
     command = plan_join(
         of_row,
         SlotAssignment(machine=machine(4, rack="r02"), slot="u41"),
-        known=replace(known(), domain_id=row),
+        domain=replace(known(), domain_id=row),
         machines=MACHINES,
     )
 

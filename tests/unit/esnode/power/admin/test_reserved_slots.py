@@ -45,7 +45,7 @@ def reconcile(machines, declared=DECLARED, *, older=(), silent=()):
             command = next_slot_command(
                 declared,
                 config,
-                known=report_of(config, older),
+                domain=report_of(config, older),
                 waiting_for=dict.fromkeys(config.layout.pending, silent),
                 machines=machines,
             )
@@ -178,7 +178,7 @@ def race(seed, *, awaits_acknowledgements=True):
             command = next_slot_command(
                 DECLARED,
                 config,
-                known=report_of(reported),
+                domain=report_of(reported),
                 waiting_for=waiting_for,
                 machines=nodes(1, 2, 3, signer),
             )

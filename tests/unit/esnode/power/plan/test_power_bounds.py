@@ -190,7 +190,7 @@ def test_gpu_without_a_limit_range_leaves_the_node_unbounded(
     devices.found([limits_of("gpu0")])
     devices.seen([EnforcedLimit(device="gpu0", enforced_watts=700, requested_watts=700)], 0.0)
 
-    devices.saw_gpus({"gpu0": False, "gpu1": says_none})
+    devices.record_gpus({"gpu0": False, "gpu1": says_none})
 
     assert (devices.in_force_watts is None) == (line is not None)
     assert [one.startswith("gpu1: ") and line in one for one in devices.unbounded if line] == (
@@ -200,7 +200,7 @@ def test_gpu_without_a_limit_range_leaves_the_node_unbounded(
 
 def test_late_discovered_gpu_is_included_in_the_bound() -> None:
     machine = Machine("gpu")
-    machine.devices.saw_gpus({"gpu0": False, "gpu1": False})
+    machine.devices.record_gpus({"gpu0": False, "gpu1": False})
 
     machine.devices.found([limits_of("gpu1")])
 

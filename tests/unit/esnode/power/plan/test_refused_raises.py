@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.plan.rejected_raises import TRY_POSTPONED_SECONDS, TRY_SECONDS, RejectedRaises
+from esnode.power.plan.rejected_raises import POSTPONED_PROBE_SECONDS, PROBE_SECONDS, RejectedRaises
 
 
 @pytest.mark.parametrize(
@@ -30,14 +30,14 @@ def test_refused_raise_is_retried_with_backoff() -> None:
     raises = RejectedRaises()
     for at in (0.0, 3.0, 6.0):
         raises.refused("gpu0", at)
-    first = 6.0 + TRY_SECONDS
+    first = 6.0 + PROBE_SECONDS
 
-    is_early, is_due = (not raises.is_resting("gpu0", at) for at in (first - 1, first))
+    is_early, is_due = (not raises.is_backing_off("gpu0", at) for at in (first - 1, first))
     raises.refused("gpu0", first)
 
     assert (is_early, is_due) == (False, True)
-    assert raises.is_resting("gpu0", first + TRY_SECONDS)
-    assert not raises.is_resting("gpu0", first + 2 * TRY_SECONDS)
+    assert raises.is_backing_off("gpu0", first + PROBE_SECONDS)
+    assert not raises.is_backing_off("gpu0", first + 2 * PROBE_SECONDS)
 
 
 def test_accepted_raise_clears_refusing_state() -> None:
@@ -56,5 +56,5 @@ def test_postponed_raise_is_retried_without_backoff() -> None:
         raises.refused("gpu0", float(at), is_postponed=True)
 
     assert raises.is_refusing("gpu0")  # what it cannot have is for others meanwhile
-    assert raises.is_resting("gpu0", 99.0 + TRY_POSTPONED_SECONDS / 2)
-    assert not raises.is_resting("gpu0", 99.0 + TRY_POSTPONED_SECONDS)
+    assert raises.is_backing_off("gpu0", 99.0 + POSTPONED_PROBE_SECONDS / 2)
+    assert not raises.is_backing_off("gpu0", 99.0 + POSTPONED_PROBE_SECONDS)

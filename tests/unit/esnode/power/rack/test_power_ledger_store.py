@@ -92,21 +92,21 @@ def test_the_first_start_begins_an_empty_ledger_and_marks_the_key(disk: Disk) ->
 
 
 async def test_holds_any_is_true_once_an_account_is_opened(disk: Disk) -> None:
-    assert not disk.logs.holds_any()
+    assert not disk.logs.may_hold_shares()
     disk.begin()
     await disk.write(Started(incarnation=1))
-    assert not disk.logs.holds_any()
+    assert not disk.logs.may_hold_shares()
 
     await disk.write(OPENED)
 
-    assert Disk(disk.folder).logs.holds_any()
+    assert Disk(disk.folder).logs.may_hold_shares()
 
 
 def test_unreadable_ledger_is_assumed_to_hold_watts(disk: Disk) -> None:
     disk.begin()
     disk.path.write_bytes(b"esnode power-ledger 2\nwhatever")
 
-    assert disk.logs.holds_any()
+    assert disk.logs.may_hold_shares()
 
 
 async def test_ledger_survives_restart(disk: Disk) -> None:
@@ -203,7 +203,7 @@ async def test_corrupt_ledger_is_left_unchanged_and_holds_no_shares(disk: Disk) 
     with pytest.raises(LedgerUnusable, match="before intact records: this node holds no shares"):
         Disk(disk.folder).begin()
 
-    assert Disk(disk.folder).logs.holds_any()
+    assert Disk(disk.folder).logs.may_hold_shares()
     assert disk.path.read_bytes() == rotten
     assert not list(disk.path.parent.glob("*.cut"))
 
@@ -229,7 +229,7 @@ async def test_torn_tail_is_reported_even_after_an_earlier_read(
         file.write(b"\0\0\0\x10torn")
     later = Disk(disk.folder)
 
-    holds_any = later.logs.holds_any()
+    holds_any = later.logs.may_hold_shares()
     first, second = later.begin(), later.begin()
 
     assert holds_any

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from esnode.power.gate import FILE, PowerGate, closed_line
+from esnode.power.gate import FILE, PowerGate, why_gate_closed
 from esnode.power.report import audit as audit_module
 from esnode.power.report.audit import PowerAudit, sync_gate_file
 from tests.support.harness.hosts import until
@@ -113,7 +113,7 @@ async def test_failed_gate_file_write_is_retried(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(sync_gate_file, gate, tmp_path, lambda: "boot-1")
         await until((tmp_path / FILE).exists)
-        assert closed_line(tmp_path / FILE, boot_id="boot-1") is not None
+        assert why_gate_closed(tmp_path / FILE, boot_id="boot-1") is not None
         in_the_way.rmdir()
-        await until(lambda: closed_line(tmp_path / FILE, boot_id="boot-1") is None)
+        await until(lambda: why_gate_closed(tmp_path / FILE, boot_id="boot-1") is None)
         nursery.cancel_scope.cancel()

@@ -134,7 +134,12 @@ def test_live_rack_node_without_a_slot_is_listed(
 
 def test_retired_node_that_still_gossips_gives_grade_c() -> None:
     retired = RetireCommand(
-        domain_id=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
+        domain_id=RACK,
+        epoch=FIRST_EPOCH,
+        rank=0,
+        members=(A, B),
+        retired=(B,),
+        evidence="outlet off",
     )
 
     described = domain_id(
@@ -286,7 +291,12 @@ def test_quarantined_node_reports_the_reason() -> None:
 
 def test_pending_retirement_lists_awaited_signers() -> None:
     retired = RetireCommand(
-        domain_id=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
+        domain_id=RACK,
+        epoch=FIRST_EPOCH,
+        rank=0,
+        members=(A, B),
+        retired=(B,),
+        evidence="outlet off",
     )
     known = replace(
         KNOWN,
@@ -311,7 +321,12 @@ def test_node_in_no_power_domain_reports_no_cap() -> None:
 
 def test_slot_member_counts_against_the_budget_until_retired() -> None:
     retired = RetireCommand(
-        domain_id=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
+        domain_id=RACK,
+        epoch=FIRST_EPOCH,
+        rank=0,
+        members=(A, B),
+        retired=(B,),
+        evidence="outlet off",
     )
 
     before, after = slots_of(CONFIG), slots_of(replace(CONFIG, retired=(retired,)))
