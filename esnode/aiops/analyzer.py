@@ -1,4 +1,12 @@
-"""Turns a stream of observations into incidents. No I/O; replays drive this same code."""
+"""Turns a stream of observations into incidents. No I/O; replays drive this same code.
+
+Terms:
+
+- A GPU's *baseline* is the median of its earlier samples under the same workload.
+- A *dip* is a drop below the baseline, in utilization, clock or throughput, that lasts for
+  `SUSTAIN_SECONDS`.
+- An *incident* is a reported dip with its ranked causes. The GPUs of one workload share it.
+"""
 
 import math
 from bisect import insort
@@ -24,6 +32,10 @@ EVIDENCE_SECONDS = 45.0
 REPEAT_SECONDS = 600.0
 """Unexplained dips that recur within this time are phases of the workload."""
 INCIDENTS_MAX = 100
+_HISTORY_COUNT_MIN = 4 * SAMPLES_MIN
+"""So many observations are retained whatever their age."""
+_RECOVERED_SCALE = 0.5
+"""A dip ends at this part of the thresholds that started it, so that it does not flap."""
 _BUDGETS = ("rack", "temporary", "fallback")
 _SUCCESSORS: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(_BUDGETS, ("job", "policy")),
@@ -33,7 +45,7 @@ _SUCCESSORS: dict[str, tuple[str, ...]] = {
 
 
 class OpenDip(msgspec.Struct, frozen=True):
-    """What tells when one GPU's part in an incident is over. Field names are stored."""
+    """What decides when one GPU's part in an incident is over. Field names are stored."""
 
     uuid: str
     baseline: GpuSample
@@ -50,6 +62,7 @@ class _Track:
     since_seconds: float
     """Earlier samples belong to another workload or performance level."""
     pending: Dip | None = None
+    """Detected, but neither reported nor dismissed yet."""
     reported: list[OpenDip] = field(default_factory=list)
     unexplained_at_seconds: float = -math.inf
 
@@ -79,14 +92,15 @@ class Analyzer:
         if history and now.at_seconds - history[-1].at_seconds > HISTORY_SECONDS:
             history.clear()
         history.append(now)
-        while len(history) > 4 * SAMPLES_MIN and self._age(history[0]) > HISTORY_SECONDS:
+        while len(history) > _HISTORY_COUNT_MIN and self._age(history[0]) > HISTORY_SECONDS:
             del history[0]
         self._new = []
-        older = sum(self._age(past) >= SUSTAIN_SECONDS for past in history)
-        if not older:
+        older_count = sum(self._age(past) >= SUSTAIN_SECONDS for past in history)
+        if not older_count:
             return []
         self._tracks = {uuid: self._tracks.get(uuid) or _Track(-math.inf) for uuid in now.gpus}
-        split = max(0, min(older - 1, len(history) - SAMPLES_MIN))
+        # The recent observations start here. They span `SUSTAIN_SECONDS` and `SAMPLES_MIN` samples.
+        split = max(0, min(older_count - 1, len(history) - SAMPLES_MIN))
         for uuid, track in self._tracks.items():
             if all(uuid in past.gpus for past in history[split:]):
                 self._update(uuid, track, split)
@@ -112,13 +126,16 @@ class Analyzer:
             if not (_is_over(dip, recent) or _has_new_limit_source(dip, recent))
         ]
         if len(ongoing) < len(track.reported):
-            track.reported, track.since_seconds = ongoing, start.at_seconds
+            track.reported = ongoing
+            track.since_seconds = start.at_seconds
         if track.pending is None:
             track.pending = self._detect(uuid, track, split, recent)
         if track.pending is not None and self._resolve(track, track.pending, recent):
-            track.pending, track.since_seconds = None, start.at_seconds
+            track.pending = None
+            track.since_seconds = start.at_seconds
 
     def _detect(self, uuid: str, track: _Track, split: int, recent: list[GpuSample]) -> Dip | None:
+        """Return the dip that the recent samples show, and restart the baseline for new work."""
         start = self._history[split]
         earlier = [
             past
@@ -127,9 +144,10 @@ class Analyzer:
         ]
         if not earlier:
             return None
-        previous, dip = earlier[-1].gpus[uuid], None
-        is_long = start.at_seconds - earlier[0].at_seconds >= BASELINE_SECONDS_MIN
-        if is_long and len(earlier) >= SAMPLES_MIN:
+        previous = earlier[-1].gpus[uuid]
+        dip = None
+        spans_baseline = start.at_seconds - earlier[0].at_seconds >= BASELINE_SECONDS_MIN
+        if spans_baseline and len(earlier) >= SAMPLES_MIN:
             baseline = dips.typical([past.gpus[uuid] for past in earlier])
             if detected := dips.sustained(baseline, recent):
                 level = dips.typical(recent)
@@ -148,10 +166,8 @@ class Analyzer:
                 return True
             if self._age(dip.start) < EVIDENCE_SECONDS and not _is_over(dip, recent):
                 return False
-            previous, track.unexplained_at_seconds = (
-                track.unexplained_at_seconds,
-                dip.start.at_seconds,
-            )
+            previous = track.unexplained_at_seconds
+            track.unexplained_at_seconds = dip.start.at_seconds
             if dip.start.at_seconds - previous < REPEAT_SECONDS:
                 return True
         incident = self._report(dip, causes)
@@ -164,15 +180,8 @@ class Analyzer:
     def _report(self, dip: Dip, causes: list[Finding]) -> Incident:
         """Start an incident, or add the GPU to that of its workload's other GPUs."""
         at_ms = int(dip.start.unix_seconds * 1000)
-        for incident in self.incidents:
-            if (
-                incident.ended_ms is None
-                and (incident.jobs, incident.causes[0].cause)
-                == (dip.baseline.jobs, causes[0].cause)
-                and abs(incident.timestamp_ms - at_ms) <= EVIDENCE_SECONDS * 1000
-            ):
-                break
-        else:
+        incident = self._ongoing_incident(dip.baseline.jobs, causes[0].cause, at_ms)
+        if incident is None:
             incident = Incident(
                 timestamp_ms=at_ms,
                 gpus=[],
@@ -187,23 +196,33 @@ class Analyzer:
         _add_gpu(incident, dip)
         return incident
 
+    def _ongoing_incident(self, jobs: tuple[str, ...], cause: Cause, at_ms: int) -> Incident | None:
+        """Return the incident of these workloads with this cause that started at about `at_ms`."""
+        for incident in self.incidents:
+            is_simultaneous = abs(incident.timestamp_ms - at_ms) <= EVIDENCE_SECONDS * 1000
+            if is_simultaneous and _is_ongoing_with(incident, jobs, cause):
+                return incident
+        return None
+
     def _supersede(self, new: Incident, uuid: str, limit_source: str) -> None:
         """End a workload's ongoing incident with the same cause; the new one takes its GPUs."""
         for old in self.incidents:
-            if (
-                old.ended_ms is None
-                and (old.jobs, old.causes[0].cause) == (new.jobs, new.causes[0].cause)
-                and (old.jobs or uuid in old.gpus)
-            ):
-                old.ended_ms = max(old.timestamp_ms, new.timestamp_ms)
-                for track in (self._tracks[gpu] for gpu in old.gpus if gpu in self._tracks):
-                    for at, dip in enumerate(track.reported):
-                        if dip.incident_ms == old.timestamp_ms:
-                            moved = msgspec.structs.replace(
-                                dip, incident_ms=new.timestamp_ms, limit_source=limit_source
-                            )
-                            track.reported[at] = moved
-                            _add_gpu(new, dip)
+            if not _is_ongoing_with(old, new.jobs, new.causes[0].cause):
+                continue
+            if not old.jobs and uuid not in old.gpus:
+                continue  # without a known workload, nothing connects two GPUs
+            old.ended_ms = max(old.timestamp_ms, new.timestamp_ms)
+            for track in (self._tracks[gpu] for gpu in old.gpus if gpu in self._tracks):
+                for index, dip in enumerate(track.reported):
+                    if dip.incident_ms == old.timestamp_ms:
+                        track.reported[index] = msgspec.structs.replace(
+                            dip, incident_ms=new.timestamp_ms, limit_source=limit_source
+                        )
+                        _add_gpu(new, dip)
+
+
+def _is_ongoing_with(incident: Incident, jobs: tuple[str, ...], cause: Cause) -> bool:
+    return incident.ended_ms is None and incident.jobs == jobs and incident.causes[0].cause == cause
 
 
 def _add_gpu(incident: Incident, dip: Dip | OpenDip) -> None:
@@ -240,6 +259,7 @@ def _is_load_change(dip: Dip) -> bool:
 
 def _is_over(dip: Dip | OpenDip, recent: list[GpuSample]) -> bool:
     return all(
-        _has_ended(dip, sample) or not dip.symptoms & dips.symptoms(dip.baseline, sample, 0.5)
+        _has_ended(dip, sample)
+        or not dip.symptoms & dips.symptoms(dip.baseline, sample, _RECOVERED_SCALE)
         for sample in recent
     )

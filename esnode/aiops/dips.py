@@ -58,9 +58,9 @@ def is_idle(sample: GpuSample) -> bool:
 
 def is_same_work(before: GpuSample, now: GpuSample) -> bool:
     """Whether one of the earlier workloads or processes is still there, as far as is known."""
-    return (not before.jobs or not set(before.jobs).isdisjoint(now.jobs)) and (
-        not before.pids or not before.pids.isdisjoint(now.pids)
-    )
+    has_same_job = not before.jobs or not set(before.jobs).isdisjoint(now.jobs)
+    has_same_process = not before.pids or not before.pids.isdisjoint(now.pids)
+    return has_same_job and has_same_process
 
 
 def symptoms(baseline: GpuSample, sample: GpuSample, scale: float = 1.0) -> set[Symptom]:
@@ -70,14 +70,14 @@ def symptoms(baseline: GpuSample, sample: GpuSample, scale: float = 1.0) -> set[
     if sample.is_lost:
         return {Symptom.LOST}
     detected = set()
-    before, now = baseline.utilization_ratio, sample.utilization_ratio
+    before = baseline.utilization_ratio
+    now = sample.utilization_ratio
     if before is not None and now is not None and before >= BUSY_RATIO:
         if before - now > UTILIZATION_DROP * scale:
             detected.add(Symptom.UTILIZATION)
         # A lightly loaded GPU lowers its clock by design.
-        is_loaded = now >= BUSY_RATIO or not HARMFUL_THROTTLE_REASONS.isdisjoint(
-            sample.throttle_reasons or ()
-        )
+        is_throttled = not HARMFUL_THROTTLE_REASONS.isdisjoint(sample.throttle_reasons or ())
+        is_loaded = now >= BUSY_RATIO or is_throttled
         if is_loaded and fell(baseline.clock_hertz, sample.clock_hertz, SPEED_DROP * scale):
             detected.add(Symptom.CLOCK)
     if fell(baseline.tokens_per_second, sample.tokens_per_second, SPEED_DROP * scale):

@@ -26,13 +26,13 @@ class Context:
 
     unix_seconds: float
     jobs: Sequence[Job] = ()
-    """Those with processes on this node."""
+    """The jobs that have processes on this node."""
     workloads: Sequence[Workload] | None = None
     """The node's list; None to derive it from `jobs` and the snapshot."""
     stopped_jobs: Sequence[Job] = ()
-    """Asked to stop since the previous update."""
+    """The jobs that were asked to stop since the previous update."""
     hardware_events: Sequence[HardwareEvent] = ()
-    """All that are retained."""
+    """All retained events, not only the new ones."""
     pod_events: Sequence[PodEvent] = ()
     rack: Mapping[str, Temperature] | None = None
     limit_source: Callable[[str], str]

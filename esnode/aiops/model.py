@@ -86,7 +86,7 @@ class Signal:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Temperature:
-    """The thermal state of a rack peer or of a neighbouring GPU."""
+    """The thermal state of a rack peer or of another GPU of this node."""
 
     celsius: float
     draw_watts: float | None

@@ -18,6 +18,13 @@ from esnode.aiops.throttling import clock_findings
 LEAD_SECONDS = 30.0
 """A cause can precede its dip by this long."""
 CONFIDENCE_MIN = 0.15
+_SAME_JOB_WEIGHT = 0.9
+"""For a cause on another GPU of the same job. The GPUs of one job wait for each other."""
+_MISMATCH_WEIGHT = 0.35
+"""For a cause that does not produce the observed symptom."""
+_CLOCK_DROP_MIN = 0.05
+_WHOLE_NODE = ""
+"""The `Signal.gpu` of a signal that affects every GPU."""
 UNKNOWN = Finding(
     cause=Cause.UNKNOWN,
     confidence=CONFIDENCE[Cause.UNKNOWN],
@@ -44,15 +51,13 @@ def rank(dip: Dip, history: Sequence[Observation], *, events_only: bool = False)
 
     `events_only` leaves out ongoing conditions, which slow a workload but do not end it.
     """
-    # The GPUs of one job wait for each other.
-    gpus = {dip.uuid: 1.0} | {
-        uuid: 0.9
-        for uuid, sample in dip.start.gpus.items()
-        if uuid != dip.uuid and set(sample.jobs) & set(dip.baseline.jobs)
-    }
+    weights = {dip.uuid: 1.0}
+    for uuid, sample in dip.start.gpus.items():
+        if uuid != dip.uuid and set(sample.jobs) & set(dip.baseline.jobs):
+            weights[uuid] = _SAME_JOB_WEIGHT
     findings = chain(
-        () if events_only else _throttling(dip, history, gpus),
-        _signals(dip, history, gpus | {"": 1.0}, events_only),
+        () if events_only else _throttling(dip, history, weights),
+        _signals(dip, history, weights | {_WHOLE_NODE: 1.0}, events_only),
     )
     best: dict[Cause, Finding] = {}
     for finding in sorted(findings, key=lambda finding: -finding.confidence):
@@ -64,29 +69,32 @@ def rank(dip: Dip, history: Sequence[Observation], *, events_only: bool = False)
 
 
 def _throttling(
-    dip: Dip, history: Sequence[Observation], gpus: dict[str, float]
+    dip: Dip, history: Sequence[Observation], weights: dict[str, float]
 ) -> Iterator[Finding]:
     earlier = [past for past in history if past.at_seconds < dip.start.at_seconds]
-    for uuid, weight in gpus.items():
+    for uuid, weight in weights.items():
         samples = [past.gpus[uuid] for past in earlier if uuid in past.gpus]
         now = history[-1].gpus.get(uuid)
         if now is None or not samples:
             continue
         before = dip.baseline if uuid == dip.uuid else typical(samples)
-        is_slower = now.clock_hertz is None or fell(before.clock_hertz, now.clock_hertz, 0.05)
+        is_slower = now.clock_hertz is None or fell(
+            before.clock_hertz, now.clock_hertz, _CLOCK_DROP_MIN
+        )
         for finding in clock_findings(uuid, before, history):
-            confidence = finding.confidence * weight * (1.0 if is_slower else 0.35)
+            confidence = finding.confidence * weight * (1.0 if is_slower else _MISMATCH_WEIGHT)
             yield msgspec.structs.replace(finding, confidence=round(confidence, 2))
 
 
 def _signals(
-    dip: Dip, history: Sequence[Observation], gpus: dict[str, float], events_only: bool
+    dip: Dip, history: Sequence[Observation], weights: dict[str, float], events_only: bool
 ) -> Iterator[Finding]:
     offsets = [past.at_seconds - dip.start.at_seconds for past in history]
+    # The occurrences of each signal, by their time relative to the dip's start.
     series: dict[tuple[str, str], dict[float, Signal]] = {}
     for offset, past in zip(offsets, history, strict=True):
         for signal in past.signals:
-            if signal.gpu in gpus and (signal.level is None or not events_only):
+            if signal.gpu in weights and (signal.level is None or not events_only):
                 series.setdefault((signal.gpu, signal.key), {})[offset] = signal
     is_clock_bound = Symptom.CLOCK in dip.symptoms and Symptom.UTILIZATION not in dip.symptoms
     for signals in series.values():
@@ -94,10 +102,10 @@ def _signals(
         match = (
             _event_match(signals) if signal.level is None else _condition_match(signals, offsets)
         )
-        confidence = CONFIDENCE[signal.cause] * signal.relevance * gpus[signal.gpu] * match
+        confidence = CONFIDENCE[signal.cause] * signal.relevance * weights[signal.gpu] * match
         yield Finding(
             cause=signal.cause,
-            confidence=round(confidence * (0.35 if is_clock_bound else 1.0), 2),
+            confidence=round(confidence * (_MISMATCH_WEIGHT if is_clock_bound else 1.0), 2),
             evidence=signal.evidence,
             next_step=signal.next_step,
         )
@@ -114,15 +122,17 @@ def _event_match(signals: dict[float, Signal]) -> float:
 
 def _condition_match(signals: dict[float, Signal], offsets: Sequence[float]) -> float:
     """Return 1 for a severe condition that began with the dip and has lasted since."""
-    levels = {
-        offset: signals[offset].level or 0.0 if offset in signals else 0.0 for offset in offsets
-    }
+    levels = dict.fromkeys(offsets, 0.0)
+    for offset, signal in signals.items():
+        levels[offset] = signal.level or 0.0
     during = [level for offset, level in levels.items() if offset >= 0]
     before = [level for offset, level in levels.items() if -2 * LEAD_SECONDS <= offset < -10]
     if not any(during):
         return 0.0
     mean = sum(during) / len(during)
-    novelty = max(0.3, 1 - sum(before) / max(1, len(before)) / mean)
+    mean_before = sum(before) / max(1, len(before))
+    novelty = max(0.3, 1 - mean_before / mean)
     coverage = sum(map(bool, during)) / len(during)
     severity = min(1.0, 0.7 + 0.1 * math.log2(max(1.0, mean)))
-    return novelty * math.sqrt(coverage) * severity * (1.0 if during[-1] else 0.6)
+    persistence = 1.0 if during[-1] else 0.6
+    return novelty * math.sqrt(coverage) * severity * persistence

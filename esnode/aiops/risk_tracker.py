@@ -18,7 +18,8 @@ CRITICAL_SCORE = 70
 RECORDS_MAX = 256
 RETIRED_PAGES_MAX = 63
 """DCGM's limit."""
-BURST_SECONDS, LONG_BURST_SECONDS = 180.0, 3 * 3600.0
+BURST_SECONDS = 180.0
+LONG_BURST_SECONDS = 3 * 3600.0
 _LONG_BURST_XIDS = (74, 79, 95, 109, 119)
 """These repeat until the GPU is reset. The windows are those of NVSentinel."""
 _XID_WEIGHTS = {Severity.FATAL: 1.0, Severity.DEGRADED: 1.0, Severity.UNKNOWN: 0.5}
@@ -95,6 +96,7 @@ def _memory_counters(gpu: GpuState) -> dict[str, int]:
 
 
 def _count_memory_errors(record: GpuRecord, gpu: GpuState) -> None:
+    """Record new errors. Those that exist at the first reading count less, as `earlier`."""
     for name, total in _memory_counters(gpu).items():
         before = record.counters.get(name)
         record.counters[name] = total
@@ -105,21 +107,25 @@ def _count_memory_errors(record: GpuRecord, gpu: GpuState) -> None:
 
 
 def _count_xid(record: GpuRecord, event: HardwareEvent) -> None:
+    """Record an Xid that has not been counted yet. A burst of them counts once."""
     # After the clock steps back, only the ID shows that an event is new.
     last_id, last_at = record.last_xid or (event.id, record.last_xid_unix_seconds)
     if event.last_at_unix_seconds <= record.last_xid_unix_seconds and event.id <= last_id:
         return
     if weight := _XID_WEIGHTS.get(event.meaning.severity):
-        gap_seconds = LONG_BURST_SECONDS if event.code in _LONG_BURST_XIDS else BURST_SECONDS
-        gap = event.at_unix_seconds - last_at
-        if (abs(gap) if event.id > last_id else gap) > gap_seconds:
+        burst_seconds = LONG_BURST_SECONDS if event.code in _LONG_BURST_XIDS else BURST_SECONDS
+        gap_seconds = event.at_unix_seconds - last_at
+        if event.id > last_id:
+            gap_seconds = abs(gap_seconds)  # the event is newer, even if the clock says otherwise
+        if gap_seconds > burst_seconds:
             record.add("xid", weight, record.updated_unix_seconds - event.at_unix_seconds)
         record.last_xid = max(last_id, event.id), event.last_at_unix_seconds
         record.last_xid_unix_seconds = max(record.last_xid_unix_seconds, event.last_at_unix_seconds)
 
 
 def _verdicts(gpu: GpuState, faults: Sequence[GpuFault]) -> Iterator[Verdict]:
-    reading, detail = gpu.reading, gpu.detail
+    reading = gpu.reading
+    detail = gpu.detail
     if detail and detail.is_sram_threshold_exceeded:
         yield Verdict("rma", "SRAM error threshold exceeded")
     if reading and reading.is_remap_failed:
@@ -162,6 +168,6 @@ def _assess(record: GpuRecord, gpu: GpuState, faults: Sequence[GpuFault]) -> Ass
 def _level(total: int | None) -> str:
     if total is None:
         return "unknown"
-    return (
-        "critical" if total >= CRITICAL_SCORE else "warning" if total >= RISKY_SCORE else "normal"
-    )
+    if total >= CRITICAL_SCORE:
+        return "critical"
+    return "warning" if total >= RISKY_SCORE else "normal"

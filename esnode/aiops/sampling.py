@@ -34,13 +34,14 @@ def sample_gpus(
                 samples[gpu.uuid] = GpuSample(index=gpu.index, is_lost=True)
             continue
         holders = [workload for workload in workloads if gpu.uuid in workload.gpus]
-        own = [workload.job for workload in holders if workload.job]
-        names = [name for job in own for name in (job.name, job.id)]
+        own_jobs = [workload.job for workload in holders if workload.job]
+        names = [name for job in own_jobs for name in (job.name, job.id)]
         names = names or [name for workload in holders for name in _external_names(workload)]
-        urls = _endpoints(own)
+        urls = _endpoints(own_jobs)
         servers = [server for server in endpoints if server.endpoint in urls or server.of in names]
-        servers = servers if servers or own else unowned
-        is_scheduled = bool(own) or any(workload.manager == "slurm" for workload in holders)
+        if not servers and not own_jobs:
+            servers = unowned  # a server of unknown origin is attributed to the GPUs without a job
+        is_scheduled = bool(own_jobs) or any(workload.manager == "slurm" for workload in holders)
         samples[gpu.uuid] = GpuSample(
             index=gpu.index,
             utilization_ratio=reading.utilization_ratio,

@@ -41,6 +41,8 @@ SAVE_SECONDS = 300.0
 """New incidents and changed scores are saved at once."""
 SUMMARY_INCIDENTS = 20
 """Incidents in `/status` and in replies to peers."""
+_JITTER_SECONDS = 0.5
+"""A snapshot that is this much too early is still analysed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +75,8 @@ class AiopsService:
         state = await self._file.load()
         if self._file.error:
             log.warning("aiops_state_not_loaded", detail=self._file.error)
-        engine = self._engine = Engine(state.gpus, state.incidents, state.open_dips)
+        engine = Engine(state.gpus, state.incidents, state.open_dips)
+        self._engine = engine
         await self._deps.hardware_events.restored.wait()  # else open faults would look repaired
         self._due_seconds = -math.inf
         while True:
@@ -90,13 +93,14 @@ class AiopsService:
     def observe(self, snapshot: Snapshot) -> None:
         """Analyse a snapshot if one is due."""
         engine = self._engine
-        if snapshot.taken_at_seconds < self._due_seconds or not (
-            snapshot.gpus or engine.assessments
-        ):
+        if snapshot.taken_at_seconds < self._due_seconds:
+            return
+        if not snapshot.gpus and not engine.assessments:
             return
         interval = max(INTERVAL_SECONDS_MIN, self._deps.interval_seconds)
-        self._due_seconds = snapshot.taken_at_seconds + interval - 0.5
-        assessments, ongoing = engine.assessments, self._ongoing_count()
+        self._due_seconds = snapshot.taken_at_seconds + interval - _JITTER_SECONDS
+        assessments = engine.assessments
+        ongoing = self._ongoing_count()
         incidents = engine.update(snapshot, self._context(snapshot))
         self._announce(incidents, assessments)
         if incidents or assessments != engine.assessments or ongoing != self._ongoing_count():
@@ -154,7 +158,8 @@ class AiopsService:
     def _context(self, snapshot: Snapshot) -> Context:
         deps = self._deps
         jobs = deps.work.job_table.held(*LIVE)
-        stopped, self._stopped_jobs = self._stopped_jobs, {}
+        stopped = self._stopped_jobs
+        self._stopped_jobs = {}
         return Context(
             unix_seconds=unix_seconds(),
             jobs=jobs,
@@ -196,7 +201,8 @@ class AiopsService:
     def _announce(self, incidents: list[Incident], previous: list[Assessment]) -> None:
         timeline = self._deps.timeline
         for incident in incidents:
-            gpus, top = ",".join(map(str, incident.gpu_indices)), incident.causes[0]
+            gpus = ",".join(map(str, incident.gpu_indices))
+            top = incident.causes[0]
             text = f"GPU {gpus} {incident.symptom}: {top.evidence}"
             log.warning("gpu_slowdown", cause=str(top.cause), detail=text)
             code = EventCode.GPU_CAPPED if top.code in INTENDED_LIMITS else EventCode.GPU_SLOWED

@@ -17,6 +17,7 @@ class _Rule(NamedTuple):
     cause: Cause
     threshold: float
     evidence: str
+    """A format string; field 0 is the subject, and field 1 the value."""
     next_step: str
 
 
@@ -51,10 +52,19 @@ _RULES = {
     "memory": _Rule(Cause.MEMORY, 0.05, "tasks wait for memory {1:.0%} of the time", _MEMORY),
     "swap": _Rule(Cause.MEMORY, 256, "the host swaps {1:,.0f} pages/s", _MEMORY),
 }
-_RDMA_ERRORS = frozenset({
-    "symbol_error", "link_downed", "link_error_recovery", "port_rcv_errors", "port_xmit_discards",
-    "local_ack_timeout_err", "packet_seq_err", "out_of_sequence", "rnr_nak_retry_err",
-})  # fmt: skip
+_RDMA_ERRORS = frozenset(
+    {
+        "symbol_error",
+        "link_downed",
+        "link_error_recovery",
+        "port_rcv_errors",
+        "port_xmit_discards",
+        "local_ack_timeout_err",
+        "packet_seq_err",
+        "out_of_sequence",
+        "rnr_nak_retry_err",
+    }
+)
 _STOPS = {
     StopPurpose.REQUEUE: (Cause.PREEMPTION, "stopped and requeued"),
     StopPurpose.MOVE: (Cause.MIGRATION, "stopped for migration"),
@@ -95,7 +105,8 @@ def _network_measures(
     for interface in snapshot.rates.interfaces:
         yield "drops", interface.interface, interface.drops_per_second
     for port in snapshot.rdma.ports if snapshot.rdma else ():
-        name, counters = f"{port.device}/{port.port}", (*port.counters, *port.hardware_counters)
+        name = f"{port.device}/{port.port}"
+        counters = (*port.counters, *port.hardware_counters)
         total = sum(count for counter, count in counters if counter in _RDMA_ERRORS)
         yield "rdma", name, rates.update(name, port, total, snapshot.taken_at_seconds)
 
@@ -156,7 +167,8 @@ def ecc_totals(gpu: GpuState) -> dict[str, int]:
 
 def hardware_signals(event: HardwareEvent, gpus: Mapping[str, GpuSample]) -> Iterator[Signal]:
     """Yield the signal of a driver or kernel event, unless it is informational."""
-    meaning, gpu = event.meaning, gpus.get(event.device)
+    meaning = event.meaning
+    gpu = gpus.get(event.device)
     if meaning.severity is not Severity.INFO:
         yield Signal(
             cause=_EVENT_CAUSES.get(event.kind, Cause.GPU_FAULT),
@@ -170,14 +182,20 @@ def hardware_signals(event: HardwareEvent, gpus: Mapping[str, GpuSample]) -> Ite
 
 def pod_signals(event: PodEvent, gpus: Mapping[str, GpuSample]) -> Iterator[Signal]:
     """Yield a signal for each GPU of the pod; for the node if its GPUs are not known."""
-    own = [uuid for uuid, gpu in gpus.items() if {event.pod, event.uid} & set(gpu.jobs)]
+    pod_gpus = [uuid for uuid, gpu in gpus.items() if {event.pod, event.uid} & set(gpu.jobs)]
     namespace, _, name = event.pod.partition("/")
-    for uuid in own or [""]:
+    if pod_gpus:
+        relevance = 1.0
+    elif event.uses_gpus:
+        relevance = 0.9
+    else:
+        relevance = 0.3
+    for uuid in pod_gpus or [""]:
         yield Signal(
             cause=Cause.KUBERNETES,
             key=f"{event.pod} {event.reason}",
             gpu=uuid,
-            relevance=1.0 if own else 0.9 if event.uses_gpus else 0.3,
+            relevance=relevance,
             evidence=f"pod {event.pod}: {event.reason}",
             next_step=f"Run `kubectl -n {namespace} describe pod {name}`.",
         )

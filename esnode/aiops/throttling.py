@@ -54,6 +54,7 @@ _LIMIT_SOURCES = {
         "Look for `nvidia-smi -pl`, DCGM or a BMC power cap.",
     ),
 }
+"""For each source of a power limit: the reason code, its name in a sentence, and the next step."""
 _UNKNOWN_SOURCE = (
     None,
     "an unknown source",
@@ -62,7 +63,7 @@ _UNKNOWN_SOURCE = (
 
 
 def is_thermally_throttled(sample: GpuSample) -> bool:
-    """Whether heat limits the clock; judged by temperature if the driver gives no reasons."""
+    """Whether heat limits the clock. Goes by the temperature if the driver gives no reasons."""
     if sample.throttle_reasons is None:
         return (sample.temperature_celsius or 0.0) >= FIXED.warm_celsius
     return any(reason in sample.throttle_reasons for reason in SLOWDOWN_BITS)
@@ -72,7 +73,8 @@ def is_at_limit(sample: GpuSample) -> bool:
     """Whether the power limit holds the GPU back."""
     if SW_POWER_CAP in (sample.throttle_reasons or ()):
         return True
-    draw, limit = sample.draw_watts, sample.limit_watts
+    draw = sample.draw_watts
+    limit = sample.limit_watts
     return draw is not None and limit is not None and draw >= 0.95 * limit
 
 
@@ -84,26 +86,28 @@ def clock_findings(
     gpu = f"GPU {uuid if now.index is None else now.index}"
     reasons = now.throttle_reasons or ()
     is_lowered = fell(before.limit_watts, now.limit_watts, 0.02) and is_at_limit(now)
-    is_cooled = is_lowered and now.limit_source == "thermal"
-    if is_cooled or is_thermally_throttled(now):
-        how = (
+    is_thermal_cap = is_lowered and now.limit_source == "thermal"
+    if is_thermal_cap or is_thermally_throttled(now):
+        state = (
             f"is capped to {now.limit_watts:.0f} W by thermal management"
-            if is_cooled
+            if is_thermal_cap
             else "is throttled by heat"
         )
-        at = "" if now.temperature_celsius is None else f" at {now.temperature_celsius:.0f} °C"
+        temperature = (
+            "" if now.temperature_celsius is None else f" at {now.temperature_celsius:.0f} °C"
+        )
         extent, next_step = _extent_of_heat(uuid, history)
-        is_reported = is_cooled or now.throttle_reasons is not None
+        is_reported = is_thermal_cap or now.throttle_reasons is not None
         yield Finding(
             cause=Cause.THERMAL,
             confidence=1.0 if is_reported else 0.7,
-            evidence=f"{gpu} {how}{at}; {extent}",
+            evidence=f"{gpu} {state}{temperature}; {extent}",
             next_step=next_step,
         )
-    if is_lowered and not is_cooled:
-        code, who, next_step = _LIMIT_SOURCES.get(_lowered_by(uuid, history), _UNKNOWN_SOURCE)
+    if is_lowered and not is_thermal_cap:
+        code, source, next_step = _LIMIT_SOURCES.get(_lowered_by(uuid, history), _UNKNOWN_SOURCE)
         change = f"from {before.limit_watts:.0f} to {now.limit_watts:.0f} W"
-        yield _power(code, f"the power limit of {gpu} was lowered {change} by {who}", next_step)
+        yield _power(code, f"the power limit of {gpu} was lowered {change} by {source}", next_step)
     if "hw_power_brake_slowdown" in reasons:
         yield _power(
             ReasonCode.POWER_BRAKE,
@@ -147,7 +151,7 @@ def _power(
 
 
 def _extent_of_heat(uuid: str, history: Sequence[Observation]) -> tuple[str, str]:
-    """Return evidence and a next step that tell a hot rack from a hot node or one bad fan."""
+    """Return evidence and a next step that distinguish a hot rack, a hot node and one bad fan."""
     hot_peers, peers = _count_warming([observation.rack or {} for observation in history])
     hot_gpus, gpus = _count_warming([_other_gpus(uuid, observation) for observation in history])
     rack = f"{hot_peers} of {peers} rack peers" if peers else "no rack peers to compare"
@@ -177,7 +181,7 @@ def _count_warming(history: Sequence[Mapping[str, Temperature]]) -> tuple[int, i
     for name, now in history[-1].items():
         first = next(earlier[name] for earlier in history if name in earlier)
         is_busier = fell(now.draw_watts, first.draw_watts, 0.2)
-        count += now.is_overheating or (
-            now.celsius - first.celsius >= WARMING_CELSIUS and not is_busier
-        )
+        is_warming = now.celsius - first.celsius >= WARMING_CELSIUS and not is_busier
+        if now.is_overheating or is_warming:
+            count += 1
     return count, len(history[-1])

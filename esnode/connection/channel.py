@@ -69,7 +69,8 @@ class ProcessChannel:
             ) from None
         assert self._process.stdout is not None
         assert self._process.stdin is not None
-        self.source, self.sink = self._process.stdout, self._process.stdin
+        self.source = self._process.stdout
+        self.sink = self._process.stdin
 
     def show_progress(self) -> None:
         """Copy standard error to a terminal: a second factor prints its instructions there."""
@@ -126,4 +127,8 @@ class SharedChannel:
 
 def _printable_lines(data: bytes) -> list[str]:
     lines = (line.strip() for line in data.decode(errors="replace").splitlines())
-    return ["".join(c if c.isprintable() else " " for c in line) for line in lines if line]
+    return [
+        "".join(character if character.isprintable() else " " for character in line)
+        for line in lines
+        if line
+    ]

@@ -34,10 +34,12 @@ def connect(url: str, policy: ConnectPolicy) -> Relay:
 
 
 def _open_channel(namespace: str, node: str, pod: str, may_prompt: bool) -> ProcessChannel:
-    if not may_prompt and pod not in (pods := _agent_pods(namespace, node)):
+    if not may_prompt:  # reconnecting; an upgrade may have replaced the pods
+        pods = _agent_pods(namespace, node)
         if not pods:
             raise ConnectionFailed(_no_pod(namespace, node))
-        pod = pods[0]  # an upgrade replaces the pods
+        if pod not in pods:
+            pod = pods[0]
 
     def explain(status: int | None, lines: list[str]) -> Exception:
         cause = lines[-1] if lines else "no answer"
@@ -59,13 +61,13 @@ def _agent_pods(namespace: str, node: str) -> list[str]:
     command = ["kubectl", "get", "pods", f"--namespace={namespace}", f"--field-selector={fields}"]
     command += ["--selector=app.kubernetes.io/name=esnode", f"--output=custom-columns={columns}"]
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command, capture_output=True, text=True, timeout=_KUBECTL_SECONDS, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise AgentStopped(f"cannot run kubectl: {error}") from None
-    if done.returncode:
-        cause = done.stderr.strip().rpartition("\n")[2]
+    if result.returncode:
+        cause = result.stderr.strip().rpartition("\n")[2]
         raise AgentStopped(f"kubectl cannot list the agent pods: {cause}")
-    rows = [line.split() for line in done.stdout.splitlines()[1:]]
+    rows = [line.split() for line in result.stdout.splitlines()[1:]]
     return [row[0] for row in sorted(rows, key=lambda row: row[-1] != "true")]

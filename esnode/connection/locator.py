@@ -103,7 +103,8 @@ class AgentLocator:
         """End the connections."""
         self._remote.clear()
         while self._closers:
-            self._closers.pop()()
+            close = self._closers.pop()
+            close()
 
     def control_socket(self, socket: str | None = None) -> str | None:
         """Return the socket that the option or the setting names for control requests."""
@@ -162,7 +163,8 @@ class AgentLocator:
         if loaded.origins["state_dir"].source != "default" or config.listen_address.port == 0:
             from esnode.runtime.state_dir import announced_address
 
-            if url := announced_address(self._folder(loaded)) or known:
+            url = announced_address(self._folder(loaded)) or known
+            if url:
                 return url
             if _may_be_another_agent(loaded):
                 raise _not_announced(state_directory(config, self._environment))
@@ -200,8 +202,11 @@ class AgentLocator:
 
 def _may_be_another_agent(loaded: LoadedConfig) -> bool:
     """Whether the caller chose a state directory, and the configured port does not go with it."""
-    state, address = (loaded.origins[key].source for key in ("state_dir", "listen_address"))
-    return state == "flag" or (state == "environment" and address != "environment")
+    state_source = loaded.origins["state_dir"].source
+    address_source = loaded.origins["listen_address"].source
+    return state_source == "flag" or (
+        state_source == "environment" and address_source != "environment"
+    )
 
 
 def _not_announced(folder: Path) -> AgentNotFound:

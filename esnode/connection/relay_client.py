@@ -55,11 +55,14 @@ class Relay:
         policy: ConnectPolicy,
         socket_path: str | None = None,
     ) -> None:
-        """Connect. `open_channel` is told whether it may prompt; `name` appears in errors."""
-        self._open_channel, self._name, self._socket_path = open_channel, name, socket_path
+        """Connect. `open_channel` takes whether it may prompt; `name` appears in errors."""
+        self._open_channel = open_channel
+        self._name = name
+        self._socket_path = socket_path
         self._reconnect = policy.reconnects
         self._lock = threading.Lock()
-        self._retry_at, self._retry_error = 0.0, ""
+        self._retry_at = 0.0
+        self._retry_error = ""
         self._session = _Session(open_channel(policy.may_prompt), name)
         self._session.greet(socket_path, policy.seconds)
 
@@ -100,21 +103,27 @@ class _Session:
     """Matches replies to requests on one channel. Threads do the I/O, so waits can time out."""
 
     def __init__(self, channel: Channel, name: str) -> None:
-        self._channel, self._name = channel, name
+        self._channel = channel
+        self._name = name
         self._outbox: SimpleQueue[_Message | None] = SimpleQueue()
         self._greeting: SimpleQueue[_Message | None] = SimpleQueue()
         self._inboxes = {0: self._greeting}
         """By request ID, oldest first. None is queued when the connection ends."""
         self._numbers = itertools.count(1)
-        self._lock, self._closing_lock = threading.Lock(), threading.Lock()
+        self._lock = threading.Lock()
+        self._closing_lock = threading.Lock()
         self._start_error: Exception | None = None
         self._is_legacy = False
+        """Whether the relay is of version 0.3, which knows no request IDs."""
         self.is_ended = False
-        self._threads = [threading.Thread(target=f, daemon=True) for f in (self._read, self._write)]
+        self._threads = [
+            threading.Thread(target=loop, daemon=True) for loop in (self._read, self._write)
+        ]
         for thread in self._threads:
             thread.start()
 
     def greet(self, socket_path: str | None, seconds: int) -> None:
+        """Exchange greetings within `seconds`, or close the session and raise the reason."""
         self._outbox.put({"hello": PROTOCOL, "socket": socket_path})
         reply = None
         try:
@@ -138,11 +147,11 @@ class _Session:
         seconds = arguments.get("timeout_seconds", TIMEOUT_SECONDS) + TRANSIT_SECONDS
         if arguments.get("path", "").partition("?")[0] == "/v1/cluster":
             return self._slow_reply(inbox, seconds)
-        later = "" if arguments.get("order") is None else "; the request may still take effect"
+        suffix = "" if arguments.get("order") is None else "; the request may still take effect"
         try:
-            return dict(self._checked(inbox.get(timeout=seconds), later)["document"])
+            return dict(self._checked(inbox.get(timeout=seconds), suffix)["document"])
         except Empty:
-            raise self._lost(f"no reply within {seconds:g} s", later) from None
+            raise self._lost(f"no reply within {seconds:g} s", suffix) from None
 
     def _slow_reply(self, inbox: "SimpleQueue[_Message | None]", seconds: float) -> _Message:
         """A large cluster's agent extends the timeout, so wait while the connection works."""
@@ -170,6 +179,7 @@ class _Session:
                     self._outbox.put({"cancel": number})
 
     def close(self) -> Exception:
+        """End the session, and return the error to raise if the relay never started."""
         self._end()
         with self._closing_lock:
             if self._start_error is None:
@@ -183,7 +193,8 @@ class _Session:
             self.is_ended = True
             self._outbox.put(None)  # the end of its input ends the relay
             while self._inboxes:
-                self._inboxes.popitem()[1].put(None)
+                _, inbox = self._inboxes.popitem()
+                inbox.put(None)
 
     def _send(self, arguments: _Message) -> "tuple[int, SimpleQueue[_Message | None]]":
         if self._is_legacy and "call" in arguments:
@@ -191,27 +202,29 @@ class _Session:
         inbox: SimpleQueue[_Message | None] = SimpleQueue()
         with self._lock:
             if not self.is_ended:
-                self._inboxes[number := next(self._numbers)] = inbox
+                number = next(self._numbers)
+                self._inboxes[number] = inbox
                 self._outbox.put(arguments if self._is_legacy else {"id": number, **arguments})
                 return number, inbox
         raise self._lost()
 
-    def _checked(self, reply: _Message | None, later: str = "") -> _Message:
+    def _checked(self, reply: _Message | None, suffix: str = "") -> _Message:
         if reply is None:
-            raise self._lost(later=later)
+            raise self._lost(suffix=suffix)
         if "error" not in reply:
             return reply
-        kind, line = _ERRORS.get(reply["error"], AgentRefused), reply["line"]
+        kind = _ERRORS.get(reply["error"], AgentRefused)
+        line = reply["line"]
         fields = {key: reply["fields"][key] for key in ("status", "code") if key in reply["fields"]}
         if not fields.get("code") and kind is not ConnectionFailed:
             line = f"{self._name}: {line}"  # its paths and advice refer to the node
         raise kind(line, **fields)
 
-    def _lost(self, cause: str = "", later: str = "") -> ConnectionFailed:
+    def _lost(self, cause: str = "", suffix: str = "") -> ConnectionFailed:
         self.close()
         cause = cause or self._channel.last_error().rstrip(".")
         detail = f" ({cause})" if cause else ""
-        return ConnectionFailed(f"lost the connection to {self._name}{detail}{later}")
+        return ConnectionFailed(f"lost the connection to {self._name}{detail}{suffix}")
 
     def _too_old(self, purpose: str) -> AgentRefused:
         return AgentRefused(f"esnode on {self._name} is too old for {purpose}; upgrade it")
@@ -235,6 +248,7 @@ class _Session:
 
     def _deliver(self, reply: _Message) -> None:
         with self._lock:
+            # A reply without an ID answers the oldest request.
             number = reply.get("id", next(iter(self._inboxes), -1))
             if (inbox := self._inboxes.get(number)) is not None:
                 if "event" not in reply:

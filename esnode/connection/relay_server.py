@@ -44,6 +44,8 @@ def serve(
 
 
 class _Server:
+    """Executes the requests of one client, each that has an ID in a thread of its own."""
+
     def __init__(self, sink: IO[bytes], locate: Callable[[str | None], AgentEndpoint]) -> None:
         self._sink: IO[bytes] | None = sink
         self._sink_lock = threading.Lock()
@@ -66,7 +68,8 @@ class _Server:
             elif "cancel" in request:
                 self._active.discard(request["cancel"])
             elif "id" in request:
-                self._active.add(number := request.pop("id"))
+                number = request.pop("id")
+                self._active.add(number)
                 threading.Thread(target=self._answer, args=(number, request), daemon=True).start()
             else:
                 self._send(self._result(0, request))

@@ -18,7 +18,8 @@ def shared_connection(endpoint: AgentEndpoint | None) -> Iterator[dict[str, Any]
     if endpoint is None or endpoint.relay is None:
         yield {}
         return
-    (requests, child_sink), (child_source, replies) = os.pipe(), os.pipe()
+    requests, child_sink = os.pipe()
+    child_source, replies = os.pipe()
 
     def serve_child() -> None:
         with suppress(OSError), open(requests, "rb") as source, open(replies, "wb") as sink:

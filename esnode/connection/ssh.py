@@ -9,9 +9,13 @@ from esnode.connection.errors import ConnectionFailed
 from esnode.connection.relay_client import ConnectPolicy, Relay
 
 _OPTIONS = (
-    "-T", "-x", "-a", "-oClearAllForwardings=yes", "-oRemoteCommand=none",
+    "-T",
+    "-x",
+    "-a",
+    "-oClearAllForwardings=yes",
+    "-oRemoteCommand=none",
     "-oPermitLocalCommand=no",
-)  # fmt: skip
+)
 """As scp does, turn off the parts of a host's configuration that are meant for a login session."""
 _EXIT_SSH_FAILED = 255
 _EXIT_NOT_FOUND = 127
@@ -25,7 +29,9 @@ def connect(url: str, policy: ConnectPolicy) -> Relay:
 
 
 def _open_channel(target: SshTarget, may_prompt: bool) -> ProcessChannel:
-    command = ["ssh", *_OPTIONS, *(() if may_prompt else ("-oBatchMode=yes",))]
+    command = ["ssh", *_OPTIONS]
+    if not may_prompt:
+        command.append("-oBatchMode=yes")
     command += [*_login_options(target), "--", target.host, *RELAY_COMMAND]
     return ProcessChannel(command, partial(_explain, target), may_prompt=may_prompt)
 
@@ -37,7 +43,8 @@ def _login_options(target: SshTarget) -> list[str]:
 
 def _explain(target: SshTarget, status: int | None, lines: list[str]) -> Exception:
     """Return the error for an `ssh` that exited, or timed out, before the relay started."""
-    host, login = target.host, " ".join(["ssh", *_login_options(target), target.host])
+    host = target.host
+    login = " ".join(["ssh", *_login_options(target), target.host])
     last = lines[-1].removeprefix("ssh: ").rstrip(".") if lines else f"exit status {status}"
     if status is None:
         return ConnectionFailed(

@@ -1,6 +1,8 @@
 """Writes a rack's all-clear, and decides from those of all racks which ones need no request.
 
-A missing, old or outdated summary proves nothing, so its rack is read.
+An all-clear is the part of a rack's gossiped summary that confirms what is in order. In a large
+cluster, `cluster status` queries only the racks that have none. A missing, old or outdated summary
+proves nothing, so its rack is queried.
 """
 
 from collections import Counter
@@ -27,95 +29,129 @@ from esnode.readings.schemas.cluster import DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime._steps import Steps, mapped
 
-_K = ConditionKind
-_ROUTINE = (_K.POWER_CAPPED, _K.POWER_SHORTAGE, _K.POWER_LIMIT, _K.FROZEN)
+_ROUTINE_CONDITIONS = (
+    ConditionKind.POWER_CAPPED,
+    ConditionKind.POWER_SHORTAGE,
+    ConditionKind.POWER_LIMIT,
+    ConditionKind.FROZEN,
+)
 
 
 def all_clear_of(nodes: Iterable[ObservedNode], domains: Iterable[DomainStatus]) -> AllClear:
-    """Judge the nodes of this rack, and the domains of this node."""
+    """Return the all-clear for the nodes of this rack and the domains of this node."""
     members = [node for node in nodes if node.status not in DEPARTED_STATES]
-    frozen = {_K.FROZEN in node.state.flags for node in members if node.state}
-    return AllClear(
-        is_quiet=len(frozen) == 1 and all(map(_is_quiet, members)),
-        is_frozen=True in frozen,
-        domains=tuple(
-            ClearDomain(
-                domain_id=totals["id"],
-                sequence=domain["version"] or 0,
-                grade=totals["grade"],
-                limit_watts=totals["limit_watts"],
-                draw_watts=totals["draw_watts"],
-                caps_watts=totals["caps_watts"],
-                is_draw_complete=totals["is_draw_complete"],
-                is_binding=totals["is_binding"],
+    frozen_values = {ConditionKind.FROZEN in node.state.flags for node in members if node.state}
+    agree_on_freeze = len(frozen_values) == 1
+    clear_domains = []
+    for domain in domains:
+        totals = domain_summary(domain, {})
+        if _is_in_order(totals):
+            clear_domains.append(
+                ClearDomain(
+                    domain_id=totals["id"],
+                    sequence=domain["version"] or 0,
+                    grade=totals["grade"],
+                    limit_watts=totals["limit_watts"],
+                    draw_watts=totals["draw_watts"],
+                    caps_watts=totals["caps_watts"],
+                    is_draw_complete=totals["is_draw_complete"],
+                    is_binding=totals["is_binding"],
+                )
             )
-            for domain in domains
-            if not (totals := domain_summary(domain, {}))["problem"]
-            and totals["grade"] != "C"
-            and (totals["draw_watts"] or 0) <= (totals["peak_watts"] or totals["budget_watts"])
-        ),
+    return AllClear(
+        is_quiet=agree_on_freeze and all(map(_is_quiet, members)),
+        is_frozen=True in frozen_values,
+        domains=tuple(clear_domains),
     )
+
+
+def _is_in_order(totals: DomainSummary) -> bool:
+    if totals["problem"] or totals["grade"] == "C":
+        return False
+    return (totals["draw_watts"] or 0) <= (totals["peak_watts"] or totals["budget_watts"])
 
 
 def _is_quiet(node: ObservedNode) -> bool:
     if node.status != "alive" or node.state is None or (node.age_seconds or 0) > STALE_SECONDS:
         return False
-    is_routine = all(one.kind in _ROUTINE for one in conditions_of(node.state))
+    is_routine = all(
+        condition.kind in _ROUTINE_CONDITIONS for condition in conditions_of(node.state)
+    )
     return is_routine and not node.state.omitted_condition_count
 
 
 def cleared(
-    known: ClusterSnapshot,
+    snapshot: ClusterSnapshot,
     configs: Mapping[PowerDomainId, DomainConfig],
     racks_of: Mapping[PowerDomainId, Collection[RackId]],
     limits: Sequence[TemporaryLimit],
 ) -> Steps[tuple[set[RackId], dict[PowerDomainId, DomainSummary]]]:
     """Return the racks that need no request, and the domains that each of their racks confirms."""
-    members, now = known.view.gossip.members, known.now_unix_seconds
-    alive = Counter(one.rack for one in members if one.status == "alive")
-    troubled = {one.rack for one in members if one.status not in ("alive", *DEPARTED_STATES)}
-    age_max = summary_age_seconds_max(len({*alive, *troubled}) + 1)
-    fresh = {rack: one[1] for rack, one in known.summaries.items() if one[2] <= age_max}
+    members = snapshot.view.gossip.members
+    now = snapshot.now_unix_seconds
+    alive_counts = Counter(member.rack for member in members if member.status == "alive")
+    must_query = {
+        member.rack for member in members if member.status not in ("alive", *DEPARTED_STATES)
+    }
+    age_seconds_max = summary_age_seconds_max(len({*alive_counts, *must_query}) + 1)
+    fresh = {}
+    ages = {}
+    for rack, (_, state, age_seconds) in snapshot.summaries.items():
+        if age_seconds <= age_seconds_max:
+            fresh[rack] = state
+            ages[rack] = age_seconds
+    # A summary is outdated if it disagrees with this node on the members or on a freeze.
     quiet = {
         rack
         for rack, state in fresh.items()
         if state.all_clear.is_quiet
-        and count_of(state.counts, "alive") == alive[rack]
-        and state.all_clear.is_frozen == bool(freeze_of(known.faults.freezes, rack))
+        and count_of(state.counts, "alive") == alive_counts[rack]
+        and state.all_clear.is_frozen == bool(freeze_of(snapshot.faults.freezes, rack))
     }
 
-    def confirmed(config: DomainConfig) -> DomainSummary | None:
-        key, racks = config.domain_id, racks_of[config.domain_id]
+    def confirmed_summary(config: DomainConfig) -> DomainSummary | None:
+        """Return None unless every rack of the domain confirms its current budget and limit."""
+        domain_id = config.domain_id
+        racks = racks_of[domain_id]
         if not racks or any(rack not in fresh for rack in racks) or config.layout.pending:
             return None
-        in_force = levels(rack_limits(limits, domain_argument(key)), config.budget_watts, now, now)
-        current = key, config.version.sequence, min(in_force.values(), default=None)
-        found = {
-            rack: one
+        domain_limits = rack_limits(limits, domain_argument(domain_id))
+        in_force = levels(domain_limits, config.budget_watts, now, now)
+        expected = (domain_id, config.version.sequence, min(in_force.values(), default=None))
+        confirmations = {
+            rack: clear
             for rack in racks
-            for one in fresh[rack].all_clear.domains
-            if (one.domain_id, one.sequence, one.limit_watts) == current and one.grade in ("A", "B")
+            for clear in fresh[rack].all_clear.domains
+            if (clear.domain_id, clear.sequence, clear.limit_watts) == expected
+            and clear.grade in ("A", "B")
         }
-        if len(found) < len(racks) or config.alarms:
+        if len(confirmations) < len(racks) or config.alarms:
             return None
-        latest = found[min(found, key=lambda rack: known.summaries[rack][2])]
-        before_cut = known.cuts.get(key, 0)
+        latest = confirmations[min(confirmations, key=lambda rack: ages[rack])]
+        worst_grade = max(clear.grade for clear in confirmations.values())
+        is_phase = rack_tag_in(domain_id)
+        before_cut_watts = snapshot.cuts.get(domain_id, 0)
         return {
-            "id": key,
-            "racks": [] if rack_tag_in(key) else sorted(racks),  # a phase contains no whole rack
+            "id": domain_id,
+            "racks": [] if is_phase else sorted(racks),  # a phase contains no whole rack
             "budget_watts": config.budget_watts,
             "peak_watts": config.peak_watts,
             "limit_watts": latest.limit_watts,
             "draw_watts": latest.draw_watts,
             "is_draw_complete": latest.is_draw_complete,
             "caps_watts": latest.caps_watts,
-            "grade": max(one.grade for one in found.values()),
+            "grade": worst_grade,
             "is_binding": latest.is_binding,
             "is_shadow": False,
             "problem": "",
-            "cut_from_watts": before_cut if before_cut > config.budget_watts else None,
+            "cut_from_watts": before_cut_watts if before_cut_watts > config.budget_watts else None,
         }
 
-    results = dict(zip(configs, (yield from mapped(confirmed, configs.values())), strict=True))
-    troubled.update(rack for key, one in results.items() if not one for rack in racks_of[key])
-    return quiet - troubled, {key: one for key, one in results.items() if one}
+    summaries = yield from mapped(confirmed_summary, configs.values())
+    confirmed = {}
+    for domain_id, summary in zip(configs, summaries, strict=True):
+        if summary:
+            confirmed[domain_id] = summary
+        else:
+            must_query.update(racks_of[domain_id])
+    return quiet - must_query, confirmed

@@ -21,8 +21,10 @@ def key_warnings(
     """Yield the code, severity and text for each key that has expired, or will within 30 days."""
     for name, window in latest_keys(operators).items():
         end = window.end_unix_seconds
+        # A key that was issued for a short time is meant to expire.
         is_temporary = end - window.begin_unix_seconds < 2 * WARNING_SECONDS
-        severity, key = "info" if is_temporary else "warning", f"the key of operator {name}"
+        severity = "info" if is_temporary else "warning"
+        key = f"the key of operator {name}"
         if end < now_unix_seconds:
             yield WarningCode.OPERATOR_KEY_ENDED, severity, f"{key} expired at {utc_text(end)}"
         elif end - now_unix_seconds < WARNING_SECONDS:

@@ -30,6 +30,8 @@ REPORTS_PER_MEMBER = 2
 
 @dataclass(slots=True)
 class _Rack:
+    """The last response of one rack."""
+
     reports: tuple[NodeReport, ...] = ()
     answered_seconds: float = -math.inf
     asked_seconds: float = -math.inf
@@ -49,48 +51,66 @@ class RackReader:
 
     def __init__(self) -> None:
         self._racks: defaultdict[RackId, _Rack] = defaultdict(_Rack)
-        self._places = trio.CapacityLimiter(2 * CONCURRENT_REQUESTS_MAX)
+        self._request_limiter = trio.CapacityLimiter(2 * CONCURRENT_REQUESTS_MAX)
 
     async def read(
         self, host: ClusterHost, racks: Mapping[RackId, Sequence[MemberView]]
     ) -> dict[NodeId, ReportedNodeState]:
         """Ask the racks in order. Ages count to the start, so a long read makes nothing stale."""
-        began, own = host.now, host.keys.identity.rack
+        started_seconds = host.now
+        own_rack = host.keys.identity.rack
         states: dict[NodeId, ReportedNodeState] = {}
 
-        async def ask_some(names: Iterable[RackId], cached_since: float) -> None:
+        async def ask_in_turn(names: Iterable[RackId], cached_since: float) -> None:
             for name in names:
-                async with (rack := self._racks[name]).lock:
+                rack = self._racks[name]
+                async with rack.lock:
                     # Failures are cached too, so the next caller does not wait again.
-                    if name != own and rack.asked_seconds < cached_since:
+                    if name != own_rack and rack.asked_seconds < cached_since:
                         await self._ask(host, rack, racks[name])
-                states.update(_states(rack, racks[name], began))
+                states.update(_states(rack, racks[name], started_seconds))
 
         async def ask_all(names: Sequence[RackId], cached_since: float) -> None:
-            waiting = iter(names)
+            waiting = iter(names)  # shared, so each rack goes to the next free task
             async with trio.open_nursery() as nursery:
                 for _ in names[:CONCURRENT_REQUESTS_MAX]:
-                    nursery.start_soon(ask_some, waiting, cached_since)
+                    nursery.start_soon(ask_in_turn, waiting, cached_since)
 
-        oldest = began - CACHE_SECONDS
-        await ask_all(list(racks), oldest)
-        if read_seconds_max(len(racks)):  # among many racks, some member has always just failed
-            late = [one for one in racks if self._racks[one].answered_seconds < oldest]
-            await ask_all(late[:CONCURRENT_REQUESTS_MAX], math.inf)
+        cached_since = started_seconds - CACHE_SECONDS
+        await ask_all(list(racks), cached_since)
+        if read_seconds_max(len(racks)):
+            # Among many racks, some member has always just failed, so retry once, uncached.
+            unanswered = [
+                name for name in racks if self._racks[name].answered_seconds < cached_since
+            ]
+            await ask_all(unanswered[:CONCURRENT_REQUESTS_MAX], math.inf)
         return states
 
     async def _ask(self, host: ClusterHost, rack: _Rack, members: Sequence[MemberView]) -> None:
         """Ask live members of a rack, the most reliable first, until one answers."""
-        fine = (MemberStatus.ALIVE, MemberStatus.DEGRADED)
-        here = [member for member in members if member.status in fine and member.address]
-        here.sort(key=lambda one: (one.node_id == rack.silent, fine.index(one.status), one.node_id))
-        async with self._places:
+        preference = (MemberStatus.ALIVE, MemberStatus.DEGRADED)
+        candidates = [
+            member for member in members if member.status in preference and member.address
+        ]
+        candidates.sort(
+            key=lambda member: (
+                member.node_id == rack.silent,
+                preference.index(member.status),
+                member.node_id,
+            )
+        )
+        async with self._request_limiter:
             with trio.move_on_after(DETAIL_SECONDS):
-                for member in here[:TRIES]:
-                    before, rack.silent = rack.silent, member.node_id
+                for member in candidates[:TRIES]:
+                    # Mark it silent first: a timeout leaves this block without a result.
+                    previously_silent = rack.silent
+                    rack.silent = member.node_id
                     reports = await request_reports(host, member, RACK, len(members) + 1)
                     if reports is not None:
-                        rack.reports, rack.answered_seconds, rack.silent = reports, host.now, before
+                        rack.reports = reports
+                        rack.answered_seconds = host.now
+                        rack.silent = previously_silent
+                        break
                         break
         rack.asked_seconds = host.now
 
@@ -98,19 +118,28 @@ class RackReader:
 def _states(
     rack: _Rack, members: Sequence[MemberView], now: float
 ) -> Iterator[tuple[NodeId, ReportedNodeState]]:
-    for one in members:
-        if state := state_of(one):
-            yield one.node_id, ReportedNodeState(state=state, age_seconds=one.state_age_seconds)
-    inside, passed = {one.node_id for one in members}, max(0.0, now - rack.answered_seconds)
+    """Yield the gossiped states, then the reported ones, which replace them."""
+    for member in members:
+        if state := state_of(member):
+            yield (
+                member.node_id,
+                ReportedNodeState(state=state, age_seconds=member.state_age_seconds),
+            )
+    member_ids = {member.node_id for member in members}
+    response_age_seconds = max(0.0, now - rack.answered_seconds)
     for report in rack.reports:
         # Trust a member's reports only for its own rack.
-        if report.state is None or report.node_id not in inside:
+        if report.state is None or report.node_id not in member_ids:
             continue
         try:
             state = decode_node_state(report.state)
         except Malformed:
             continue
-        age = None if report.state_age_seconds is None else report.state_age_seconds + passed
+        age = (
+            None
+            if report.state_age_seconds is None
+            else report.state_age_seconds + response_age_seconds
+        )
         yield report.node_id, ReportedNodeState(state=state, age_seconds=age)
 
 

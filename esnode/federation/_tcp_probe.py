@@ -1,4 +1,4 @@
-"""Finds the failed members that answer on TCP. Those run, and UDP does not reach them."""
+"""Finds the failed members that answer on TCP: they run, but UDP does not reach them."""
 
 from contextlib import suppress
 from math import inf
@@ -24,16 +24,23 @@ class TcpProbe:
 
     def __init__(self) -> None:
         self._silent_seconds: dict[NodeId, float] = {}
+        """When each failed member last left a probe unanswered."""
 
-    async def annotate(self, host: ClusterHost, known: ClusterSnapshot) -> ClusterSnapshot:
+    async def annotate(self, host: ClusterHost, snapshot: ClusterSnapshot) -> ClusterSnapshot:
         """Probe the failed members, except those that did not answer a moment ago."""
         failed = {
             member.node_id: member.address
-            for member in known.view.gossip.members
+            for member in snapshot.view.gossip.members
             if member.status is MemberStatus.FAILED and member.status_age_seconds >= _FAILED_SECONDS
         }
-        silent = self._silent_seconds = {key: self._silent_seconds.get(key, -inf) for key in failed}
-        due = sorted((at, key) for key, at in silent.items() if host.now - at >= _REPEAT_SECONDS)
+        self._silent_seconds = {
+            node_id: self._silent_seconds.get(node_id, -inf) for node_id in failed
+        }
+        due = sorted(
+            (silent_seconds, node_id)
+            for node_id, silent_seconds in self._silent_seconds.items()
+            if host.now - silent_seconds >= _REPEAT_SECONDS
+        )
         answering = set()
 
         async def probe(node_id: NodeId) -> None:
@@ -47,4 +54,4 @@ class TcpProbe:
             async with trio.open_nursery() as nursery:
                 for _, node_id in due[:_PROBES_MAX]:
                     nursery.start_soon(probe, node_id)
-        return replace(known, faults=replace(known.faults, tcp_only=frozenset(answering)))
+        return replace(snapshot, faults=replace(snapshot.faults, tcp_only=frozenset(answering)))

@@ -22,12 +22,12 @@ class Membership(Protocol):
 
 async def wait_for_admission(membership: Membership, keys: NodeKeys) -> bool:
     """Wait for admission by a member, or by this node if a founder; return whether admitted."""
-    is_waiting = keys.identity.rights.terms.needs_approval
-    with trio.move_on_after(APPROVAL_SECONDS if is_waiting else ADMISSION_SECONDS):
+    needs_approval = keys.identity.rights.terms.needs_approval
+    with trio.move_on_after(APPROVAL_SECONDS if needs_approval else ADMISSION_SECONDS):
         while True:
             host = membership.host
-            is_same = host is not None and host.keys.identity == keys.identity
-            if host is not None and is_same and host.is_accepted:
+            has_new_identity = host is not None and host.keys.identity == keys.identity
+            if host is not None and has_new_identity and host.is_accepted:
                 return True
             if membership.trouble_code == "cluster-unavailable":
                 return False

@@ -38,12 +38,15 @@ if TYPE_CHECKING:
     from cluster.identity.operator_records import SignedRecord
 
 RPC_TIMEOUT_SECONDS = 10.0
+_ALWAYS_STEADY_SECONDS = 1e9
 _CACHED_MEMBERS_MIN = 128
 _CACHE_SECONDS_PER_MEMBER = 0.005
 """Bounds the age of other racks' free GPUs. A change of membership shows at once."""
 
 
 class _PeerCache(NamedTuple):
+    """The peers as last computed. Valid until the time given, and while the key is unchanged."""
+
     key: object = None
     until_seconds: float = 0.0
     peers: Sequence[PeerNode] = ()
@@ -58,7 +61,9 @@ class ClusterPeers:
         self._folder = node_folder(state_folder)
         self._cache = _PeerCache()
         self._verifier = Ed25519Verifier()
-        self._commands: tuple[tuple[SignedRecord, ...], WorkloadCommands] = ((), WorkloadCommands())
+        self._commands = WorkloadCommands()
+        self._commands_source: tuple[SignedRecord, ...] = ()
+        """The operator log from which `_commands` was read."""
 
     def own(self) -> PeerNode | None:
         """Return this node; None if it is not in a cluster."""
@@ -104,41 +109,47 @@ class ClusterPeers:
         host = self._host()
         if host is None:
             return ()
-        queries, roster = host.peer.gossip.queries, host.peer.roster
+        queries = host.peer.gossip.queries
+        roster = host.peer.roster
         count = len(roster.member_ids)
         key = host, queries.members.revision, count, roster.log.forgotten
         cache = self._cache
         if count < _CACHED_MEMBERS_MIN or key != cache.key or host.now >= cache.until_seconds:
-            free = _free_of_racks(host)
+            free_gpus = _free_gpus_by_rack(host)
             peers = sorted(
-                (_peer_node(host, *entry, free) for entry in queries.statuses(host.now)),
+                (
+                    _peer_node(host, member, status, free_gpus)
+                    for member, status in queries.statuses(host.now)
+                ),
                 key=lambda peer: peer.node_id,
             )
             workers = [peer for peer in peers if WORK in self._roles_of(peer.node_id)]
             until_seconds = host.now + count * _CACHE_SECONDS_PER_MEMBER
-            cache = self._cache = _PeerCache(key, until_seconds, peers, workers)
+            cache = _PeerCache(key, until_seconds, peers, workers)
+            self._cache = cache
         peers = list(cache.workers if only_workers else cache.peers)
+        # The states of this rack's peers are never cached.
         for member in host.rack_peers():
-            at = bisect_left(peers, member.node_id, key=lambda peer: peer.node_id)
-            if at < len(peers) and peers[at].node_id == member.node_id:
-                peers[at] = replace(peers[at], state=state_of(member))
+            index = bisect_left(peers, member.node_id, key=lambda peer: peer.node_id)
+            if index < len(peers) and peers[index].node_id == member.node_id:
+                peers[index] = replace(peers[index], state=state_of(member))
         return tuple(peers)
 
     def roster(self) -> tuple[PeerNode, ...]:
-        """Return every admitted peer, including those not heard from since the agent started."""
+        """Return every admitted peer, including those not seen since the agent started."""
         host = self._host()
         if host is None:
             return ()
         seen = {peer.node_id: peer for peer in self.members()}
-        return tuple(
-            replace(
-                seen.get(node_id)
-                or PeerNode(node_id=node_id, name=identity.name, rack=identity.rack, is_here=False),
-                serial=identity.serial,
+        peers = []
+        for node_id, identity in sorted(host.peer.roster.identities().items()):
+            if node_id == host.keys.identity.node_id:
+                continue
+            peer = seen.get(node_id) or PeerNode(
+                node_id=node_id, name=identity.name, rack=identity.rack, is_here=False
             )
-            for node_id, identity in sorted(host.peer.roster.identities().items())
-            if node_id != host.keys.identity.node_id
-        )
+            peers.append(replace(peer, serial=identity.serial))
+        return tuple(peers)
 
     def removed(self) -> dict[NodeId, tuple[str, int]]:
         """Return the name and the Unix time of removal of each node that an operator removed."""
@@ -147,20 +158,18 @@ class ClusterPeers:
             return {}
         current = {peer.node_id for peer in self.roster() if not peer.is_replaced}
         current.add(host.keys.identity.node_id)
-        names = {node_id: name for name, node_id in host.peer.roster.log.forgotten}
-        return {
-            command.node_id: (
-                names.get(command.node_id)
-                or host.peer.roster.name_of(command.node_id)
-                or command.node_id.short,
-                signed.record.written_unix_seconds,
-            )
-            for signed in host.peer.roster.log.records
-            if isinstance(
-                command := signed.record.statement, NodeRemoved | NodeRevoked | NameForgotten
-            )
-            and command.node_id not in current
-        }
+        roster = host.peer.roster
+        released_names = {node_id: name for name, node_id in roster.log.forgotten}
+        removed = {}
+        for signed in roster.log.records:
+            command = signed.record.statement
+            if not isinstance(command, NodeRemoved | NodeRevoked | NameForgotten):
+                continue
+            node_id = command.node_id
+            if node_id not in current:
+                name = released_names.get(node_id) or roster.name_of(node_id) or node_id.short
+                removed[node_id] = (name, signed.record.written_unix_seconds)
+        return removed
 
     def has_others(self) -> bool:
         """Return whether the cluster has other members, up or down; True if unknown."""
@@ -186,11 +195,12 @@ class ClusterPeers:
         # A removed node must still stop its reclaimed jobs.
         host = self._cluster.host or self._cluster.removed_host
         if host is None:
-            return self._commands[1]
+            return self._commands
         records = host.peer.roster.log.records
-        if records is not self._commands[0]:
-            self._commands = (records, read_workload_commands(records))
-        return self._commands[1]
+        if records is not self._commands_source:
+            self._commands = read_workload_commands(records)
+            self._commands_source = records
+        return self._commands
 
     def steady_seconds(self) -> float:
         """Return the time since a member last joined, left or became suspect."""
@@ -198,7 +208,7 @@ class ClusterPeers:
         if host is None:
             return 0.0
         steady_seconds = host.peer.gossip.queries.steady_seconds(host.now)
-        return 1e9 if steady_seconds is None else steady_seconds
+        return _ALWAYS_STEADY_SECONDS if steady_seconds is None else steady_seconds
 
     def name_of(self, node_id: NodeId) -> str:
         """Return a node's name."""
@@ -256,23 +266,25 @@ def _has_expired(identity: NodeIdentity | None) -> bool:
 
 
 def _peer_node(
-    host: ClusterHost, member: Member, status: MemberStatus, free: dict[RackId, int]
+    host: ClusterHost, member: Member, status: MemberStatus, free_gpus: dict[RackId, int]
 ) -> PeerNode:
-    roster, identity, is_here = host.peer.roster, member.identity, member.is_live
+    roster = host.peer.roster
+    identity = member.identity
+    is_live = member.is_live
     return PeerNode(
         node_id=identity.node_id,
         name=identity.name,
         rack=identity.rack,
-        is_here=is_here,
+        is_here=is_live,
         is_fine=status is MemberStatus.ALIVE,
-        free_gpus_of_rack=free.get(identity.rack),
+        free_gpus_of_rack=free_gpus.get(identity.rack),
         has_left=status in (MemberStatus.LEFT, MemberStatus.REMOVED),
-        is_replaced=not is_here and (identity.name, identity.node_id) in roster.log.forgotten,
+        is_replaced=not is_live and (identity.name, identity.node_id) in roster.log.forgotten,
         has_expired=_has_expired(roster.identity_of(identity.node_id)),
     )
 
 
-def _free_of_racks(host: ClusterHost) -> dict[RackId, int]:
+def _free_gpus_by_rack(host: ClusterHost) -> dict[RackId, int]:
     """Return free GPUs per rack from rack summaries, omitting unknown counts."""
     free = {}
     for rack, view in host.peer.gossip.queries.racks(host.now).items():
@@ -280,13 +292,13 @@ def _free_of_racks(host: ClusterHost) -> dict[RackId, int]:
             state = decode_rack_state(view.payload)
         except Malformed:
             continue
-        count = _free(state)
+        count = _free_gpus(state)
         if count is not None:
             free[rack] = count
     return free
 
 
-def _free(state: RackState) -> int | None:
+def _free_gpus(state: RackState) -> int | None:
     if state.gpu_count is None or state.gpu_busy_count is None:
         return None
     healthy = state.gpu_count if state.gpu_healthy_count is None else state.gpu_healthy_count

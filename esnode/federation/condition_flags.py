@@ -18,9 +18,12 @@ RATE_LIMITED = ConditionKind.RATE_LIMITED.value
 def flags_of(conditions: Iterable[Condition]) -> tuple[str, ...]:
     """Return the flags to gossip. The list is truncated, so those that peers act on come first."""
     urgent = (
-        ConditionKind.DRAINING, ConditionKind.DRAINED, ConditionKind.MOVING, ConditionKind.FROZEN,
+        ConditionKind.DRAINING,
+        ConditionKind.DRAINED,
+        ConditionKind.MOVING,
+        ConditionKind.FROZEN,
         ConditionKind.FREEZE_PENDING,
-    )  # fmt: skip
+    )
     flags = dict.fromkeys(
         condition.flag for condition in conditions if KIND_TRAITS[condition.kind].has_flag
     )
@@ -42,8 +45,10 @@ def conditions_of(state: NodeState) -> list[Condition]:
     """
     listed = {condition.flag for condition in state.conditions}
     flags = [flag for flag in state.flags if flag not in listed]
-    if ConditionKind.GPU_THROTTLE in flags and not {OVERHEATING, THERMAL_SLOWDOWN} & {*state.flags}:
-        celsius = state.temperature_max_celsius  # the oldest agents send neither flag
+    has_thermal_flag = OVERHEATING in state.flags or THERMAL_SLOWDOWN in state.flags
+    if ConditionKind.GPU_THROTTLE in flags and not has_thermal_flag:
+        # The oldest agents send neither flag, so go by the temperature.
+        celsius = state.temperature_max_celsius
         if celsius is not None and FIXED.level(celsius) >= ThermalLevel.SEVERE:
             flags.append(OVERHEATING)
     return sorted(

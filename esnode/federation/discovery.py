@@ -1,7 +1,7 @@
 """Targets for Prometheus HTTP service discovery, built from the member list."""
 
 import ipaddress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
 from cluster.base.errors import Malformed
@@ -15,6 +15,14 @@ if TYPE_CHECKING:
     from cluster.base.ids import NodeId
 
 _DEFAULT = MetricsEndpoint(port=9100)
+
+
+class _Target(NamedTuple):
+    rack: str
+    name: str
+    status: MemberStatus
+    gossip_address: str
+    endpoint: MetricsEndpoint
 
 
 def metrics_endpoint_of(url: str) -> MetricsEndpoint:
@@ -38,32 +46,37 @@ class ScrapeTargets:
         own = known.own_state.metrics_endpoint or _DEFAULT
         # For older agents, and for members that failed before this agent started.
         assumed = MetricsEndpoint(port=own.port, is_tls=own.is_tls)
-        rows = [(known.own.rack, known.own.name, MemberStatus.ALIVE, known.address, own)]
-        previous, self._endpoints = self._endpoints, {}
+        targets = [_Target(known.own.rack, known.own.name, MemberStatus.ALIVE, known.address, own)]
+        previous = self._endpoints
+        self._endpoints = {}
         for member in known.view.gossip.members:
             if not member.address or not (member.is_live or member.status is MemberStatus.FAILED):
                 continue
             report = known.reported.get(member.node_id)
-            endpoint = None if report is None else report.state.metrics_endpoint
-            if (endpoint := endpoint or previous.get(member.node_id)) is not None:
+            reported = None if report is None else report.state.metrics_endpoint
+            endpoint = reported or previous.get(member.node_id)
+            if endpoint is not None:
                 self._endpoints[member.node_id] = endpoint
             elif _targets(member.address, assumed) == _targets(known.address, own):
                 continue  # it shares this machine, so the assumed port is this agent's
-            rows.append(
-                (member.rack, member.name, member.status, member.address, endpoint or assumed)
+            targets.append(
+                _Target(
+                    member.rack, member.name, member.status, member.address, endpoint or assumed
+                )
             )
+        targets.sort(key=lambda target: (target.rack, target.name))
         return [
             {
-                "targets": _targets(address, endpoint),
+                "targets": _targets(target.gossip_address, target.endpoint),
                 "labels": {
-                    "instance": name,
-                    "rack": rack,
-                    "__scheme__": "https" if endpoint.is_tls else "http",
+                    "instance": target.name,
+                    "rack": target.rack,
+                    "__scheme__": "https" if target.endpoint.is_tls else "http",
                     "__meta_esnode_cluster": known.cluster_name,
-                    "__meta_esnode_state": str(status),
+                    "__meta_esnode_state": str(target.status),
                 },
             }
-            for rack, name, status, address, endpoint in sorted(rows, key=lambda row: row[:2])
+            for target in targets
         ]
 
 

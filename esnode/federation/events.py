@@ -44,8 +44,9 @@ class ClusterEvents:
         """Seeded from the clock, so subscribers miss no events across an agent restart."""
         self._changed = trio.Event()
         self._own_name: str | None = None
-        self._began_at = -math.inf
-        self._met_at: dict[NodeId, float] = {}
+        self._started_unix_seconds = -math.inf
+        self._first_seen_unix_seconds: dict[NodeId, float] = {}
+        """When each member was first seen, for those first seen while this agent caught up."""
         self._unreported: set[NodeId] = set()
         """Members that are down since first contact, or since a clean stop."""
         self._stops: dict[NodeId, tuple[float, int | None]] = {}
@@ -54,7 +55,8 @@ class ClusterEvents:
 
     def begin(self, own_name: str, reason: str) -> None:
         """Record that membership started, and attribute later local events to `own_name`."""
-        self._own_name, self._began_at = own_name, self._unix_clock()
+        self._own_name = own_name
+        self._started_unix_seconds = self._unix_clock()
         self.add("self", own_name, after="alive", reason=reason)
 
     def record_stop(self, node_id: NodeId, name: str) -> None:
@@ -66,8 +68,8 @@ class ClusterEvents:
 
     def _has_stopped(self, node_id: NodeId) -> bool:
         """Whether the node's current incarnation has just announced its stop."""
-        at, incarnation = self._stops.get(node_id, (-math.inf, None))
-        is_recent = self._unix_clock() - at < CLEAN_STOP_SECONDS
+        stopped_unix_seconds, incarnation = self._stops.get(node_id, (-math.inf, None))
+        is_recent = self._unix_clock() - stopped_unix_seconds < CLEAN_STOP_SECONDS
         return is_recent and incarnation == self._incarnation_of(node_id)
 
     def record_effect(
@@ -102,33 +104,40 @@ class ClusterEvents:
                 return None
 
     def _record_member(self, change: MemberChanged, name: str) -> Document | None:
-        node_id, now = change.node_id, self._unix_clock()
+        """Record a change of status, unless it predates this agent or follows a clean stop."""
+        node_id = change.node_id
+        now = self._unix_clock()
         before = None if change.before is None else str(change.before)
         if change.after is MemberStatus.ALIVE:
-            if before is None and now - self._began_at < _CATCH_UP_SECONDS:
-                self._met_at[node_id] = now
+            if before is None and now - self._started_unix_seconds < _CATCH_UP_SECONDS:
+                self._first_seen_unix_seconds[node_id] = now
             stop = self._stops.pop(node_id, None)
             if stop is not None and change.reason == "restarted" and node_id in self._unreported:
                 before = "stopped"
             self._unreported.discard(node_id)
         else:
-            is_old = now - self._met_at.pop(node_id, -math.inf) < _SAME_SYNC_SECONDS
+            first_seen = self._first_seen_unix_seconds.pop(node_id, -math.inf)
+            is_old = now - first_seen < _SAME_SYNC_SECONDS
             is_down = change.after in (MemberStatus.SUSPECT, MemberStatus.FAILED)
-            if is_old or (is_down and (node_id in self._unreported or self._has_stopped(node_id))):
+            is_explained = is_down and (node_id in self._unreported or self._has_stopped(node_id))
+            if is_old or is_explained:
                 self._unreported.add(node_id)
                 return None
-        after, reason = str(change.after), change.reason
         return self.add(
-            "member", name, subject_id=node_id, before=before, after=after, reason=reason
+            "member",
+            name,
+            subject_id=node_id,
+            before=before,
+            after=str(change.after),
+            reason=change.reason,
         )
 
     def _record_operator(self, signed: SignedRecord, line: str) -> Document | None:
         """Record a command at the time that it was signed, unless that was before this start."""
-        now, written = self._unix_clock(), signed.record.written_unix_seconds
-        if (
-            now - self._began_at < _CATCH_UP_SECONDS
-            and written < self._began_at - _ROUNDING_SECONDS
-        ):
+        now = self._unix_clock()
+        written = signed.record.written_unix_seconds
+        is_catching_up = now - self._started_unix_seconds < _CATCH_UP_SECONDS
+        if is_catching_up and written < self._started_unix_seconds - _ROUNDING_SECONDS:
             return None
         at = written if written < now - _ROUNDING_SECONDS else now
         event = self.add("operator", "cluster", reason=line, at_unix_seconds=at)
@@ -173,7 +182,8 @@ class ClusterEvents:
             "rack_change": reason.rack_change,
         }
         self._events.append(event)
-        changed, self._changed = self._changed, trio.Event()
+        changed = self._changed
+        self._changed = trio.Event()
         changed.set()
         return event
 

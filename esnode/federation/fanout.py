@@ -34,20 +34,21 @@ async def ask_peers(
     concurrency: int = AT_ONCE,
 ) -> dict[NodeId, T | PeerRequestFailed]:
     """Return each peer's decoded reply or failure, in order. Peers that are down are not asked."""
-    late = PeerRequestFailed("not queried before the timeout", code="timed out")
+    not_asked = PeerRequestFailed("not queried before the timeout", code="timed out")
     down = PeerRequestFailed("the node is down or has left", code="down")
-    silent = PeerRequestFailed(
+    timed_out = PeerRequestFailed(
         f"no answer within {min(node_seconds, all_seconds):g} s", code="timed out"
     )
+    # Each entry holds what to report if a deadline expires at that point.
     results: dict[NodeId, T | PeerRequestFailed] = {
-        peer.node_id: late if peer.is_here else down for peer in peers
+        peer.node_id: not_asked if peer.is_here else down for peer in peers
     }
     waiting = [peer.node_id for peer in reversed(peers) if peer.is_here]
 
     async def ask_waiting() -> None:
         while waiting:
             node = waiting.pop()
-            results[node] = silent
+            results[node] = timed_out
             with trio.move_on_after(node_seconds):
                 try:
                     results[node] = decode(await cluster.ask(node, kind, body))
@@ -74,7 +75,8 @@ async def ask_all(
     peers = [peer for peer in peers if not peer.is_replaced]
     decode: Callable[[bytes], T] = partial(msgspec.json.decode, type=reply_type)
     results = await ask_peers(cluster, peers, kind, body, decode)
-    replies, errors = [], {}
+    replies = []
+    errors = {}
     for peer in peers:
         if isinstance(result := results[peer.node_id], PeerRequestFailed):
             reason = UNSUPPORTED if result.is_refused else result.code or str(result)

@@ -34,18 +34,22 @@ def freeze_warnings(
 ) -> Iterator[ClusterWarning]:
     """Yield a notice for each freeze, and a warning for each live node that ignores one."""
 
-    def warning(code: str, severity: str, subject: str, text: str, of: Freeze) -> ClusterWarning:
-        age = round(max(0.0, now_unix_seconds - of.since_unix_seconds), 1)
+    def warning(
+        code: str, severity: str, subject: str, text: str, freeze: Freeze
+    ) -> ClusterWarning:
         return {
-            "code": str(code), "severity": severity, "subject": subject, "text": text,
-            "since_seconds": age,
-        }  # fmt: skip
+            "code": str(code),
+            "severity": severity,
+            "subject": subject,
+            "text": text,
+            "since_seconds": round(max(0.0, now_unix_seconds - freeze.since_unix_seconds), 1),
+        }
 
-    for one in freezes:
-        code = WarningCode.RACK_FROZEN if one.rack else WarningCode.CLUSTER_FROZEN
-        but = f", except {', '.join(one.except_racks)}" if one.except_racks else ""
-        text = f"frozen by operator {one.operator} ({one.reason}){but}"
-        yield warning(code, "info", one.rack or "cluster", text, one)
+    for active in freezes:
+        code = WarningCode.RACK_FROZEN if active.rack else WarningCode.CLUSTER_FROZEN
+        exceptions = f", except {', '.join(active.except_racks)}" if active.except_racks else ""
+        text = f"frozen by operator {active.operator} ({active.reason}){exceptions}"
+        yield warning(code, "info", active.rack or "cluster", text, active)
     for row in rows:
         freeze = freeze_of(freezes, row.rack)
         if freeze is None or row.state is None or row.status not in LIVE_STATES:

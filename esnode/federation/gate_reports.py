@@ -46,8 +46,10 @@ class GateReporter:
 
     async def run(self) -> None:
         """Report periodically while a budget may apply and gossip is down, until cancelled."""
-        power, rack = self._power, None
-        gate, folder = power.gate, power.state_folder
+        power = self._power
+        rack = None
+        gate = power.gate
+        folder = power.state_folder
         while True:
             await sleep_aligned(_INTERVAL_SECONDS)
             if power.host or not (gate.is_governed and (power.host_error or power.hold_reason)):
@@ -83,7 +85,8 @@ def _load_rack(state_folder: Path, bind_host: str) -> tuple[StreamClient, list[A
     try:
         keys = load_node(folder)
         addresses, records = ClusterStateStore(state_folder).peek_members()
-        roster, chain = make_roster(keys, records), chain_of(keys)
+        roster = make_roster(keys, records)
+        chain = chain_of(keys)
         context = tls.client_context(folder, keys.authority)
     except (CredentialsError, StorageError, PeerFault, OSError):
         return None

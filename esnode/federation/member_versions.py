@@ -54,7 +54,10 @@ class MemberVersions:
     def __init__(self, state_folder: Path) -> None:
         self._file = StateFile(state_folder / "member-versions.json", dict[str, Release])
         self._releases: dict[str, Release] = {}
-        self._recent: tuple[float, int, list[MemberVersion]] = 0.0, 0, []
+        self._recent: list[MemberVersion] = []
+        """The result that `recent` reuses, and below it when and for how many members."""
+        self._recent_seconds = 0.0
+        self._recent_member_count = 0
 
     async def run(self, host: Callable[[], ClusterHost | None]) -> None:
         """Follow the members and persist their versions, until cancelled."""
@@ -72,24 +75,28 @@ class MemberVersions:
 
     def recent(self, host: ClusterHost) -> list[MemberVersion]:
         """Like `update`, but a burst of records in a large cluster shares one pass."""
-        count, (at_seconds, counted, members) = len(host.peer.roster.member_ids), self._recent
+        count = len(host.peer.roster.member_ids)
         if count < _REUSED_FROM_MEMBERS:
             return self.update(host)
-        if count != counted or host.now - at_seconds > _POLL_SECONDS:
-            self._recent = host.now, count, (members := self.update(host))
-        return members
+        now = host.now
+        if count != self._recent_member_count or now - self._recent_seconds > _POLL_SECONDS:
+            self._recent = self.update(host)
+            self._recent_seconds = now
+            self._recent_member_count = count
+        return self._recent
 
     def update(self, host: ClusterHost) -> list[MemberVersion]:
-        """Return every other member, including those not heard from since the agent started."""
-        view, identities = host.view().gossip, host.peer.roster.identities()
+        """Return every other member, including those not seen since the agent started."""
+        view = host.view().gossip
+        identities = host.peer.roster.identities()
         seen = {member.node_id: member for member in view.members}
         reported = _from_summaries(view, self._releases)
         for member in view.members:
             if (state := state_of(member)) and (release := parse_release(state.agent_version)):
                 reported[member.node_id.hex()] = release
-        known = {node_id.hex() for node_id in identities}
+        admitted = {node_id.hex() for node_id in identities}
         self._releases = {
-            key: release for key, release in (self._releases | reported).items() if key in known
+            key: release for key, release in (self._releases | reported).items() if key in admitted
         }
         return [
             MemberVersion(
@@ -102,7 +109,7 @@ class MemberVersions:
         ]
 
 
-def _from_summaries(view: GossipView, known: Mapping[str, Release]) -> dict[str, Release]:
+def _from_summaries(view: GossipView, previous: Mapping[str, Release]) -> dict[str, Release]:
     """Return the oldest release in their summary for the live nodes of the other racks."""
     live: dict[str, list[MemberView]] = {}
     for member in view.members:
@@ -119,6 +126,6 @@ def _from_summaries(view: GossipView, known: Mapping[str, Release]) -> dict[str,
             is_complete = sum(count for _, count in versions) >= len(members)
             for key in (member.node_id.hex() for member in members):
                 # A summary that omits a node cannot show that this node was upgraded.
-                if oldest and (is_complete or oldest < known.get(key, Feature.ROLES.release)):
+                if oldest and (is_complete or oldest < previous.get(key, Feature.ROLES.release)):
                     releases[key] = oldest
     return releases

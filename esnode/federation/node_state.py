@@ -15,8 +15,9 @@ def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | 
     power = snapshot.power.node
     # Report all GPUs or none: a partial list would look complete.
     # A discovery that spans a change of the collection plan gives an inventory without targets.
-    is_followed = not (snapshot.gpu_inventory and snapshot.gpu_inventory.gpus) or snapshot.gpus
-    has_answered = is_followed and all(state.is_up is not None for state in snapshot.gpus)
+    has_listed_gpus = snapshot.gpu_inventory and snapshot.gpu_inventory.gpus
+    is_collected = not has_listed_gpus or snapshot.gpus
+    has_answered = is_collected and all(state.is_up is not None for state in snapshot.gpus)
     states = snapshot.gpus if has_answered else ()
     gpus = tuple(_gpu(state) for state in states)
     faulty = faulty_gpus(snapshot)
@@ -28,6 +29,7 @@ def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | 
     ]
     has_inventory = snapshot.gpu_inventory is not None and has_answered
     memory = snapshot.memory
+    memory_used_ratio = _memory_ratio(memory.total_bytes, memory.usable_bytes) if memory else None
     temperatures = [gpu.temperature_celsius for gpu in gpus if gpu.temperature_celsius is not None]
     return NodeState(
         agent_version=agent_version,
@@ -43,9 +45,7 @@ def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | 
         gpu_busy_count=sum(_is_busy(gpu) for gpu in healthy) if has_inventory else None,
         gpus=gpus[:GPUS_MAX],
         cpu_utilization_ratio=snapshot.cpu_usage.utilization_ratio,
-        memory_used_ratio=_memory_ratio(memory.total_bytes, memory.usable_bytes)
-        if memory
-        else None,
+        memory_used_ratio=memory_used_ratio,
         temperature_max_celsius=max(temperatures, default=None),
         degradation_score=snapshot.health.score,
         flags=_flags(snapshot),
@@ -57,7 +57,11 @@ def _gpu(state: GpuState) -> GpuDigest:
     reading = state.reading
     if reading is None:
         return GpuDigest(index=state.index or 0, is_up=False)
-    reasons = reading.throttle_reasons
+    is_throttled = None
+    if reading.throttle_reasons is not None:
+        is_throttled = any(
+            reason in HARMFUL_THROTTLE_REASONS for reason in reading.throttle_reasons
+        )
     return GpuDigest(
         index=state.index or 0,
         is_up=True,
@@ -66,9 +70,7 @@ def _gpu(state: GpuState) -> GpuDigest:
         utilization_ratio=reading.utilization_ratio,
         memory_used_ratio=_ratio(reading.memory_used_bytes, reading.memory_total_bytes),
         temperature_celsius=reading.temperature_celsius,
-        is_throttled=None
-        if reasons is None
-        else any(reason in HARMFUL_THROTTLE_REASONS for reason in reasons),
+        is_throttled=is_throttled,
     )
 
 

@@ -53,11 +53,13 @@ def record_line(
     operator_of: OperatorNameLookup | None = None,
 ) -> str:
     """Describe an operator record with its sequence number and signer."""
-    record, call = signed.record, name_of or (lambda node_id: node_id.short)
+    record = signed.record
+    node_name = name_of or (lambda node_id: node_id.short)
     signer = operator_of(record.signed_by) if operator_of else record.signed_by.short
     if signed.is_detached:
         return _describe_limit_record(signed, signer)
-    return f"record {record.sequence} by operator {signer}: {_describe_statement(signed, call)}"
+    statement = _describe_statement(signed, node_name)
+    return f"record {record.sequence} by operator {signer}: {statement}"
 
 
 def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
@@ -65,7 +67,8 @@ def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
     command = decode_limit_command(signed.record.statement)
     if isinstance(command, LimitCancelled):
         return f"limit {limit_id(command.limit_hash)} cancelled by operator {signer}"
-    racks, (start, seconds, days) = command.rack_watts, command.periods[0]
+    racks = command.rack_watts
+    start, seconds, days = command.periods[0]
     names = [name if ":" in name else f"rack {name}" for name, _ in racks]
     noun = "domains" if any(":" in name for name in names) else "racks"
     where = names[0] if len(names) == 1 else f"{len(names)} {noun}"
@@ -78,24 +81,24 @@ def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
     )
 
 
-def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
+def _describe_statement(signed: SignedRecord, name_of: NodeNameLookup) -> str:
     match signed.record.statement:
         case OperatorAdded(certificate_der=der):
             return f"registered {_operator_key(der)}"
         case NodeApproved(node_id=node_id):
-            return f"node {call(node_id)} was approved"
+            return f"node {name_of(node_id)} was approved"
         case NodeRemoved(node_id=node_id):
-            return f"node {call(node_id)} was removed"
+            return f"node {name_of(node_id)} was removed"
         case NodeRevoked(node_id=node_id, note=note):
-            return f"the key of node {call(node_id)} was revoked{_note_suffix(note)}"
+            return f"the key of node {name_of(node_id)} was revoked{_note_suffix(note)}"
         case CertificateRevoked(serial=serial, note=note):
             return f"certificate {serial:x} was revoked{_note_suffix(note)}"
         case NameForgotten(name=name, node_id=node_id):
             return f"the name {name} was released from node {node_id.short}"
         case OpaqueCommand(kind=kind, body=body) if kind in KINDS:
-            return _describe_power_command(kind, body, call)
+            return _describe_power_command(kind, body, name_of)
         case OpaqueCommand(kind=kind, body=body) if kind in WORK_KINDS:
-            return _describe_job_command(kind, body, call)
+            return _describe_job_command(kind, body, name_of)
         case OpaqueCommand(kind=kind, body=body) if kind == FREEZE_KIND:
             return _describe_freeze_command(body)
         case OpaqueCommand(kind=kind, body=body) if kind == DECLARATION_KIND:
@@ -112,7 +115,7 @@ def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
             return f"{kind} (not supported by this version)"
 
 
-def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str:
+def _describe_power_command(kind: str, body: bytes, name_of: NodeNameLookup) -> str:
     """Describe a rack power command."""
     try:
         command = decode_power_command(kind, body)
@@ -123,22 +126,24 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
             count = "1 slot" if len(slots) == 1 else f"{len(slots)} slots"
             return f"power budget of {domain_id} was created with {watts:,} W and {count}"
         case BudgetSet(domain_id=domain_id, budget_watts=watts, settles=settles):
-            settled = ", which resolves a fork of the operator log" if settles else ""
+            fork_note = ", which resolves a fork of the operator log" if settles else ""
             if watts == WATTS_MAX:
-                return f"the budget of {domain_id} was removed{settled}"
+                return f"the budget of {domain_id} was removed{fork_note}"
             peak = "" if command.peak_watts is None else f" with a peak of {command.peak_watts:,} W"
-            return f"the budget of {domain_id} is {watts:,} W{peak}{settled}"
+            return f"the budget of {domain_id} is {watts:,} W{peak}{fork_note}"
         case JoinCommand(domain_id=domain_id, node_id=node_id, slot=slot):
-            return f"node {call(node_id)} was assigned to slot {slot} of {domain_id}"
-        case RetireCommand(domain_id=domain_id, reset_tokens=tuple() as tokens, retired=out):
-            gone = f"; powered off: {', '.join(map(call, out))}" if out else ""
-            return f"reset of the ledgers of {domain_id} {'completed' if tokens else 'began'}{gone}"
-        case RetireCommand(domain_id=domain_id, retired=out, evidence=evidence):
-            gone = ", ".join(call(node_id) for node_id in out)
+            return f"node {name_of(node_id)} was assigned to slot {slot} of {domain_id}"
+        case RetireCommand(domain_id=domain_id, reset_tokens=tuple() as tokens, retired=retired):
+            nodes = f"; powered off: {', '.join(map(name_of, retired))}" if retired else ""
+            return (
+                f"reset of the ledgers of {domain_id} {'completed' if tokens else 'began'}{nodes}"
+            )
+        case RetireCommand(domain_id=domain_id, retired=retired, evidence=evidence):
+            nodes = ", ".join(name_of(node_id) for node_id in retired)
             if evidence == RELEASE_EVIDENCE:
-                subject = gone if rack_tag_in(domain_id) else f"the rack of {gone}"
+                subject = nodes if rack_tag_in(domain_id) else f"the rack of {nodes}"
                 return f"{subject} left {domain_id}"
-            return f"{gone} decommissioned from {domain_id} as powered off{_note_suffix(evidence)}"
+            return f"{nodes} decommissioned from {domain_id} as powered off{_note_suffix(evidence)}"
         case ChangePrepared(domain_id=domain_id):
             return f"change to {domain_id} prepared: {change_text(command)}"
         case ChangeFinished(domain_id=domain_id, is_committed=is_committed):
@@ -163,15 +168,16 @@ def _describe_wiring(body: bytes) -> str:
 
 def _describe_declaration(body: bytes) -> str:
     try:
-        one = decode_declaration(body)
+        declaration = decode_declaration(body)
     except Malformed as error:
         return f"malformed {DECLARATION_KIND}, ignored ({error})"
-    if one.meters is not None:
-        return f"the meters of {one.domain_id} are {', '.join(one.meters) or 'removed'}"
-    if not one.budget_watts:
-        return f"{one.domain_id} is no longer divided"
-    parts = f", divided among {len(one.parts)} parts" if one.parts else ""
-    return f"the site file gives {one.domain_id} {one.budget_watts:,} W{parts}"
+    if declaration.meters is not None:
+        meters = ", ".join(declaration.meters) or "removed"
+        return f"the meters of {declaration.domain_id} are {meters}"
+    if not declaration.budget_watts:
+        return f"{declaration.domain_id} is no longer divided"
+    parts = f", divided among {len(declaration.parts)} parts" if declaration.parts else ""
+    return f"the site file gives {declaration.domain_id} {declaration.budget_watts:,} W{parts}"
 
 
 def _describe_freeze_command(body: bytes) -> str:
@@ -185,7 +191,7 @@ def _describe_freeze_command(body: bytes) -> str:
     return f"{place} was unfrozen"
 
 
-def _describe_job_command(kind: str, body: bytes, call: NodeNameLookup) -> str:
+def _describe_job_command(kind: str, body: bytes, name_of: NodeNameLookup) -> str:
     """Describe a drain or reclaim command."""
     try:
         command = decode_workload_command(kind, body)
@@ -193,14 +199,16 @@ def _describe_job_command(kind: str, body: bytes, call: NodeNameLookup) -> str:
         return f"malformed {kind}, ignored ({error})"
     match command:
         case Drain(node_id=node_id, is_on=True, reason=reason):
-            return f"node {call(node_id)} is to be drained{_note_suffix(reason)}"
+            return f"node {name_of(node_id)} is to be drained{_note_suffix(reason)}"
         case Drain(node_id=node_id):
-            return f"node {call(node_id)} accepts jobs again"
-        case Reclaim(job=job, from_node=of) as reclaim if is_cancellation(reclaim):
-            return f"job {job} of the removed node {call(of)} was cancelled"
-        case Reclaim(job=job, from_node=of, to_node=to, evidence=evidence):
-            given = f"job {job} was reassigned from powered-off {call(of)} to {call(to)}"
-            return given + _note_suffix(evidence)
+            return f"node {name_of(node_id)} accepts jobs again"
+        case Reclaim(job=job, from_node=source) as reclaim if is_cancellation(reclaim):
+            return f"job {job} of the removed node {name_of(source)} was cancelled"
+        case Reclaim(job=job, from_node=source, to_node=target, evidence=evidence):
+            line = (
+                f"job {job} was reassigned from powered-off {name_of(source)} to {name_of(target)}"
+            )
+            return line + _note_suffix(evidence)
 
 
 def _operator_key(der: bytes) -> str:

@@ -40,7 +40,7 @@ class PeerNode:
     is_replaced: bool = False
     """The node is down, and an operator has released its name."""
     serial: int | None = None
-    """Of the node's certificate; set only by `ClusterPeers.roster`."""
+    """The serial number of the node's certificate; set only by `ClusterPeers.roster`."""
     has_expired: bool = False
     """The node's certificate has expired, by this node's clock."""
 

@@ -106,7 +106,7 @@ class CertificateRenewer:
                 now_unix_seconds=int(unix_seconds()),
                 random_bytes=secrets.token_bytes,
             )
-        return await self._show(keys, before)
+        return await self._activate(keys, before)
 
     async def by_member(self) -> tuple[NodeKeys, bool]:
         """Renew through an issuer; return the keys and whether a member accepted them.
@@ -120,7 +120,7 @@ class CertificateRenewer:
         is_issuer = await trio.to_thread.run_sync((self._folder / ISSUER_KEY).exists)
         # This node may be the only issuer of its rack.
         own = [(host.keys.identity.name, None)] if is_issuer else []
-        for name, address in (*self._askable(host), *own):
+        for name, address in (*self._candidate_issuers(host), *own):
             try:
                 if address is None:
                     parts = tuple(await self.answer(host.keys.identity, b""))
@@ -130,7 +130,7 @@ class CertificateRenewer:
                 _check_in_force(adopted.identity, unix_seconds())
                 if adopted.identity.rights.serial in self._refused:
                     continue
-                return await self._take_up(adopted)
+                return await self._save_and_activate(adopted)
             except StreamRefused as error:
                 refusals[str(error)] = None
             except (StreamFailed, PeerFault) as error:
@@ -138,17 +138,16 @@ class CertificateRenewer:
         reasons = "; ".join(list(refusals)[:3]) or "there is no other member"
         raise PeerFault(
             f"no member can renew this node's certificate ({reasons}): "
-            "create an issuer with `esnode "
-            "cluster issuer make` on an operator's machine, or run `esnode cluster renew` with "
-            "an invite TOKEN"
+            "create an issuer with `esnode cluster issuer make` on an operator's machine, "
+            "or run `esnode cluster renew` with an invite TOKEN"
         )
 
-    async def _take_up(self, adopted: NodeKeys) -> tuple[NodeKeys, bool]:
+    async def _save_and_activate(self, adopted: NodeKeys) -> tuple[NodeKeys, bool]:
         async with self._membership.changing:
             before = load_local_node(self._folder)
             save_renewal(self._folder, adopted)
         try:
-            return await self._show(adopted, before)
+            return await self._activate(adopted, before)
         except PeerFault:
             # Each attempt restarts membership, so do not retry this issuer.
             self._refused[adopted.identity.rights.serial] = None
@@ -193,21 +192,25 @@ class CertificateRenewer:
                 partial(save_issuer, self._folder, text.encode(errors="replace"))
             )
 
-    async def _show(self, keys: NodeKeys, before: NodeKeys) -> tuple[NodeKeys, bool]:
+    async def _activate(self, keys: NodeKeys, before: NodeKeys) -> tuple[NodeKeys, bool]:
         """Restart membership with the new certificate; roll back if no member accepts it."""
         self._membership.begin_anew()
-        is_in = await wait_for_admission(self._membership, keys)
-        if is_in or keys.identity.rights.terms.needs_approval:
-            return keys, is_in
+        is_admitted = await wait_for_admission(self._membership, keys)
+        if is_admitted or keys.identity.rights.terms.needs_approval:
+            return keys, is_admitted
         host = self._membership.host
         reason = "" if host is None or host.last_failure is None else host.last_failure
         async with self._membership.changing:
             save_renewal(self._folder, before)
         self._membership.begin_anew()
-        line = f"no member has accepted the new certificate{reason and f' ({reason})'}"
-        raise PeerFault(f"{line}; this node keeps its previous certificate")
+        detail = f" ({reason})" if reason else ""
+        raise PeerFault(
+            f"no member has accepted the new certificate{detail}; "
+            "this node keeps its previous certificate"
+        )
 
-    def _askable(self, host: ClusterHost) -> list[tuple[str, Address]]:
+    def _candidate_issuers(self, host: ClusterHost) -> list[tuple[str, Address]]:
+        """Return the names and addresses of live members in random order, rack peers first."""
         members = [
             member for member in host.view().gossip.members if member.is_live and member.address
         ]

@@ -21,8 +21,9 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
     if host is None:
         return None
     identity = host.keys.identity
-    gossip, statuses = host.local_status(), host.peer.gossip.queries.statuses(host.now)
-    trips = [
+    gossip = host.local_status()
+    statuses = host.peer.gossip.queries.statuses(host.now)
+    round_trips = [
         seconds
         for member, _ in statuses
         if (seconds := member.round_trips.mean_seconds) is not None
@@ -44,8 +45,8 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
         refutations_total=cluster_service.counts.get("refuted", 0),
         failures_total=cluster_service.counts.get("failed", 0),
         pauses_total=cluster_service.counts.get("pause", 0),
-        round_trip_median_seconds=statistics.median(trips) if trips else None,
-        round_trip_max_seconds=max(trips, default=None),
+        round_trip_median_seconds=statistics.median(round_trips) if round_trips else None,
+        round_trip_max_seconds=max(round_trips, default=None),
         loop_lag_seconds=host.datagrams.lag_seconds,
         signature_checks_total=gossip.checks_total,
         operator_records=len(host.peer.roster.log.records),
@@ -76,7 +77,7 @@ def _is_stopped(member: MemberView) -> bool:
 
 
 def _members(counts: Counter[str]) -> tuple[Sample, ...]:
-    counts["alive"] += 1
+    counts["alive"] += 1  # this node
     states = ("alive", "degraded", "suspect", "failed", "left", "removed")
     return tuple(((state,), counts[state]) for state in states)
 
@@ -96,13 +97,14 @@ def _state_ages(members: Iterable[MemberView]) -> tuple[Sample, ...]:
     return tuple(((name,), age) for name, age in ages.items())
 
 
-def _by_direction(host: ClusterHost, what: str) -> tuple[Sample, ...]:
-    received, sent = host.datagrams.received, host.datagrams.sent
+def _by_direction(host: ClusterHost, counter_name: str) -> tuple[Sample, ...]:
+    received = host.datagrams.received
+    sent = host.datagrams.sent
     return (
-        *_labelled(getattr(received, what), "received"),
-        *_labelled(getattr(sent, what), "sent"),
+        *_labelled(getattr(received, counter_name), "received"),
+        *_labelled(getattr(sent, counter_name), "sent"),
     )
 
 
-def _labelled(counts: Mapping[str, int], *before: str) -> tuple[Sample, ...]:
-    return tuple(((*before, name), count) for name, count in sorted(counts.items()))
+def _labelled(counts: Mapping[str, int], *leading_labels: str) -> tuple[Sample, ...]:
+    return tuple(((*leading_labels, name), count) for name, count in sorted(counts.items()))

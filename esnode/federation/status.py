@@ -42,7 +42,12 @@ from esnode.federation.status_warnings import ClusterFaults, find_warnings
 from esnode.power.report._rack_verdict import describe_work, verdict_of_summary, work_of_nodes
 from esnode.power.report.status import BudgetConsumers
 from esnode.readings.schemas._verdict import RackVerdict
-from esnode.readings.schemas.cluster import ClusterStatus, ClusterWarning, DomainSummary
+from esnode.readings.schemas.cluster import (
+    ClusterStatus,
+    ClusterWarning,
+    DomainSummary,
+    PowerTotals,
+)
 from esnode.readings.schemas.power import DomainStatus
 from esnode.readings.totals import sum_if_complete
 from esnode.runtime._steps import Steps, at_once, mapped
@@ -140,74 +145,50 @@ def describe_cluster(
 
 
 def _cluster_steps(
-    known: ClusterSnapshot, views: Sequence[RemoteView] | None
+    snapshot: ClusterSnapshot, views: Sequence[RemoteView] | None
 ) -> Steps[ClusterStatus]:
-    rows = yield from _node_row_steps(known)
-    racks = yield from _rack_row_steps(known, rows)
-    listed = (row for row in rows if row.rack not in known.unread_racks)
+    """Build the document. Each `yield` lets other tasks run, as a large cluster takes long."""
+    rows = yield from _node_row_steps(snapshot)
+    racks = yield from _rack_row_steps(snapshot, rows)
+    listed = (row for row in rows if row.rack not in snapshot.unread_racks)
     nodes = yield from mapped(
-        partial(describe_node, now_unix_seconds=known.now_unix_seconds), listed
+        partial(describe_node, now_unix_seconds=snapshot.now_unix_seconds), listed
     )
-    blocked = {node_id.hex() for node_id in known.faults.tcp_only}
-    for node in (one for one in nodes if one["id"] in blocked):
-        node["is_udp_blocked"] = True
-    summaries = {
-        str(rack): domain_summary(one, known.cuts) for rack, one in known.rack_domains.items()
-    }
-    above = [domain_summary(one, known.cuts) for one in known.domains]
-    for key, one in known.summarized.items():
-        if is_rack_domain(key):
-            summaries[domain_argument(key)] = one
-        else:
-            above.append(one)
-    above.sort(key=lambda one: one["id"])
+    udp_blocked = {node_id.hex() for node_id in snapshot.faults.tcp_only}
+    for node in nodes:
+        if node["id"] in udp_blocked:
+            node["is_udp_blocked"] = True
+    rack_summaries, upper_domains = _domain_summaries(snapshot)
     yield
-    divided = divided_summaries(known.divided, [*above, *summaries.values()])
+    divided = divided_summaries(snapshot.divided, [*upper_domains, *rack_summaries.values()])
     warnings = find_warnings(
         rows,
         racks,
-        known.faults,
-        own=known.own,
-        domains=known.domains,
+        snapshot.faults,
+        own=snapshot.own,
+        domains=snapshot.domains,
         divided=divided,
-        rack_summaries=summaries,
+        rack_summaries=rack_summaries,
     )
     yield
-    power = _sum_power([rack.state.power for rack in racks])
-    unclaimed = sum_if_complete([rack.unclaimed_watts for rack in racks])
-    budgets = {str(rack.rack): rack.state.power.budget_watts for rack in racks}
-    if (binding := binding_budget_watts(budgets, above)) is not None:
-        stranded = power.stranded_watts
-        if len(above) == len(known.domains):
-            stranded = max(domain["stranded_watts"] or 0 for domain in known.domains)
-        power = replace(power, budget_watts=binding, stranded_watts=stranded)
-        unclaimed = None  # racks of one domain would each count the same watts
     counts = tuple(sorted(Counter(row.status for row in rows).items()))
     document: ClusterStatus = {
         "schema": SCHEMA,
-        "generated_at": utc_text(known.now_unix_seconds),
+        "generated_at": utc_text(snapshot.now_unix_seconds),
         "asked": {
-            "id": known.own.node_id.hex(),
-            "name": known.own.name,
-            "rack": known.own.rack,
+            "id": snapshot.own.node_id.hex(),
+            "name": snapshot.own.name,
+            "rack": snapshot.own.rack,
         },
         "cluster": {
-            "id": known.own.cluster_id.hex(),
-            "name": known.cluster_name,
-            "state": cluster_state(rows, warnings, is_unanswered=known.view.gossip.is_isolated),
-            "view": _describe_view(known, views),
+            "id": snapshot.own.cluster_id.hex(),
+            "name": snapshot.cluster_name,
+            "state": cluster_state(rows, warnings, is_unanswered=snapshot.view.gossip.is_isolated),
+            "view": _describe_view(snapshot, views),
             "nodes": describe_counts(counts),
             "versions": _versions(rows, racks),
-            "freezes": [describe_freeze(freeze) for freeze in known.faults.freezes],
-            "power": describe_power(
-                _sum_totals([rack.state.power_draw_watts for rack in racks]),
-                _sum_totals([rack.state.power_cap_watts for rack in racks]),
-                power,
-                counts,
-                away_count=sum(rack.away_count for rack in racks),
-                unmetered_watts=sum(rack.unmetered_watts for rack in racks),
-                unclaimed_watts=unclaimed,
-            ),
+            "freezes": [describe_freeze(freeze) for freeze in snapshot.faults.freezes],
+            "power": _cluster_power(snapshot, racks, upper_domains, counts),
             "gpus": describe_gpus(
                 _sum_counts([rack.state.gpu_count for rack in racks]),
                 _sum_counts([rack.state.gpu_busy_count for rack in racks]),
@@ -224,22 +205,69 @@ def _cluster_steps(
                 "rack": identity.rack,
                 "invite": f"{identity.rights.serial:x}",
             }
-            for identity in known.view.waiting
+            for identity in snapshot.view.waiting
         ],
         "warnings": warnings,
     }
-    for rack in (one for one in document["racks"] if one["id"] in summaries):
-        rack["domain"] = summaries[rack["id"]]
     for rack in document["racks"]:
-        rack["is_governed"] = rack["id"] in known.slots
-    if known.unread_racks:
-        document["summarized_racks"] = sorted(known.unread_racks)
-    if divided or above:
-        document["domains"] = [*divided, *above]
+        if rack["id"] in rack_summaries:
+            rack["domain"] = rack_summaries[rack["id"]]
+        rack["is_governed"] = rack["id"] in snapshot.slots
+    if snapshot.unread_racks:
+        document["summarized_racks"] = sorted(snapshot.unread_racks)
+    if divided or upper_domains:
+        document["domains"] = [*divided, *upper_domains]
     if views is not None:
         names = {row.node_id: row.name for row in rows}
-        document["views"] = [_describe_other(view, names) for view in views]
+        document["views"] = [_describe_remote_view(view, names) for view in views]
     return document
+
+
+def _domain_summaries(
+    snapshot: ClusterSnapshot,
+) -> tuple[dict[str, DomainSummary], list[DomainSummary]]:
+    """Return the domain of each rack by the rack's name, and all other domains sorted by ID."""
+    rack_summaries = {
+        str(rack): domain_summary(domain, snapshot.cuts)
+        for rack, domain in snapshot.rack_domains.items()
+    }
+    upper_domains = [domain_summary(domain, snapshot.cuts) for domain in snapshot.domains]
+    for domain_id, summary in snapshot.summarized.items():
+        if is_rack_domain(domain_id):
+            rack_summaries[domain_argument(domain_id)] = summary
+        else:
+            upper_domains.append(summary)
+    upper_domains.sort(key=lambda summary: summary["id"])
+    return rack_summaries, upper_domains
+
+
+def _cluster_power(
+    snapshot: ClusterSnapshot,
+    racks: Sequence[RackRow],
+    upper_domains: Sequence[DomainSummary],
+    counts: tuple[tuple[str, int], ...],
+) -> PowerTotals:
+    """Sum the power of the racks. The budget is lower if the domains above them allow less."""
+    power = _sum_power([rack.state.power for rack in racks])
+    unclaimed_watts = sum_if_complete([rack.unclaimed_watts for rack in racks])
+    rack_budgets = {str(rack.rack): rack.state.power.budget_watts for rack in racks}
+    binding_watts = binding_budget_watts(rack_budgets, upper_domains)
+    if binding_watts is not None:
+        stranded_watts = power.stranded_watts
+        # A domain that is known only from summaries does not show its stranded power.
+        if len(upper_domains) == len(snapshot.domains):
+            stranded_watts = max(domain["stranded_watts"] or 0 for domain in snapshot.domains)
+        power = replace(power, budget_watts=binding_watts, stranded_watts=stranded_watts)
+        unclaimed_watts = None  # racks of one domain would each count the same watts
+    return describe_power(
+        _sum_totals([rack.state.power_draw_watts for rack in racks]),
+        _sum_totals([rack.state.power_cap_watts for rack in racks]),
+        power,
+        counts,
+        away_count=sum(rack.away_count for rack in racks),
+        unmetered_watts=sum(rack.unmetered_watts for rack in racks),
+        unclaimed_watts=unclaimed_watts,
+    )
 
 
 def describe_one_rack(known: ClusterSnapshot, rack: RackId) -> Document | None:
@@ -247,19 +275,22 @@ def describe_one_rack(known: ClusterSnapshot, rack: RackId) -> Document | None:
     return at_once(_rack_steps(known, rack))
 
 
-def _rack_steps(known: ClusterSnapshot, rack: RackId) -> Steps[Document | None]:
-    rows = yield from _node_row_steps(known)
-    if not (inside := [row for row in rows if row.rack == rack]):
+def _rack_steps(snapshot: ClusterSnapshot, rack: RackId) -> Steps[Document | None]:
+    rows = yield from _node_row_steps(snapshot)
+    rack_nodes = [row for row in rows if row.rack == rack]
+    if not rack_nodes:
         return None
-    racks = {row.rack: row for row in rack_rows(known, inside)}
-    ids = {row.node_id.hex() for row in inside}
-    warnings = find_warnings(rows, list(racks.values()), known.faults, own=known.own)
-    names = {row.name for row in inside} | {rack}
+    racks = {row.rack: row for row in rack_rows(snapshot, rack_nodes)}
+    ids = {row.node_id.hex() for row in rack_nodes}
+    warnings = find_warnings(rows, list(racks.values()), snapshot.faults, own=snapshot.own)
+    names = {row.name for row in rack_nodes} | {rack}
     return {
         "schema": RACK_SCHEMA,
-        "generated_at": utc_text(known.now_unix_seconds),
+        "generated_at": utc_text(snapshot.now_unix_seconds),
         "rack": describe_rack(racks[rack]),
-        "nodes": [describe_node(row, now_unix_seconds=known.now_unix_seconds) for row in inside],
+        "nodes": [
+            describe_node(row, now_unix_seconds=snapshot.now_unix_seconds) for row in rack_nodes
+        ],
         "warnings": [warning for warning in warnings if warning["subject"] in names | ids],
     }
 
@@ -271,12 +302,12 @@ def cluster_state(
 
     Isolated means that no peer responds or fewer than half of the members are reachable.
     """
-    here = sum(row.status in LIVE_STATES for row in rows)
-    known = sum(row.status in (*LIVE_STATES, "failed") for row in rows)
-    if is_unanswered or 2 * here < known:
+    live_count = sum(row.status in LIVE_STATES for row in rows)
+    member_count = sum(row.status in (*LIVE_STATES, "failed") for row in rows)
+    if is_unanswered or 2 * live_count < member_count:
         return "isolated"
-    is_troubled = any(warning["severity"] != "info" for warning in warnings)
-    return "degraded" if is_troubled else "healthy"
+    has_warnings = any(warning["severity"] != "info" for warning in warnings)
+    return "degraded" if has_warnings else "healthy"
 
 
 def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
@@ -284,47 +315,54 @@ def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
     return at_once(_node_row_steps(known))
 
 
-def _node_row_steps(known: ClusterSnapshot) -> Steps[list[NodeRow]]:
-    gossip = known.view.gossip
+def _node_row_steps(snapshot: ClusterSnapshot) -> Steps[list[NodeRow]]:
+    gossip = snapshot.view.gossip
     names = {member.node_id: str(member.name) for member in gossip.members}
-    names[known.own.node_id] = known.own.name
+    names[snapshot.own.node_id] = snapshot.own.name
     rows = [
         NodeRow(
-            node_id=known.own.node_id,
-            name=known.own.name,
-            rack=known.own.rack,
+            node_id=snapshot.own.node_id,
+            name=snapshot.own.name,
+            rack=snapshot.own.rack,
             status="left" if gossip.is_leaving else "alive",
             is_asked=True,
             contact_age_seconds=0.0,
-            address=known.address,
-            observed_address=known.observed_address,
+            address=snapshot.address,
+            observed_address=snapshot.observed_address,
             epoch=gossip.version.epoch,
             sequence=gossip.version.sequence,
-            state=known.own_state,
+            state=snapshot.own_state,
             state_age_seconds=0.0,
-            identity=known.own,
+            identity=snapshot.own,
         )
     ]
     for count, member in enumerate(gossip.members, 1):
         if count % 512 == 0:
             yield
-        if not member.is_live and (member.name, member.node_id) in known.view.forgotten:
+        if not member.is_live and (member.name, member.node_id) in snapshot.view.forgotten:
             continue
-        reported = known.reported.get(member.node_id)
+        reported = snapshot.reported.get(member.node_id)
         rows.append(
             member_row(
                 member,
                 state=None if reported is None else reported.state,
                 state_age_seconds=None if reported is None else reported.age_seconds,
-                identity=known.view.identities.get(member.node_id),
+                identity=snapshot.view.identities.get(member.node_id),
                 names=names,
             )
         )
     if gossip.is_isolated and not gossip.members:  # nobody has answered since the agent started
         rows += [
-            NodeRow(node_id=node_id, name=one.name, rack=one.rack, status="failed", identity=one)
-            for node_id, one in known.view.identities.items()
-            if node_id != known.own.node_id and (one.name, node_id) not in known.view.forgotten
+            NodeRow(
+                node_id=node_id,
+                name=identity.name,
+                rack=identity.rack,
+                status="failed",
+                identity=identity,
+            )
+            for node_id, identity in snapshot.view.identities.items()
+            if node_id != snapshot.own.node_id
+            and (identity.name, node_id) not in snapshot.view.forgotten
         ]
     return sorted(rows, key=lambda row: (row.rack, row.name, row.node_id))
 
@@ -334,74 +372,75 @@ def rack_rows(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> list[RackRow]:
     return at_once(_rack_row_steps(known, rows))
 
 
-def _rack_row_steps(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[list[RackRow]]:
+def _rack_row_steps(snapshot: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[list[RackRow]]:
     present = {row.node_id for row in rows if row.status not in DEPARTED_STATES}
-    forgotten = _forgotten_jobs(known)
+    forgotten_jobs = _forgotten_jobs(snapshot)
     by_rack: dict[RackId, list[NodeRow]] = {}
     for row in rows:
         by_rack.setdefault(row.rack, []).append(row)
     names = {row.node_id: row.name for row in rows}
-    is_large = is_paced(len({*by_rack, *known.unread_racks}))
+    is_large = is_paced(len({*by_rack, *snapshot.unread_racks}))
 
     def rack_row(rack: RackId) -> RackRow:
-        inside = by_rack[rack]
-        speaker, summary, age = known.summaries.get(rack, (None, None, None))
-        is_own = rack == known.own.rack
-        here = [row for row in inside if row.status in LIVE_STATES]
-        if is_own and here:
-            speaker = min(row.node_id for row in here)
-        power = known.power if is_own else None
-        if is_large and here and not is_own and (domain := known.rack_domains.get(rack)):
-            power = RackBudgetSummary(  # its summary may be minutes away
+        rack_nodes = by_rack[rack]
+        speaker, summary, age = snapshot.summaries.get(rack, (None, None, None))
+        is_own = rack == snapshot.own.rack
+        live_nodes = [row for row in rack_nodes if row.status in LIVE_STATES]
+        if is_own and live_nodes:
+            speaker = min(row.node_id for row in live_nodes)
+        power = snapshot.power if is_own else None
+        if is_large and live_nodes and not is_own and (domain := snapshot.rack_domains.get(rack)):
+            # In a large cluster the rack's next summary may be minutes away.
+            power = RackBudgetSummary(
                 budget_watts=domain["budget_watts"],
                 stranded_watts=domain["stranded_watts"],
                 grade=domain["grade"],
                 peak_watts=domain["peak_watts"],
             )
-        known_rack = build_rack_row(
+        result = build_rack_row(
             rack,
-            inside,
+            rack_nodes,
             summary=summary,
             summary_age_seconds=age,
             speaker=None if speaker is None else names.get(speaker),
             is_own=is_own,
             power=power,
         )
-        if rack in known.caps_watts:
+        if rack in snapshot.caps_watts:
             caps = Total(
-                value=float(known.caps_watts[rack]),
-                known_count=len(here),
-                age_seconds=known_rack.age_seconds,
+                value=float(snapshot.caps_watts[rack]),
+                known_count=len(live_nodes),
+                age_seconds=result.age_seconds,
             )
-            known_rack = replace(known_rack, state=replace(known_rack.state, power_cap_watts=caps))
-        if known_rack.source != "summary" and (held := forgotten.get(rack)):
-            jobs = add_jobs([known_rack.state.jobs, *held])
-            known_rack = replace(known_rack, state=replace(known_rack.state, jobs=jobs))
-        slots = known.slots.get(rack, BudgetConsumers())
-        verdict = _verdict(known, known_rack, inside)
+            result = replace(result, state=replace(result.state, power_cap_watts=caps))
+        if result.source != "summary" and (held := forgotten_jobs.get(rack)):
+            jobs = add_jobs([result.state.jobs, *held])
+            result = replace(result, state=replace(result.state, jobs=jobs))
+        slots = snapshot.slots.get(rack, BudgetConsumers())
+        verdict = _verdict(snapshot, result, rack_nodes)
         return replace(
-            known_rack,
+            result,
             away_count=len(slots.holders - present),  # includes forgotten nodes, which have no row
             unmetered_watts=slots.unmetered_watts,
             unclaimed_watts=verdict["usable_watts"],
             verdict=verdict,
-            is_overheating=any(row.is_overheating for row in here),
+            is_overheating=any(row.is_overheating for row in live_nodes),
         )
 
     return (yield from mapped(rack_row, sorted(by_rack)))
 
 
-def _verdict(known: ClusterSnapshot, row: RackRow, nodes: Sequence[NodeRow]) -> RackVerdict:
+def _verdict(snapshot: ClusterSnapshot, row: RackRow, nodes: Sequence[NodeRow]) -> RackVerdict:
     """Choose the best informed verdict: this node's own, the rack's reports, or its summary."""
     rack = row.rack
-    if rack == known.own.rack and known.own_verdict:
-        return known.own_verdict
+    if rack == snapshot.own.rack and snapshot.own_verdict:
+        return snapshot.own_verdict
     is_answering = any(map(_is_reporting, nodes))
-    domain = known.rack_domains.get(rack)
+    domain = snapshot.rack_domains.get(rack)
     if domain and "verdict" in domain and is_answering:
         # A rack's own reports do not show what the budgets above it have left.
-        usable = usable_watts(rack, domain["verdict"]["usable_watts"], known.domains)
-        is_known = rack not in known.unknown_headroom
+        usable = usable_watts(rack, domain["verdict"]["usable_watts"], snapshot.domains)
+        is_known = rack not in snapshot.unknown_headroom
         return {**domain["verdict"], "usable_watts": usable if is_known else None}
     if row.source == "summary":
         is_complete = all(node.status != "failed" for node in nodes)
@@ -415,8 +454,8 @@ def _verdict(known: ClusterSnapshot, row: RackRow, nodes: Sequence[NodeRow]) -> 
                 if node.status not in DEPARTED_STATES
             ]
         )
-    has_budget = rack in known.slots or row.state.power.budget_watts is not None
-    all_clear = known.summarized.get(rack_domain_id(rack))
+    has_budget = rack in snapshot.slots or row.state.power.budget_watts is not None
+    all_clear = snapshot.summarized.get(rack_domain_id(rack))
     return verdict_of_summary(row.state, all_clear, work, has_budget=has_budget)
 
 
@@ -425,29 +464,30 @@ def _is_reporting(node: NodeRow) -> bool:
     return node.state is not None and node.status in LIVE_STATES and is_recent
 
 
-def _forgotten_jobs(known: ClusterSnapshot) -> dict[RackId, list[JobCounts]]:
+def _forgotten_jobs(snapshot: ClusterSnapshot) -> dict[RackId, list[JobCounts]]:
     """Count the jobs of failed nodes whose name was released; such nodes have no row."""
     jobs: dict[RackId, list[JobCounts]] = {}
-    for one in known.view.gossip.members:
+    for member in snapshot.view.gossip.members:
         is_forgotten = (
-            str(one.status) == "failed" and (one.name, one.node_id) in known.view.forgotten
+            str(member.status) == "failed"
+            and (member.name, member.node_id) in snapshot.view.forgotten
         )
-        if is_forgotten and (report := known.reported.get(one.node_id)):
-            jobs.setdefault(one.rack, []).append(JobCounts(held=report.state.jobs.total))
+        if is_forgotten and (report := snapshot.reported.get(member.node_id)):
+            jobs.setdefault(member.rack, []).append(JobCounts(held=report.state.jobs.total))
     return jobs
 
 
-def _describe_view(known: ClusterSnapshot, views: Sequence[RemoteView] | None) -> Document:
-    digest = known.view.gossip.digest
+def _describe_view(snapshot: ClusterSnapshot, views: Sequence[RemoteView] | None) -> Document:
+    digest = snapshot.view.gossip.digest
     return {
         "digest": f"{digest:016x}",
-        "members": len(known.view.gossip.members) + 1,
+        "members": len(snapshot.view.gossip.members) + 1,
         "agreeing": None if views is None else 1 + sum(view.is_same for view in views),
         "asked": None if views is None else 1 + sum(view.age_seconds is not None for view in views),
     }
 
 
-def _describe_other(view: RemoteView, names: Mapping[NodeId, str]) -> Document:
+def _describe_remote_view(view: RemoteView, names: Mapping[NodeId, str]) -> Document:
     return {
         "id": view.node_id.hex(),
         "name": view.name,

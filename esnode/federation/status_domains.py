@@ -20,7 +20,8 @@ def domain_draw_watts(domain: DomainStatus) -> int | None:
 
 def domain_summary(domain: DomainStatus, cuts: Mapping[PowerDomainId, int]) -> DomainSummary:
     """Return a domain's totals, without its slots."""
-    limit, before_cut = domain.get("limit"), cuts.get(PowerDomainId(domain["currency"]), 0)
+    limit = domain.get("limit")
+    before_cut = cuts.get(PowerDomainId(domain["currency"]), 0)
     return {
         "id": domain["currency"],
         "racks": domain.get("racks", [domain_argument(domain["currency"])]),
@@ -42,37 +43,38 @@ def divided_summaries(
     divided: dict[PowerDomainId, Declaration], summaries: Iterable[DomainSummary]
 ) -> list[DomainSummary]:
     """Return each divided domain as the sum of its ledgers. It has grade C if they exceed it."""
-    known = {one["id"]: one for one in summaries}
+    by_id = {summary["id"]: summary for summary in summaries}
 
-    def summary(whole: Declaration) -> DomainSummary:
+    def summarize(whole: Declaration) -> DomainSummary:
         leaves = leaves_of(whole.domain_id, divided)
-        parts = [known[one] for one in leaves if one in known]
-        draws = [one["draw_watts"] for one in parts if one["draw_watts"] is not None]
-        budgets = sum(one["budget_watts"] for one in parts)
-        peaks = sum(one["peak_watts"] or one["budget_watts"] for one in parts)
-        is_whole = len(parts) == len(leaves)
-        is_bounded = is_whole and budgets <= whole.budget_watts and peaks <= whole.limit_watts
-        caps = sum_if_complete([one["caps_watts"] for one in parts]) if is_whole else None
+        parts = [by_id[leaf] for leaf in leaves if leaf in by_id]
+        has_all_parts = len(parts) == len(leaves)
+        draws = [part["draw_watts"] for part in parts if part["draw_watts"] is not None]
+        caps = sum_if_complete([part["caps_watts"] for part in parts]) if has_all_parts else None
+        budgets_watts = sum(part["budget_watts"] for part in parts)
+        peaks_watts = sum(part["peak_watts"] or part["budget_watts"] for part in parts)
+        parts_fit = budgets_watts <= whole.budget_watts and peaks_watts <= whole.limit_watts
+        is_bounded = has_all_parts and parts_fit
+        worst_grade = max((part["grade"] for part in parts), default="C")
+        unprotected = [part for part in parts if part["grade"] == "C"]
+        is_only_shadow = bool(unprotected) and all(part["is_shadow"] for part in unprotected)
         return {
             "id": whole.domain_id,
-            "racks": sorted({rack for one in parts for rack in one["racks"]}),
+            "racks": sorted({rack for part in parts for rack in part["racks"]}),
             "budget_watts": whole.budget_watts,
             "peak_watts": whole.peak_watts,
             "limit_watts": None,
             "draw_watts": sum(draws) if draws else None,
-            "is_draw_complete": is_whole and all(one["is_draw_complete"] for one in parts),
+            "is_draw_complete": has_all_parts and all(part["is_draw_complete"] for part in parts),
             "caps_watts": None if caps is None else round(caps),
-            "grade": max(one["grade"] for one in parts) if is_bounded and parts else "C",
+            "grade": worst_grade if is_bounded else "C",
             "is_binding": False,
-            "is_shadow": is_bounded
-            and {one["is_shadow"] for one in parts if one["grade"] == "C"} == {True},
-            "problem": ""
-            if budgets <= whole.budget_watts and peaks <= whole.limit_watts
-            else "the budgets of its parts exceed its own",
+            "is_shadow": is_bounded and is_only_shadow,
+            "problem": "" if parts_fit else "the budgets of its parts exceed its own",
             "parts": list(whole.parts),
         }
 
-    return list(map(summary, divided.values()))
+    return list(map(summarize, divided.values()))
 
 
 def usable_watts(rack: str, own_watts: int | None, domains: Sequence[DomainStatus]) -> int | None:
@@ -95,20 +97,22 @@ def binding_budget_watts(
     Domains may overlap, so this is the lowest of several covers of the racks: those that start
     with each domain, and then add disjoint domains of its size or smaller.
     """
-    own = {rack: inf if watts is None else watts for rack, watts in racks.items()}
-    ordered = sorted(
-        (domain for domain in domains if domain["racks"]), key=lambda one: -len(one["racks"])
+    rack_budgets = {rack: inf if watts is None else watts for rack, watts in racks.items()}
+    largest_first = sorted(
+        (domain for domain in domains if domain["racks"]), key=lambda domain: -len(domain["racks"])
     )
     totals = []
-    for first in ordered:
-        left, total = dict(own), 0.0
-        for domain in (
-            first,
-            *(one for one in ordered if len(one["racks"]) <= len(first["racks"])),
-        ):
-            inside = [rack for rack in domain["racks"] if rack in own]
-            if inside and all(rack in left for rack in inside):
-                total += min(domain["budget_watts"], sum(map(left.pop, inside)))
-        totals.append(total + sum(left.values()))
+    for first in largest_first:
+        uncovered = dict(rack_budgets)
+        covered_watts = 0.0
+        not_larger = [
+            domain for domain in largest_first if len(domain["racks"]) <= len(first["racks"])
+        ]
+        for domain in (first, *not_larger):
+            inside = [rack for rack in domain["racks"] if rack in rack_budgets]
+            if inside and all(rack in uncovered for rack in inside):
+                racks_watts = sum(uncovered.pop(rack) for rack in inside)
+                covered_watts += min(domain["budget_watts"], racks_watts)
+        totals.append(covered_watts + sum(uncovered.values()))
     lowest = min(totals, default=inf)
-    return lowest if lowest < sum(own.values()) else None
+    return lowest if lowest < sum(rack_budgets.values()) else None

@@ -37,6 +37,7 @@ class NodeRow:
     rack: RackId
     status: str
     is_asked: bool = False
+    """Whether this is the node that builds the document."""
     status_age_seconds: float | None = None
     contact_age_seconds: float | None = None
     address: str | None = None
@@ -61,7 +62,10 @@ class NodeRow:
         """Whether the node is reachable and has an overheating GPU."""
         if self.state is None or self.status not in LIVE_STATES:
             return False
-        return any(c.kind in (OVERHEATING, THERMAL_SLOWDOWN) for c in conditions_of(self.state))
+        return any(
+            condition.kind in (OVERHEATING, THERMAL_SLOWDOWN)
+            for condition in conditions_of(self.state)
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,7 +137,8 @@ def member_row(
 
 def describe_node(row: NodeRow, *, now_unix_seconds: float) -> MemberStatus:
     """Serialize a node row."""
-    state, age = row.state, row.state_age_seconds
+    state = row.state
+    age = row.state_age_seconds
     power_age = _sum_ages(age, None if state is None else state.power_draw_age_seconds)
     flags = list(() if state is None else state.flags)
     if row.is_quarantined:
@@ -186,7 +191,9 @@ def describe_node(row: NodeRow, *, now_unix_seconds: float) -> MemberStatus:
         "jobs": describe_jobs(JobCounts() if state is None else state.jobs),
         "score": None if state is None else state.degradation_score,
         "flags": flags,
-        "conditions": None if state is None else [c.describe() for c in conditions_of(state)],
+        "conditions": None
+        if state is None
+        else [condition.describe() for condition in conditions_of(state)],
         "omitted_condition_count": None if state is None else state.omitted_condition_count,
         "accusers": list(row.accusers),
         "flaps_ratio": round(row.flaps_ratio, 2),
@@ -219,10 +226,10 @@ def build_rack_row(
         if row.status in LIVE_STATES and row.state_age_seconds is not None
     ]
     latest_seconds = min(ages, default=math.inf)
-    is_newer = (
+    is_summary_newer = (
         summary_age_seconds is not None and summary_age_seconds + STALE_SECONDS < latest_seconds
     )
-    if is_own or (any(row.state is not None for row in rows) and not is_newer):
+    if is_own or (any(row.state is not None for row in rows) and not is_summary_newer):
         source = "gossip" if is_own else "detail"
         return RackRow(
             rack=rack,
@@ -281,16 +288,16 @@ def describe_rack(row: RackRow) -> RackStatus:
 
 def rack_state(state: RackState) -> str:
     """Return ``ok``, ``degraded``, ``dark`` (all nodes unreachable) or ``unknown``."""
-    here = sum(count_of(state.counts, name) for name in LIVE_STATES)
-    if here == 0:
+    live_count = sum(count_of(state.counts, name) for name in LIVE_STATES)
+    if live_count == 0:
         return "dark" if count_of(state.counts, "failed") else "unknown"
-    troubled = ("degraded", "suspect", "failed")
-    is_troubled = any(count_of(state.counts, name) for name in troubled)
+    unhealthy_states = ("degraded", "suspect", "failed")
+    has_unhealthy_node = any(count_of(state.counts, name) for name in unhealthy_states)
     limit = state.power.peak_watts or state.power.budget_watts
     totals = state.power_draw_watts, state.power_cap_watts
     is_over = limit is not None and any((total.value or 0.0) > limit for total in totals)
     is_unprotected = state.power.grade == "C" and not state.power.is_shadow
-    return "degraded" if is_troubled or is_over or is_unprotected else "ok"
+    return "degraded" if has_unhealthy_node or is_over or is_unprotected else "ok"
 
 
 def describe_counts(counts: tuple[tuple[str, int], ...]) -> dict[str, int]:
@@ -311,10 +318,12 @@ def describe_power(
 ) -> PowerTotals:
     """Serialize rack or cluster power totals. Partial sums are marked as estimated."""
     nodes_count = sum(count_of(counts, name) for name in (*LIVE_STATES, "failed")) + away_count
-    headroom, budget_watts = None, power.budget_watts
+    headroom = None
+    budget_watts = power.budget_watts
     if budget_watts is not None and draw.value is not None and draw.known_count >= nodes_count:
         headroom = budget_watts - draw.value - unmetered_watts
-    usable, reserved = unclaimed_watts, None
+    usable = unclaimed_watts
+    reserved = None
     if usable is not None and headroom is not None:
         reserved = max(0.0, headroom - usable)
     return {
@@ -353,13 +362,13 @@ def describe_gpus(
 
 
 def _describe_total(total: Total, nodes_count: int) -> Quantity:
-    is_part = total.known_count < nodes_count
-    source = f"nodes {total.known_count}/{nodes_count}" if is_part else "nodes"
+    is_partial = total.known_count < nodes_count
+    source = f"nodes {total.known_count}/{nodes_count}" if is_partial else "nodes"
     return quantity(
         total.value,
         age_seconds=total.age_seconds,
         source=source,
-        is_estimated=total.is_estimated or is_part,
+        is_estimated=total.is_estimated or is_partial,
     )
 
 

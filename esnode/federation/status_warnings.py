@@ -85,9 +85,9 @@ def find_warnings(
         *freeze_warnings(faults.freezes, rows, faults.now_unix_seconds),
         *_domain_warnings(domains),
         *(
-            _warning(WarningCode.DOMAIN_UNPROTECTED, "warning", one["id"], one["problem"])
-            for one in divided
-            if one["problem"]
+            _warning(WarningCode.DOMAIN_UNPROTECTED, "warning", domain["id"], domain["problem"])
+            for domain in divided
+            if domain["problem"]
         ),
         *_node_warnings(rows, faults),
         *_condition_warnings(rows, faults.now_unix_seconds),
@@ -95,8 +95,11 @@ def find_warnings(
         *_certificate_warnings(rows, faults),
         *_version_warnings(rows, racks),
     ]
-    running = {(WarningCode.RACK_DARK, row.rack) for row in rows if row.node_id in faults.tcp_only}
-    warnings = [one for one in warnings if (one["code"], one["subject"]) not in running]
+    # A rack is not dark if one of its nodes answers on TCP.
+    refuted = {(WarningCode.RACK_DARK, row.rack) for row in rows if row.node_id in faults.tcp_only}
+    warnings = [
+        warning for warning in warnings if (warning["code"], warning["subject"]) not in refuted
+    ]
     order = {"critical": 0, "warning": 1, "info": 2}
     return sorted(warnings, key=lambda warning: order[str(warning["severity"])])
 
@@ -120,35 +123,35 @@ def _outage_severity(rows: Iterable[NodeRow]) -> str:
 
 
 def _local_warnings(
-    problems: ClusterFaults, own: NodeIdentity, rows: Sequence[NodeRow]
+    faults: ClusterFaults, own: NodeIdentity, rows: Sequence[NodeRow]
 ) -> Iterator[ClusterWarning]:
-    if problems.is_contested:
+    if faults.is_contested:
         yield _warning(WarningCode.KEY_CONTESTED, "critical", own.name, KEY_CONTESTED)
-    if problems.admission_line is not None:
-        yield _warning(WarningCode.NOT_ADMITTED, "critical", own.name, problems.admission_line)
-    if problems.is_unanswered:
+    if faults.admission_line is not None:
+        yield _warning(WarningCode.NOT_ADMITTED, "critical", own.name, faults.admission_line)
+    if faults.is_unanswered:
         text = "no other member responds to this node; check its network and cluster_advertise"
-        if problems.tcp_only:
+        if faults.tcp_only:
             text = "other members answer this node on TCP only; allow UDP on the cluster port"
         if (severity := _outage_severity(rows)) != "critical":
             text = "the agents of all other members were stopped"
         yield _warning(WarningCode.UNANSWERED, severity, own.name, text)
-    if problems.disk is not None:
-        yield _warning(WarningCode.NOT_KEPT, "critical", own.name, problems.disk)
-    for line in problems.losses:
-        severity = "info" if problems.has_answer_since_loss else "warning"
+    if faults.disk is not None:
+        yield _warning(WarningCode.NOT_KEPT, "critical", own.name, faults.disk)
+    for line in faults.losses:
+        severity = "info" if faults.has_answer_since_loss else "warning"
         yield _warning(WarningCode.RECORDS_LOST, severity, own.name, line)
-    if problems.streams is not None:
-        yield _warning(WarningCode.NO_STREAM, "warning", own.name, problems.streams)
-    if problems.address_line is not None:
-        yield _warning(WarningCode.ADDRESS_DIFFERS, "warning", own.name, problems.address_line)
-    for identity in problems.waiting:
+    if faults.streams is not None:
+        yield _warning(WarningCode.NO_STREAM, "warning", own.name, faults.streams)
+    if faults.address_line is not None:
+        yield _warning(WarningCode.ADDRESS_DIFFERS, "warning", own.name, faults.address_line)
+    for identity in faults.waiting:
         text = (
             f"awaits approval to join rack {identity.rack}: `esnode cluster approve "
             f"{identity.node_id.hex()} --invite {identity.rights.serial:x}`"
         )
         yield _warning(WarningCode.AWAITS_APPROVAL, "info", identity.name, text)
-    for line in problems.alarms:
+    for line in faults.alarms:
         yield _warning(WarningCode.IDENTITY, "warning", "cluster", line)
 
 
@@ -161,14 +164,14 @@ def _rack_warnings(
     ages: dict[tuple[str, str], float] = {}  # of the oldest condition, by rack and kind
     overloads: dict[str, str] = {}
     for row in rows:
-        for condition in row.state.conditions if row.state and row.status in LIVE_STATES else ():
+        if not row.state or row.status not in LIVE_STATES:
+            continue
+        for condition in row.state.conditions:
             if condition.kind == ConditionKind.RACK_OVER_BUDGET:
                 overloads[row.rack] = condition.message
             if condition.since_unix_seconds:
-                key, age = (
-                    (row.rack, condition.kind),
-                    now_unix_seconds - condition.since_unix_seconds,
-                )
+                key = (row.rack, condition.kind)
+                age = now_unix_seconds - condition.since_unix_seconds
                 ages[key] = max(age, ages.get(key, 0.0))
     observing = Counter(row.rack for row in rows if row.state and is_observing(row.state))
     for rack in racks:
@@ -178,12 +181,11 @@ def _rack_warnings(
             text = "no node of this rack is reachable"
             severity = _outage_severity(row for row in rows if row.rack == rack.rack)
             yield _warning(WarningCode.RACK_DARK, severity, rack.rack, text)
-        power, draw_watts = rack.state.power, rack.state.power_draw_watts.value
+        power = rack.state.power
+        draw_watts = rack.state.power_draw_watts.value
         # Under a peak, nodes report a lasting overdraw as a condition.
-        bound, limit = (
-            "peak" if power.peak_watts else "budget",
-            power.peak_watts or power.budget_watts,
-        )
+        bound = "peak" if power.peak_watts else "budget"
+        limit = power.peak_watts or power.budget_watts
         if limit is not None and (draw_watts or 0.0) > limit:
             text = f"draws {draw_watts:,.0f} W of a {bound} of {limit:,.0f} W"
             text += f" ({(draw_watts or 0.0) / limit:.0%})" if limit else ""
@@ -200,13 +202,11 @@ def _rack_warnings(
                 WarningCode.RACK_CAPS_OVER_BUDGET, "critical", rack.rack, text, uncapped_age
             )
         for unmet in power.unmet:
-            severity, text = severity_of(is_fault=unmet.is_fault), summary_text(unmet, rack.rack)
+            severity = severity_of(is_fault=unmet.is_fault)
+            text = summary_text(unmet, rack.rack)
             yield _warning(WarningCode.RACK_CONDITION_UNMET, severity, rack.rack, text)
         if power.is_shadow:
-            text, low, high = _SHADOW, power.predicted_cap_min_watts, power.predicted_cap_max_watts
-            if low and high:
-                span = f"{low:,.0f} to " * (low < high)
-                text += f"; predicted node caps are {span}{high:,.0f} W"
+            text = _shadow_text(power.predicted_cap_min_watts, power.predicted_cap_max_watts)
             yield _warning(WarningCode.RACK_SHADOW_MODE, "info", rack.rack, text)
         elif power.grade == "C":
             where = f"`esnode power status --rack {rack.rack}`"
@@ -219,10 +219,22 @@ def _rack_warnings(
             yield _warning(WarningCode.RACK_UNPROTECTED, "warning", rack.rack, text, uncapped_age)
 
 
+def _shadow_text(cap_min_watts: float | None, cap_max_watts: float | None) -> str:
+    if not cap_min_watts or not cap_max_watts:
+        return _SHADOW
+    caps = f"{cap_max_watts:,.0f} W"
+    if cap_min_watts < cap_max_watts:
+        caps = f"{cap_min_watts:,.0f} to {caps}"
+    return f"{_SHADOW}; predicted node caps are {caps}"
+
+
 def _domain_warnings(domains: Sequence[DomainStatus]) -> Iterator[ClusterWarning]:
     for domain in domains:
-        name, peak, draw = domain["currency"], domain.get("peak_watts"), domain_draw_watts(domain)
-        bound, limit = "peak" if peak else "budget", peak or domain["budget_watts"]
+        name = domain["currency"]
+        peak = domain.get("peak_watts")
+        draw = domain_draw_watts(domain)
+        bound = "peak" if peak else "budget"
+        limit = peak or domain["budget_watts"]
         if draw is not None and draw > limit:
             text = f"draws {draw:,} W of a {bound} of {limit:,} W"
             yield _warning(WarningCode.DOMAIN_OVER_BUDGET, "critical", name, text)
@@ -243,18 +255,26 @@ def _node_warnings(rows: Sequence[NodeRow], faults: ClusterFaults) -> Iterator[C
                 text = f"answers on TCP but not on UDP port {port}: it runs, but gossip is blocked"
                 yield _warning(WarningCode.UDP_BLOCKED, "critical", row.name, text, since)
             case "failed":
-                is_long = since is None or since >= RESTART_SECONDS
-                severity = _outage_severity([row]) if is_long else "warning"
-                text = _why_failed(row, is_long)
-                if is_long and (faults.is_unanswered or faults.tcp_only) and not row.is_stopped:
+                is_past_restart = since is None or since >= RESTART_SECONDS
+                severity = _outage_severity([row]) if is_past_restart else "warning"
+                text = _why_failed(row, is_past_restart)
+                if (
+                    is_past_restart
+                    and (faults.is_unanswered or faults.tcp_only)
+                    and not row.is_stopped
+                ):
                     text = (
                         "was declared failed, but may be running: check this node's network first"
                     )
                 yield _warning(WarningCode.NODE_FAILED, severity, row.name, text, since)
             case "suspect":
-                by = f" (reported by {', '.join(row.accusers[:3])})" if row.accusers else ""
+                reporters = f" (reported by {', '.join(row.accusers[:3])})" if row.accusers else ""
                 yield _warning(
-                    WarningCode.NODE_SUSPECT, "warning", row.name, f"is not responding{by}", since
+                    WarningCode.NODE_SUSPECT,
+                    "warning",
+                    row.name,
+                    f"is not responding{reporters}",
+                    since,
                 )
             case "degraded" if row.is_quarantined:
                 text = "sends conflicting messages (a cloned disk?); its telemetry is ignored"
@@ -274,65 +294,74 @@ def _condition_warnings(
     rows: Sequence[NodeRow], now_unix_seconds: float
 ) -> Iterator[ClusterWarning]:
     """Yield one warning per node and kind of condition, with the age of the oldest."""
-    reported = set()
-    of_rack = (ConditionKind.POWER_BUDGET_EXCEEDED, ConditionKind.POWER_FALLBACK)
+    reported_for_rack = set()
+    rack_kinds = (ConditionKind.POWER_BUDGET_EXCEEDED, ConditionKind.POWER_FALLBACK)
     for row in rows:
         if row.state is None or row.status not in LIVE_STATES:
             continue
         groups: dict[str, list[Condition]] = {}
         for condition in conditions_of(row.state):
-            traits = KIND_TRAITS.get(condition.kind)
             if condition.kind == ConditionKind.CLUSTER_FAULT and row.is_asked:
                 continue  # a local warning already
             if condition.flag == OBSERVING_FLAG:
                 continue  # the rack has one line for all its nodes
-            if (traits and traits.is_cluster_warning) or (
-                condition.severity is not Severity.INFO
-                and (traits is None or condition.kind == ConditionKind.POLICY_FIRING)
-            ):
+            if _is_cluster_warning(condition):
                 key = OVERHEATING if condition.kind == THERMAL_SLOWDOWN else condition.flag
                 groups.setdefault(key, []).append(condition)
         for group in groups.values():
-            starts = [one.since_unix_seconds for one in group if one.since_unix_seconds]
+            starts = [
+                condition.since_unix_seconds for condition in group if condition.since_unix_seconds
+            ]
             age = max(0.0, now_unix_seconds - min(starts)) if starts else None
-            if group[0].kind not in of_rack:
+            kind = group[0].kind
+            if kind not in rack_kinds:
                 yield _group_warning(group, row.name, row.state, age)
-            elif (row.rack, group[0].kind) not in reported:  # every node names the same cause
-                reported.add((row.rack, group[0].kind))
+            elif (row.rack, kind) not in reported_for_rack:  # every node names the same cause
+                reported_for_rack.add((row.rack, kind))
                 yield _group_warning(group, row.rack, row.state, age)
 
 
+def _is_cluster_warning(condition: Condition) -> bool:
+    """Go by the kind, or by the severity for a policy or a kind that this version does not know."""
+    traits = KIND_TRAITS.get(condition.kind)
+    if traits and traits.is_cluster_warning:
+        return True
+    goes_by_severity = traits is None or condition.kind == ConditionKind.POLICY_FIRING
+    return goes_by_severity and condition.severity is not Severity.INFO
+
+
 def _group_warning(
-    group: Sequence[Condition], node: str, state: NodeState, age: float | None
+    group: Sequence[Condition], subject: str, state: NodeState, age: float | None
 ) -> ClusterWarning:
-    first, severity = group[0], group[0].severity.value
+    first = group[0]
+    severity = first.severity.value
     if first.kind in (OBSERVE, RATE_LIMITED):
         return _warning(
-            WarningCode.CONTROLLER_OBSERVING, severity, node, controller_advice(first.flag), age
+            WarningCode.CONTROLLER_OBSERVING, severity, subject, controller_advice(first.flag), age
         )
     if first.kind not in (OVERHEATING, THERMAL_SLOWDOWN):
         more = f" (and {len(group) - 1} more)" if len(group) > 1 else ""
-        return _warning(warning_code_of(first.kind), severity, node, first.text + more, age)
+        return _warning(warning_code_of(first.kind), severity, subject, first.text + more, age)
     text = "overheating"
     hottest = max(state.gpus, key=lambda gpu: gpu.temperature_celsius or 0, default=None)
     if hottest is not None and hottest.temperature_celsius is not None:
         text += f" (GPU {hottest.index} at {hottest.temperature_celsius:.0f} C)"
     if any(condition.kind == THERMAL_SLOWDOWN for condition in group):
         text += ", thermal slowdown active"
-    return _warning(WarningCode.GPU_OVERHEATING, severity, node, f"{text}. Check the cooling.", age)
+    return _warning(
+        WarningCode.GPU_OVERHEATING, severity, subject, f"{text}. Check the cooling.", age
+    )
 
 
-def _why_failed(row: NodeRow, is_long: bool) -> str:
-    """Explain a failed status. A stopped agent sends no leave message, so it also appears
-    failed.
-    """
+def _why_failed(row: NodeRow, is_past_restart: bool) -> str:
+    """Explain a failed status. A stopped agent sends no leave message, so it also has one."""
     jobs_count = None if row.state is None else row.state.jobs.total
     jobs = ""
     if jobs_count:
         jobs = f" (it holds {jobs_count} {'job' if jobs_count == 1 else 'jobs'})"
     if row.is_stopped:
         return f"its agent was stopped{jobs}; its caps and jobs stay in place"
-    if is_long:
+    if is_past_restart:
         return (
             f"is not responding and was declared failed{jobs}; if it is permanently gone, "
             f"power it off and run `esnode cluster recover {row.name} --powered-off`"
@@ -355,12 +384,14 @@ def _is_stale(row: NodeRow) -> bool:
     return age is not None and age > STALE_SECONDS
 
 
-def _name_warnings(rows: Sequence[NodeRow], problems: ClusterFaults) -> Iterator[ClusterWarning]:
+def _name_warnings(rows: Sequence[NodeRow], faults: ClusterFaults) -> Iterator[ClusterWarning]:
     """Warn about keys that share a node name: a reimaged machine or a name conflict."""
     status = {row.node_id: row.status for row in rows}
-    for name, node_ids in sorted(problems.shared_names.items()):
+    for name, node_ids in sorted(faults.shared_names.items()):
         live = [
-            one for one in node_ids if status.get(one) in LIVE_STATES or one in problems.tcp_only
+            node_id
+            for node_id in node_ids
+            if status.get(node_id) in LIVE_STATES or node_id in faults.tcp_only
         ]
         ids = ", ".join(node_id.short for node_id in node_ids)
         if len(live) > 1:
@@ -379,7 +410,7 @@ def _name_warnings(rows: Sequence[NodeRow], problems: ClusterFaults) -> Iterator
 
 
 def _certificate_warnings(
-    rows: Sequence[NodeRow], problems: ClusterFaults
+    rows: Sequence[NodeRow], faults: ClusterFaults
 ) -> Iterator[ClusterWarning]:
     severities = {
         Validity.ENDING: "info",
@@ -389,11 +420,11 @@ def _certificate_warnings(
     for row in rows:
         if row.identity is None or row.status in ("left", "removed"):
             continue
-        status = certificate_status(row.identity, int(problems.now_unix_seconds))
+        status = certificate_status(row.identity, int(faults.now_unix_seconds))
         if status.alarm is not None:
             code = WarningCode(f"certificate-{status.validity}")
             yield _warning(code, severities[status.validity], row.name, status.alarm)
-    for code, severity, text in key_warnings(problems.operators, problems.now_unix_seconds):
+    for code, severity, text in key_warnings(faults.operators, faults.now_unix_seconds):
         yield _warning(code, severity, "cluster", text)
 
 
@@ -403,16 +434,19 @@ def _version_warnings(
     """Agents more than one minor version apart are not tested together."""
     versions = dict.fromkeys(row.state.agent_version for row in rows if row.state is not None)
     versions |= dict.fromkeys(name for rack in racks for name, _ in rack.state.versions)
-    known = {parsed: text for text in versions if (parsed := _minor(text)) is not None}
-    if not known:
+    releases = {release: text for text in versions if (release := _release(text)) is not None}
+    if not releases:
         return
-    lowest, highest = min(known), max(known)
-    if lowest[0] != highest[0] or highest[1] - lowest[1] > 1:
-        text = f"agents run {known[lowest]} and {known[highest]}; update the older ones"
+    oldest = min(releases)
+    newest = max(releases)
+    oldest_major, oldest_minor = oldest
+    newest_major, newest_minor = newest
+    if oldest_major != newest_major or newest_minor - oldest_minor > 1:
+        text = f"agents run {releases[oldest]} and {releases[newest]}; update the older ones"
         yield _warning(WarningCode.VERSION_SKEW, "warning", "cluster", text)
 
 
-def _minor(version: str) -> tuple[int, int] | None:
+def _release(version: str) -> tuple[int, int] | None:
     parts = version.split(".")
     if len(parts) < 2 or not (parts[0].isdecimal() and parts[1].isdecimal()):
         return None

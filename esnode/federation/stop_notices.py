@@ -1,4 +1,4 @@
-"""Tells peers that this agent stops on purpose, so that their timelines record no failure."""
+"""Notifies peers that this agent stops on purpose, so that they record no failure."""
 
 from collections.abc import Callable, Iterable
 
@@ -20,7 +20,9 @@ class StopNotices:
         peers: ClusterPeers,
         publish_stop: Callable[[], None] | None = None,
     ) -> None:
-        self._events, self._peers, self._publish_stop = events, peers, publish_stop
+        self._events = events
+        self._peers = peers
+        self._publish_stop = publish_stop
 
     async def announce(self) -> None:
         """Notify a few peers, rack first. The merged timeline applies their record to all nodes."""

@@ -60,9 +60,14 @@ def _check_rack_is_known(
 ) -> None:
     """Refuse a new budget that omits a node only because this agent has just started."""
     slotted = {slot.node_id for slot in command.slots}
-    inside = (one for one in members if rack_domain_id(one.identity.rack) == command.domain_id)
-    omitted = [one for one in inside if one.identity.node_id not in slotted]
-    if omitted and not (gossip := host.view().gossip).members and not gossip.is_isolated:
+    rack_members = (
+        member for member in members if rack_domain_id(member.identity.rack) == command.domain_id
+    )
+    omitted = [member for member in rack_members if member.identity.node_id not in slotted]
+    if not omitted:
+        return
+    gossip = host.view().gossip
+    if not gossip.members and not gossip.is_isolated:
         raise PeerFault(
             f"this agent has just started and has not heard from {_names(omitted)}, so the budget "
             "would leave part of the rack out; try again in a few seconds"
@@ -73,8 +78,8 @@ def _check_size(command: GenesisCommand, members: list[MemberVersion]) -> None:
     if len(command.slots) <= SLOTS_MAX:
         return
     holders = dict(command.shares)
-    inside = (one for one in members if one.identity.node_id in holders)
-    if older := _lacking(Feature.NESTED_DOMAINS, inside):
+    holding_members = (member for member in members if member.identity.node_id in holders)
+    if older := _lacking(Feature.NESTED_DOMAINS, holding_members):
         raise PeerFault(
             f"upgrade {_names(older)} first: when last seen, an agent older than 0.4.0 ran there, "
             f"which ignores a budget with more than {SLOTS_MAX} slots"
@@ -90,9 +95,8 @@ def _check_mean_limit(host: ClusterHost, signed: SignedRecord, versions: MemberV
         return
     racks = dict(command.rack_watts)
     members = versions.update(host)
-    if older := _lacking(
-        Feature.MEAN_LIMITS, (one for one in members if one.identity.rack in racks)
-    ):
+    rack_members = (member for member in members if member.identity.rack in racks)
+    if older := _lacking(Feature.MEAN_LIMITS, rack_members):
         raise PeerFault(
             f"upgrade {_names(older)} first, or leave out --mean: when last seen, an agent older "
             "than 0.4.0 ran there, which cannot hold a limit as a mean"

@@ -7,7 +7,7 @@ import math
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cache, partial
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 import trio
 
@@ -85,6 +85,11 @@ VIEWS_SECONDS = 1.5
 """Timeout for all views. Members that were skipped are queried on the next request."""
 
 
+class _CachedView(NamedTuple):
+    asked_seconds: float
+    view: RemoteView
+
+
 class ClusterView:
     """Builds cluster, rack and power status documents from gossip and peer RPCs."""
 
@@ -93,8 +98,7 @@ class ClusterView:
         self._reader = RackReader()
         self._scraped_epochs: dict[NodeId, int] = {}
         """The incarnation of each member whose metrics endpoint is known."""
-        self._views: dict[NodeId, tuple[float, RemoteView]] = {}
-        """(request time, response) by member."""
+        self._views: dict[NodeId, _CachedView] = {}
         self._views_seconds = -math.inf
         self._tcp_probe = TcpProbe()
         self._targets = ScrapeTargets()
@@ -108,49 +112,61 @@ class ClusterView:
         With `detailed`, a large cluster lists only the nodes of the racks that need attention, and
         of the racks that `detailed` names, directly or by the start of a node's name or ID.
         """
-        known = await self._know(detailed)
-        known = await self._tcp_probe.annotate(self._cluster.running(), known)
+        snapshot = await self._read_cluster(detailed)
+        snapshot = await self._tcp_probe.annotate(self._cluster.running(), snapshot)
         views = await self._ask_everybody() if is_everybody_asked else None
-        return await in_turns(_cluster_steps(known, views))
+        return await in_turns(_cluster_steps(snapshot, views))
 
     async def scrape_targets(self) -> list[Document]:
         """Return the members as Prometheus target groups, or raise `NotInCluster`."""
         host = self._cluster.running()
-        known = self._snapshot(host)
-        members = known.view.gossip.members
+        snapshot = self._snapshot(host)
+        members = snapshot.view.gossip.members
         racks = _by_rack(members)
         if is_paced(len(racks)):  # an endpoint changes only when its agent restarts
             epochs = self._scraped_epochs
-            new = (one for one in members if epochs.get(one.node_id) != one.version.epoch)
-            racks = {one.rack: racks[one.rack] for one in new if one.is_live}
+            restarted = (
+                member for member in members if epochs.get(member.node_id) != member.version.epoch
+            )
+            racks = {member.rack: racks[member.rack] for member in restarted if member.is_live}
         states = await self._reader.read(host, racks)
-        for one in members:
-            if (state := states.get(one.node_id)) and (state.age_seconds or 0) <= CACHE_SECONDS:
-                self._scraped_epochs[one.node_id] = one.version.epoch
-        return self._targets.describe(replace(known, reported=states))
+        for member in members:
+            if (state := states.get(member.node_id)) and (state.age_seconds or 0) <= CACHE_SECONDS:
+                self._scraped_epochs[member.node_id] = member.version.epoch
+        return self._targets.describe(replace(snapshot, reported=states))
 
     async def rack_document(self, rack: str) -> Document | None:
         """Return a rack's status; None if the rack is unknown. May raise `NotInCluster`."""
-        known = await self._know(only=RackId(rack))
-        return await in_turns(_rack_steps(known, RackId(rack)))
+        snapshot = await self._read_cluster(only=RackId(rack))
+        return await in_turns(_rack_steps(snapshot, RackId(rack)))
 
     async def power_document(self, rack: str) -> Document | None:
         """Return a rack's or other domain's power; None if unknown. May raise `NotInCluster`."""
         host = self._cluster.running()
         roster = host.peer.roster
         configs = domain_configs_of(roster.log)
-        above = [key for key in configs if key.lower() == rack and not is_rack_domain(key)]
-        names = {one for key in above for one in _racks_of(host, configs[key])} or {RackId(rack)}
+        # The name is that of a rack, unless a domain of another kind has it.
+        domain_ids = [key for key in configs if key.lower() == rack and not is_rack_domain(key)]
+        domain_racks = {name for key in domain_ids for name in _racks_of(host, configs[key])}
+        names = domain_racks or {RackId(rack)}
         racks = _by_rack(host.peer.gossip.queries.members_in(names, host.now))
         reports = self._reports(host, racks, await self._reader.read(host, racks))
-        limits, now = roster.limit_log.limits, unix_seconds()
+        limits = roster.limit_log.limits
+        now = unix_seconds()
         wiring = partial(signed_wiring, roster.log)
-        if above:
-            domains = [_nested(key, names, configs, reports, limits, now, wiring) for key in above]
+        if domain_ids:
+            domains = [
+                _describe_nested(key, names, configs, reports, limits, now, wiring)
+                for key in domain_ids
+            ]
             return {
-                "schema": POWER_SCHEMA, "rack": rack, "is_answered": True, "rack_meter": None,
-                "is_governed": True, "currencies": domains,
-            }  # fmt: skip
+                "schema": POWER_SCHEMA,
+                "rack": rack,
+                "is_answered": True,
+                "rack_meter": None,
+                "is_governed": True,
+                "currencies": domains,
+            }
         if (nodes := reports.get(RackId(rack))) is None:
             return None
         document = describe_remote_rack_power(
@@ -164,49 +180,54 @@ class ClusterView:
         freeze = freeze_of(active_freezes(roster.log), rack)
         return document if freeze is None else {**document, "freeze": describe_freeze(freeze)}
 
-    async def _know(
+    async def _read_cluster(
         self, detailed: Collection[str] | None = None, only: RackId | None = None
     ) -> ClusterSnapshot:
         """Read all racks or, in a large cluster, those that the arguments require."""
         host = self._cluster.running()
-        known, roster = self._snapshot(host), host.peer.roster
-        configs, limits = domain_configs_of(roster.log), roster.limit_log.limits
-        gossip = known.view.gossip
+        snapshot = self._snapshot(host)
+        roster = host.peer.roster
+        configs = domain_configs_of(roster.log)
+        limits = roster.limit_log.limits
+        gossip = snapshot.view.gossip
         await trio.lowlevel.checkpoint()
-        racks = {known.own.rack: [], **_by_rack(gossip.members)}
-        summaries = await in_turns(mapped(_summary, gossip.racks.items()))
-        known = replace(known, summaries=dict(filter(None, summaries)))
-        found = await in_turns(mapped(partial(_racks_of, host), configs.values()))
-        racks_of = dict(zip(configs, found, strict=True))
-        if is_paced(len(racks)) and only:
-            known = replace(known, unread_racks=frozenset(racks.keys() - {only}))
-        elif is_paced(len(racks)) and detailed is not None:
-            quiet, domains = await in_turns(cleared(known, configs, racks_of, limits))
-            starts = tuple(filter(None, detailed))
-            quiet -= {
-                one.rack
-                for one in gossip.members
-                if one.rack in detailed
-                or one.name.startswith(starts)
-                or one.node_id.hex().startswith(starts)
+        racks = {snapshot.own.rack: [], **_by_rack(gossip.members)}
+        summaries = await in_turns(mapped(_decode_summary, gossip.racks.items()))
+        snapshot = replace(snapshot, summaries=dict(filter(None, summaries)))
+        rack_sets = await in_turns(mapped(partial(_racks_of, host), configs.values()))
+        racks_of = dict(zip(configs, rack_sets, strict=True))
+
+        is_large = is_paced(len(racks))
+        if is_large and only:
+            snapshot = replace(snapshot, unread_racks=frozenset(racks.keys() - {only}))
+        elif is_large and detailed is not None:
+            quiet, confirmed = await in_turns(cleared(snapshot, configs, racks_of, limits))
+            quiet -= _named_racks(gossip.members, detailed)
+            summarized = {
+                domain_id: summary
+                for domain_id, summary in confirmed.items()
+                if quiet & racks_of[domain_id]
             }
-            domains = {key: one for key, one in domains.items() if quiet & racks_of[key]}
-            known = replace(known, unread_racks=frozenset(quiet), summarized=domains)
+            snapshot = replace(snapshot, unread_racks=frozenset(quiet), summarized=summarized)
+
         # The racks of a domain trade power, so their caps add up only if they are read together.
-        order = (one for some in sorted(found, key=len, reverse=True) for one in sorted(some))
-        wanted = racks.keys() - known.unread_racks
-        racks = {one: racks[one] for one in (*order, *racks) if one in wanted}
-        known = replace(known, reported=await self._reader.read(host, racks))
-        if known.power.budget_watts is not None:
-            known = replace(known, own_verdict=self._cluster.rack_verdict)
-        reports = self._reports(host, racks, known.reported)
+        largest_first = sorted(rack_sets, key=len, reverse=True)
+        by_domain = (rack for rack_set in largest_first for rack in sorted(rack_set))
+        wanted = racks.keys() - snapshot.unread_racks
+        racks = {rack: racks[rack] for rack in (*by_domain, *racks) if rack in wanted}
+        snapshot = replace(snapshot, reported=await self._reader.read(host, racks))
+        if snapshot.power.budget_watts is not None:
+            snapshot = replace(snapshot, own_verdict=self._cluster.rack_verdict)
+        reports = self._reports(host, racks, snapshot.reported)
         wiring = cache(partial(signed_wiring, roster.log))
-        return await in_turns(_with_power(known, configs, racks_of, reports, limits, wiring))
+        return await in_turns(_with_power(snapshot, configs, racks_of, reports, limits, wiring))
 
     def _snapshot(self, host: ClusterHost) -> ClusterSnapshot:
         """Return the members and the local faults."""
-        view, now = host.view(), unix_seconds()
+        view = host.view()
+        now = unix_seconds()
         gossip = view.gossip
+        has_live_peer = any(member.is_live for member in gossip.members)
         return ClusterSnapshot(
             view=view,
             own=host.keys.identity,
@@ -223,9 +244,7 @@ class ClusterView:
                 disk=host.disk_error,
                 losses=host.losses,
                 has_answer_since_loss=not host.peer.sync_timer.has_lost_records,
-                streams=None
-                if any(member.is_live for member in gossip.members)
-                else host.last_failure,
+                streams=None if has_live_peer else host.last_failure,
                 address_line=address_line(host, self._cluster.bind_host),
                 admission_line=admission_line(host),
                 is_unanswered=gossip.is_isolated,
@@ -247,16 +266,17 @@ class ClusterView:
         states: Mapping[NodeId, ReportedNodeState],
     ) -> _Reports:
         """The latest state of every node that has reported one, by rack."""
-        own, state = host.keys.identity, self._cluster.own_state or NodeState(agent_version="")
+        own = host.keys.identity
+        state = self._cluster.own_state or NodeState(agent_version="")
         reports = {
             own.rack: {own.node_id: RemoteNodeReport(name=own.name, state=state, age_seconds=0.0)}
         }
         for rack, members in racks.items():
             nodes = reports.setdefault(rack, {})
             for member in members:
-                if (one := states.get(member.node_id)) and one.age_seconds is not None:
+                if (reported := states.get(member.node_id)) and reported.age_seconds is not None:
                     nodes[member.node_id] = RemoteNodeReport(
-                        name=member.name, state=one.state, age_seconds=one.age_seconds
+                        name=member.name, state=reported.state, age_seconds=reported.age_seconds
                     )
         return reports
 
@@ -269,11 +289,12 @@ class ClusterView:
                 self._views_seconds = host.now
             views = []
             for member in host.view().gossip.members:
-                if member.is_live:
-                    nothing = RemoteView(node_id=member.node_id, name=member.name)
-                    at_seconds, view = self._views.get(member.node_id, (None, nothing))
-                    age = None if at_seconds is None else host.now - at_seconds
-                    views.append(replace(view, age_seconds=age))
+                if not member.is_live:
+                    continue
+                if cached := self._views.get(member.node_id):
+                    views.append(replace(cached.view, age_seconds=host.now - cached.asked_seconds))
+                else:
+                    views.append(RemoteView(node_id=member.node_id, name=member.name))
             return sorted(views, key=lambda view: (view.name, view.node_id))
 
     async def _ask_members(self, host: ClusterHost) -> None:
@@ -281,22 +302,25 @@ class ClusterView:
         gossip = host.view().gossip
         statuses = {member.node_id: str(member.status) for member in gossip.members}
         statuses[gossip.node_id] = str(MemberStatus.ALIVE)
-        kept_seconds = max(CACHE_SECONDS, len(statuses) ** 2 / REPORTS_PER_SECOND_MAX)
-        oldest = host.now - max(VIEW_EXPIRY_SECONDS, 2 * kept_seconds)
+        refresh_seconds = max(CACHE_SECONDS, len(statuses) ** 2 / REPORTS_PER_SECOND_MAX)
+        oldest = host.now - max(VIEW_EXPIRY_SECONDS, 2 * refresh_seconds)
         self._views = {
-            node_id: entry for node_id, entry in self._views.items() if entry[0] > oldest
+            node_id: cached
+            for node_id, cached in self._views.items()
+            if cached.asked_seconds > oldest
         }
 
         def asked_seconds(member: MemberView) -> float:
-            return self._views.get(member.node_id, (-math.inf,))[0]
+            cached = self._views.get(member.node_id)
+            return -math.inf if cached is None else cached.asked_seconds
 
         async def ask_one(member: MemberView) -> None:
             reports = None
             with trio.move_on_after(VIEW_SECONDS):
                 reports = await request_reports(host, member, VIEW, len(statuses))
-            there = {report.node_id: report for report in reports or ()}
-            digest = there[member.node_id].view_digest if member.node_id in there else None
-            peer_statuses = {node_id: report.status for node_id, report in there.items()}
+            by_node = {report.node_id: report for report in reports or ()}
+            digest = by_node[member.node_id].view_digest if member.node_id in by_node else None
+            peer_statuses = {node_id: report.status for node_id, report in by_node.items()}
             view = RemoteView(
                 node_id=member.node_id,
                 name=member.name,
@@ -305,22 +329,22 @@ class ClusterView:
                 sees=Counter(peer_statuses.values()),
                 disagreements=disagreements(peer_statuses, statuses),
             )
-            self._views[member.node_id] = host.now, view
+            self._views[member.node_id] = _CachedView(host.now, view)
 
-        async def ask_some() -> None:
+        async def ask_in_turn() -> None:
             while waiting:
                 await ask_one(waiting.popleft())
 
         due = [
             member
             for member in gossip.members
-            if member.is_live and host.now - asked_seconds(member) > kept_seconds
+            if member.is_live and host.now - asked_seconds(member) > refresh_seconds
         ]
         waiting = deque(sorted(due, key=asked_seconds))
         with trio.move_on_after(VIEWS_SECONDS):
             async with trio.open_nursery() as nursery:
                 for _ in range(CONCURRENT_REQUESTS_MAX):
-                    nursery.start_soon(ask_some)
+                    nursery.start_soon(ask_in_turn)
 
 
 def _by_rack(members: Sequence[MemberView]) -> dict[RackId, list[MemberView]]:
@@ -330,17 +354,29 @@ def _by_rack(members: Sequence[MemberView]) -> dict[RackId, list[MemberView]]:
     return racks
 
 
+def _named_racks(members: Sequence[MemberView], names: Collection[str]) -> set[RackId]:
+    """Return the racks that are named directly, or by the start of a member's name or ID."""
+    prefixes = tuple(filter(None, names))
+    return {
+        member.rack
+        for member in members
+        if member.rack in names
+        or member.name.startswith(prefixes)
+        or member.node_id.hex().startswith(prefixes)
+    }
+
+
 def _racks_of(host: ClusterHost, config: DomainConfig) -> set[RackId]:
     """Return the racks whose reports describe a domain."""
     if is_rack_domain(config.domain_id):
         return {RackId(domain_argument(config.domain_id))}
-    nodes = (host.peer.roster.identity_of(one.node_id) for one in config.slots if one.node_id)
+    nodes = (host.peer.roster.identity_of(slot.node_id) for slot in config.slots if slot.node_id)
     named = map(RackId, (*contained_racks(config, {}), *fixed_racks(config)))
     return {*named, *(node.rack for node in nodes if node)}
 
 
-def _nested(
-    key: PowerDomainId,
+def _describe_nested(
+    domain_id: PowerDomainId,
     racks: Collection[RackId],
     configs: _Configs,
     reports: _Reports,
@@ -348,20 +384,24 @@ def _nested(
     now: float,
     wiring: Callable[[str], SignedWiring],
 ) -> DomainStatus:
-    parts = {one: configs[one] for one in (key, *map(rack_domain_id, racks)) if one in configs}
-    inside = {rack: reports[rack] for rack in sorted(racks) if rack in reports}
-    own = wiring(min(racks)) if racks and rack_tag_in(key) else NO_WIRING
-    return describe_nested_domains(parts, inside, limits, now, own)[0]
+    """Describe a domain that is not a rack: a row or feed above racks, or a phase within one."""
+    related_ids = (domain_id, *map(rack_domain_id, racks))
+    related = {key: configs[key] for key in related_ids if key in configs}
+    rack_reports = {rack: reports[rack] for rack in sorted(racks) if rack in reports}
+    rack_wiring = wiring(min(racks)) if racks and rack_tag_in(domain_id) else NO_WIRING
+    return describe_nested_domains(related, rack_reports, limits, now, rack_wiring)[0]
 
 
 def _is_nested(configs: _Configs, nodes: Collection[NodeId]) -> bool:
     """Whether any of the nodes is under a budget that spans racks."""
-    above = (one for key, one in configs.items() if not (is_rack_domain(key) or rack_tag_in(key)))
-    return any(node_id in nodes for config in above for node_id in config.holders)
+    spanning = (
+        config for key, config in configs.items() if not (is_rack_domain(key) or rack_tag_in(key))
+    )
+    return any(node_id in nodes for config in spanning for node_id in config.holders)
 
 
 def _with_power(
-    known: ClusterSnapshot,
+    snapshot: ClusterSnapshot,
     configs: _Configs,
     racks_of: Mapping[PowerDomainId, set[RackId]],
     reports: _Reports,
@@ -369,36 +409,44 @@ def _with_power(
     wiring: Callable[[str], SignedWiring],
 ) -> Steps[ClusterSnapshot]:
     """Grade each domain of which every rack was read."""
-    slots, racks, domains, ungraded = {}, {}, [], set()
-    now = known.now_unix_seconds
-    for key, config in configs.items():
-        rack = RackId(domain_argument(key))
-        if is_rack_domain(key):
+    slots = {}
+    rack_domains = {}
+    domains = []
+    ungraded = set()
+    now = snapshot.now_unix_seconds
+    for domain_id, config in configs.items():
+        rack = RackId(domain_argument(domain_id))
+        if is_rack_domain(domain_id):
             slots[rack] = slots_of(config)
-        if racks_of[key] & known.unread_racks:
-            ungraded |= racks_of[key]
+        if racks_of[domain_id] & snapshot.unread_racks:
+            ungraded |= racks_of[domain_id]
             continue
-        if not is_rack_domain(key):
-            domains.append(_nested(key, racks_of[key], configs, reports, limits, now, wiring))
+        if not is_rack_domain(domain_id):
+            domains.append(
+                _describe_nested(
+                    domain_id, racks_of[domain_id], configs, reports, limits, now, wiring
+                )
+            )
         elif nodes := reports.get(rack):
             power: Any = describe_remote_rack_power(rack, configs, nodes, limits, now, wiring(rack))
-            racks[rack] = power["currencies"][0]
+            rack_domains[rack] = power["currencies"][0]
         yield
     caps = {
-        RackId(domain_argument(key)): one["caps_watts"] for key, one in known.summarized.items()
+        RackId(domain_argument(domain_id)): domain["caps_watts"]
+        for domain_id, domain in snapshot.summarized.items()
     }
-    caps |= {rack: one["caps_watts"] for rack, one in racks.items()}
+    caps |= {rack: domain["caps_watts"] for rack, domain in rack_domains.items()}
     return replace(
-        known,
+        snapshot,
         slots=slots,
         caps_watts={rack: watts for rack, watts in caps.items() if watts is not None},
         domains=domains,
-        rack_domains=racks,
+        rack_domains=rack_domains,
         unknown_headroom=frozenset(ungraded),
     )
 
 
-def _summary(
+def _decode_summary(
     item: tuple[RackId, RackView],
 ) -> tuple[RackId, tuple[NodeId, RackState, float]] | None:
     rack, view = item

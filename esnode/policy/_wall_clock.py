@@ -17,6 +17,7 @@ class _Totals:
     steps: float = 0.0
     seconds: float = 0.0
     periods: int = 0
+    """How often the limit was entered. Each period may gain or lose part of a pause."""
 
 
 class WallClockCheck:
@@ -24,28 +25,32 @@ class WallClockCheck:
 
     def __init__(self) -> None:
         self._totals: dict[int, _Totals] = {}
-        self._previous: tuple[int, Sample] | None = None
+        self._previous: Sample | None = None
+        """None while no known limit is in effect."""
+        self._previous_watts: int | None = None
         self._longest_pause_seconds = 0.0
 
     def observe(self, limit_watts: int | None, sample: Sample) -> None:
         """Process a sample. `limit_watts` is None while no known limit is in effect."""
-        previous = self._previous
-        if previous and (previous[0], previous[1].steps_total) == (limit_watts, sample.steps_total):
+        previous = self._previous if limit_watts == self._previous_watts else None
+        if previous is not None and previous.steps_total == sample.steps_total:
             return  # a pause counts once it has ended, and its length is known
-        self._previous = None if limit_watts is None else (limit_watts, sample)
+        self._previous = None if limit_watts is None else sample
+        self._previous_watts = limit_watts
         if limit_watts is None or sample.steps_total is None:
             return
         self._longest_pause_seconds = sample.longest_pause_seconds
         totals = self._totals.setdefault(limit_watts, _Totals())
-        if previous is None or previous[0] != limit_watts or previous[1].steps_total is None:
+        if previous is None or previous.steps_total is None:
             totals.periods += 1
             return
-        totals.steps += sample.steps_total - previous[1].steps_total
-        totals.seconds += sample.at_seconds - previous[1].at_seconds
+        totals.steps += sample.steps_total - previous.steps_total
+        totals.seconds += sample.at_seconds - previous.at_seconds
 
     def slowdown_ratio_min(self, limit_watts: int, top_watts: int) -> float:
         """Return the added time that remains even if the pauses fell unevenly."""
-        limited, top = self._totals.get(limit_watts), self._totals.get(top_watts)
+        limited = self._totals.get(limit_watts)
+        top = self._totals.get(top_watts)
         if limited is None or top is None or not limited.steps or not top.steps:
             return 0.0
         error_seconds = self._longest_pause_seconds + _REPORT_DELAY_SECONDS

@@ -63,7 +63,7 @@ class Receiver:
         self._url = parts.geturl()
         self._host = parts.netloc.rpartition("@")[2]  # the rest of the URL may be a secret
         self._retry_seconds = retry_seconds
-        self._queue, self._queued = trio.open_memory_channel[Notification](QUEUE_MAX)
+        self._sender, self._queue = trio.open_memory_channel[Notification](QUEUE_MAX)
         self.is_alertmanager = is_alertmanager
         self.results: Counter[str] = Counter()
         self.error = ""
@@ -72,33 +72,33 @@ class Receiver:
     def send(self, notification: Notification) -> None:
         """Queue a notification, or count it as dropped."""
         try:
-            self._queue.send_nowait(notification)
+            self._sender.send_nowait(notification)
         except trio.WouldBlock:
             self.results["dropped"] += 1
 
     async def run(self) -> None:
         """Deliver notifications in order and in batches, until cancelled."""
-        async for first in self._queued:
+        async for first in self._queue:
             batch = [first]
             with contextlib.suppress(trio.WouldBlock):
                 while True:
-                    batch.append(self._queued.receive_nowait())
+                    batch.append(self._queue.receive_nowait())
             for delay in (0.0, *self._retry_seconds):
                 await trio.sleep(delay)
                 failure, may_retry = await self._post(self._body(batch))
                 if not may_retry:
                     break
-            self._note(failure)
+            self._record_failure(failure)
             self.results["dropped" if failure else "delivered"] += len(batch)
 
     async def deliver(self, batch: list[Notification]) -> bool:
         """Try once, without the queue, and return whether the receiver accepted the batch."""
         failure, _ = await self._post(self._body(batch))
-        self._note(failure)
+        self._record_failure(failure)
         return not failure
 
-    def _note(self, failure: str) -> None:
-        self.error = failure and f"cannot deliver alerts to {self._host}: {failure}"
+    def _record_failure(self, failure: str) -> None:
+        self.error = f"cannot deliver alerts to {self._host}: {failure}" if failure else ""
 
     def _body(self, batch: list[Notification]) -> object:
         now = unix_seconds()
@@ -130,4 +130,6 @@ class Receiver:
             return "timed out", True
         except (httpx.HTTPError, httpx.InvalidURL, OSError, ValueError, ImportError) as error:
             return type(error).__name__, True  # the last two come from unusable proxy settings
-        return "" if status < 300 else f"HTTP {status}", status >= 500 or status in (408, 429)
+        failure = "" if status < 300 else f"HTTP {status}"
+        may_retry = status >= 500 or status in (408, 429)
+        return failure, may_retry

@@ -24,16 +24,23 @@ class Backtest:
 
 def backtest(rule: Rule, readings: Mapping[float, float], dampening_seconds: float) -> Backtest:
     """Evaluate a rule on readings by Unix time. A gap counts as an unknown reading."""
-    result, trigger, times = Backtest(), Trigger(rule, dampening_seconds), sorted(readings)
+    result = Backtest()
+    trigger = Trigger(rule, dampening_seconds)
+    times = sorted(readings)
     interval = median_low([end - start for start, end in pairwise(times)] or [0.0])
+    # Each reading holds until the next one. The last is evaluated, but covers no time.
     for start, end in pairwise([*times, *times[-1:]]):
         was_active = trigger.is_active
         trigger.update(readings[start], start)
-        result.activations += trigger.is_active and not was_active
-        if (seconds := end - start) > GAP_INTERVALS * interval:
+        if trigger.is_active and not was_active:
+            result.activations += 1
+        seconds = end - start
+        if seconds > GAP_INTERVALS * interval:
             trigger.update(None, end)
             continue
         result.covered_seconds += seconds
-        result.active_seconds += seconds * trigger.is_active
-        result.flapping_seconds += seconds * (trigger.state is RuleState.FLAPPING)
+        if trigger.is_active:
+            result.active_seconds += seconds
+        if trigger.state is RuleState.FLAPPING:
+            result.flapping_seconds += seconds
     return result

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import field
+from itertools import product
 
 from cluster.base.structs import dataclass
 from esnode.policy.alerts import Notification
@@ -37,6 +38,7 @@ class Binding:
     detail: str = ""
     next_attempt_seconds: float = 0.0
     occupants: set[object] = field(default_factory=set)
+    """The processes and workloads on the GPU, if the rule's action removes work."""
 
     def update(self, gpu: GpuFacts | None, now: float) -> None:
         """Evaluate the rule's condition."""
@@ -61,13 +63,16 @@ class BindingTable:
         self, profiles: Iterable[Profile], gpus: Mapping[str, GpuFacts], now: float
     ) -> list[Effect]:
         """Evaluate all rules, and return the effects that ended."""
-        before, self.bindings = self.bindings, {}
+        before = self.bindings
+        self.bindings = {}
         uuids = dict.fromkeys((*gpus, *(uuid for _, _, uuid in self.effects)))
         for profile in profiles:
             selected = {uuid for uuid, gpu in gpus.items() if not gpu.mismatch(profile)}
-            for rule, uuid in ((rule, uuid) for rule in profile.rules for uuid in uuids):
-                key, gpu = (profile.name, rule.name, uuid), gpus.get(uuid)
+            for rule, uuid in product(profile.rules, uuids):
+                key = (profile.name, rule.name, uuid)
+                gpu = gpus.get(uuid)
                 is_unreadable = gpu is None or gpu.reading is None
+                # A GPU that cannot be read may only seem unselected, so its effect stays.
                 if uuid in selected or (is_unreadable and key in self.effects):
                     binding = before.get(key)
                     if binding is None or binding.rule != rule:
@@ -84,11 +89,13 @@ class BindingTable:
 
     def _bind(self, key: Key, rule: Rule, gpu: GpuFacts | None) -> Binding:
         """Continue an effect after a restart, and a limit after an edit that is still violated."""
-        effect, value = self.effects.get(key), None if gpu is None else gpu.value_for(rule)
+        effect = self.effects.get(key)
+        value = None if gpu is None else gpu.value_for(rule)
         is_met = rule.condition is None or rule.condition.is_met(value)
-        continues = effect is not None and (
-            effect.fingerprint == fingerprint(rule)
-            or (is_met and not effect.alert and effect.action_type == type(rule.action).__name__)
-        )
+        continues = False
+        if effect is not None:
+            is_same_rule = effect.fingerprint == fingerprint(rule)
+            is_same_limit = not effect.alert and effect.action_type == type(rule.action).__name__
+            continues = is_same_rule or (is_met and is_same_limit)
         trigger = Trigger(rule, self._dampening_seconds, is_active=continues)
         return Binding(key=key, rule=rule, trigger=trigger)

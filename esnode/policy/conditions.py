@@ -30,9 +30,13 @@ _UNITS = {
     **dict.fromkeys(PERCENTAGES, "%|percent"),
 }
 _COMPARISONS = {
-    ">": operator.gt, ">=": operator.ge, "<": operator.lt, "<=": operator.le,
-    "==": operator.eq, "!=": operator.ne,
-}  # fmt: skip
+    ">": operator.gt,
+    ">=": operator.ge,
+    "<": operator.lt,
+    "<=": operator.le,
+    "==": operator.eq,
+    "!=": operator.ne,
+}
 _SPELLINGS = {"=": "==", "≥": ">=", "≤": "<=", "≠": "!="}
 
 

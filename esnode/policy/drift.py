@@ -57,7 +57,8 @@ async def encode_summary(engine: PolicyEngine) -> bytes:
 
 async def drift_document(engine: PolicyEngine) -> Document:
     """Query every member, unless the cluster never had a profile."""
-    own, host = await encode_summary(engine), engine.deps.cluster.host
+    own = await encode_summary(engine)
+    host = engine.deps.cluster.host
     desired = engine.store.latest(Source.CLUSTER)
     rows: dict[str, Document] = {}
     if host is not None and any(item.source is Source.CLUSTER for item in engine.store.revisions):
@@ -69,11 +70,15 @@ async def drift_document(engine: PolicyEngine) -> Document:
             if member.status is not MemberStatus.LEFT
         ]
         results = await ask_peers(
-            engine.deps.migration.peers, peers, STATUS_RPC, b"",
+            engine.deps.migration.peers,
+            peers,
+            STATUS_RPC,
+            b"",
             lambda reply: _compare(reply, desired),
-            node_seconds=TIMEOUT_SECONDS, all_seconds=TIMEOUT_SECONDS,
+            node_seconds=TIMEOUT_SECONDS,
+            all_seconds=TIMEOUT_SECONDS,
             concurrency=CONCURRENT_REQUESTS,
-        )  # fmt: skip
+        )
         for peer in sorted(peers, key=lambda peer: peer.is_here):  # a live node's name wins
             result = results[peer.node_id]
             rows[peer.name] = _failed(result) if isinstance(result, PeerRequestFailed) else result

@@ -23,9 +23,13 @@ class EfficiencyReport:
 
     def observe(self, snapshot: Snapshot, workloads: Sequence[Workload]) -> None:
         """Add a snapshot's energy and tokens."""
-        before, self._external = self._external, {}
-        for workload in (workload for workload in workloads if workload.job is None):
-            usage = self._external[workload.key] = before.get(workload.key, UsageAccumulator())
+        before = self._external
+        self._external = {}
+        for workload in workloads:
+            if workload.job is not None:
+                continue
+            usage = before.get(workload.key, UsageAccumulator())
+            self._external[workload.key] = usage
             usage.take_tokens([workload.app] if workload.app else [])
             for gpu in snapshot.gpus:
                 if gpu.uuid in workload.gpus:
@@ -57,14 +61,18 @@ class EfficiencyReport:
         }
 
     def _row(self, workload: Workload, snapshot: Snapshot, running: Sequence[Workload]) -> Document:
-        usage, is_running, gpus = self._usage(workload), workload in running, set(workload.gpus)
-        is_alone = not is_running or sum(not gpus.isdisjoint(other.gpus) for other in running) == 1
+        usage = self._usage(workload)
+        is_running = workload in running
+        gpus = set(workload.gpus)
+        users = [other for other in running if not gpus.isdisjoint(other.gpus)]
+        is_alone = not is_running or len(users) == 1
         draws = [
             gpu.reading.power_watts
             for gpu in snapshot.gpus
             if gpu.uuid in gpus and gpu.reading and gpu.reading.power_watts is not None
         ]
-        tokens, joules = usage.tokens, usage.energy_joules
+        tokens = usage.tokens
+        joules = usage.energy_joules
         tracked = workload.tracked  # its usage also covers the time before this report began
         has_draw = is_running and len(draws) == len(gpus)
         return {
@@ -94,7 +102,8 @@ class EfficiencyReport:
 
 
 def _tuning(session: Session | None, is_metered: bool) -> Document:
-    saved = slowdown = None
+    saved = None
+    slowdown = None
     if session and (search := session.tuner.search) and search.is_settled:
         baseline = search.joules_per_unit(search.top_watts)
         saved = 1 - search.joules_per_unit(search.limit_watts) / baseline

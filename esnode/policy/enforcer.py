@@ -32,7 +32,12 @@ log = structlog.get_logger("esnode.policy")
 
 
 class Enforcer:
-    """Turns active rules into wanted limits, alerts and job actions."""
+    """Turns active rules into requested limits, alerts and job actions.
+
+    A limit or an alert is recorded as an `Effect` in `table`, which lasts while its rule is active.
+    The engine writes the limits; this class only reads them back, to close each action's ticket. A
+    migration or a kill runs as a task of its own.
+    """
 
     def __init__(
         self,
@@ -111,13 +116,14 @@ class Enforcer:
                 binding.next_attempt_seconds = now + self._deps.config.dampening_interval
                 self._raise_alert(binding, gpu, action)
             case KillProcess() | Migrate() if gpu.workloads:
-                binding.next_attempt_seconds = math.inf
+                binding.next_attempt_seconds = math.inf  # until the task has ended
                 self._nursery.start_soon(self._remove_work, binding, gpu)
             case _:
                 pass
 
     def _hold(self, binding: Binding, **held: Any) -> None:
-        rule, binding.detail = binding.rule, ""
+        rule = binding.rule
+        binding.detail = ""
         self.table.effects[binding.key] = Effect(
             fingerprint=fingerprint(rule), action_type=type(rule.action).__name__, **held
         )
@@ -148,7 +154,8 @@ class Enforcer:
     async def _confirm_clock(
         self, ticket: Ticket, binding: Binding, gpu: GpuFacts, megahertz: int
     ) -> None:
-        accepted, errors = self._limits.megahertz, self._limits.clock_errors
+        accepted = self._limits.megahertz
+        errors = self._limits.clock_errors
 
         def is_set() -> bool:
             return accepted.get(gpu.uuid, math.inf) <= megahertz
@@ -180,11 +187,16 @@ class Enforcer:
         )
 
     def _raise_alert(self, binding: Binding, gpu: GpuFacts, action: Alert) -> None:
-        rule, node = binding.rule, gpu.tags["node"]
+        rule = binding.rule
+        node = gpu.tags["node"]
         labels = {
-            "alertname": rule.name, "profile": rule.profile, "severity": rule.severity,
-            "node": node, "uuid": gpu.uuid, "channel": action.channel,
-        }  # fmt: skip
+            "alertname": rule.name,
+            "profile": rule.profile,
+            "severity": rule.severity,
+            "node": node,
+            "uuid": gpu.uuid,
+            "channel": action.channel,
+        }
         alert = Notification(
             labels={name: value for name, value in labels.items() if value},
             summary=" ".join(action.message.split()) or rule.id,

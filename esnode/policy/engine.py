@@ -34,7 +34,12 @@ REPLY_SECONDS = 2.0
 
 
 class PolicyEngine:
-    """Owns the policy components of one agent."""
+    """Owns the policy components of one agent.
+
+    Each cycle, `store` supplies the profiles in force, `enforcer` evaluates their rules, and
+    `optimizer` tunes the jobs that they select. `limits` then writes the lowest limit that either
+    requests for each GPU. Every action needs a ticket from `authorizer`.
+    """
 
     def __init__(self, deps: PolicyDependencies, nursery: trio.Nursery) -> None:
         self.deps = deps
@@ -120,10 +125,12 @@ class PolicyEngine:
         return snapshot, workloads, gpus
 
     async def _cycle(self) -> None:
-        now, table = self.deps.executor.now, self.enforcer.table
+        now = self.deps.executor.now
+        table = self.enforcer.table
         if now >= self._evaluate_at:
             self._evaluate_at = now + self.deps.config.enforcement_interval
-            evaluated, self._evaluated = self._evaluated, trio.Event()
+            evaluated = self._evaluated
+            self._evaluated = trio.Event()
             await self.refresh()
             await self._announce()
             in_force = () if self.mode is Mode.OFF else self.store.in_force.values()
@@ -144,7 +151,8 @@ class PolicyEngine:
 
     def _records(self) -> Sequence[SignedRecord] | None:
         """Return the operator log: empty outside a cluster, None while membership is starting."""
-        cluster, folder = self.deps.cluster, node_folder(self.deps.state_folder)
+        cluster = self.deps.cluster
+        folder = node_folder(self.deps.state_folder)
         if cluster.host is not None:
             return cluster.host.peer.roster.log.records
         try:
@@ -158,7 +166,8 @@ class PolicyEngine:
 
     async def _announce(self) -> None:
         """Audit profile changes, and log each new error once."""
-        before, self._announced = self._announced, self._revisions()
+        before = self._announced
+        self._announced = self._revisions()
         changes = [f"profile {name} removed" for name in before.keys() - self._announced.keys()]
         changes += [
             f"profile {name} applied: {revision.source} revision {revision.number} by {revision.by}"
@@ -168,9 +177,10 @@ class PolicyEngine:
         for line in changes:
             self.deps.emit(line)
             await self.deps.executor.note(line, feature=POLICY.name)
-        known, self._reported_errors = self._reported_errors, self.errors
+        reported_before = self._reported_errors
+        self._reported_errors = self.errors
         for error in self._reported_errors:
-            if error not in known:
+            if error not in reported_before:
                 log.error("policy_error", detail=error)
                 self.deps.emit(error)
 

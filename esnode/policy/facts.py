@@ -114,7 +114,8 @@ def _values(reading: GpuReading) -> dict[Target, float | None]:
 
 
 def _tags(gpu: GpuState, snapshot: Snapshot) -> dict[str, str]:
-    reading, inventory = gpu.reading, snapshot.gpu_inventory
+    reading = gpu.reading
+    inventory = snapshot.gpu_inventory
     identity = gpu.last_identity if reading is None else reading.identity
     memory = None if reading is None else reading.memory_total_bytes
     tags = {

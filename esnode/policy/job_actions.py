@@ -70,7 +70,8 @@ class JobActions:
         async def authorize() -> None:
             nonlocal ticket
             if ticket is None:
-                action, target = str(rule.action), f"job {job_id}"
+                action = str(rule.action)
+                target = f"job {job_id}"
                 ticket = await self._authorizer.authorize(rule, gpu, action, target=target)
 
         try:
@@ -80,7 +81,8 @@ class JobActions:
             wait_for_outcome = await evictions.request(backend, proposal, authorize)
             is_done, outcome = await wait_for_outcome()
         except EvictionRefused as refusal:
-            is_done, outcome = False, f"job {name} cannot migrate: {refusal}"
+            is_done = False
+            outcome = f"job {name} cannot migrate: {refusal}"
         if ticket is None:
             raise NotDone(outcome)
         await self._authorizer.finish(ticket, rule, gpu, outcome, is_done=is_done)
@@ -88,7 +90,8 @@ class JobActions:
 
     async def _stop(self, rule: Rule, gpu: GpuFacts, job: Job) -> str:
         """Stop a job through its supervisor, which keeps the job resumable."""
-        jobs, uid = self._deps.jobs, job.owner.uid
+        jobs = self._deps.jobs
+        uid = job.owner.uid
         if reason := await trio.to_thread.run_sync(why_job_protected, job, jobs.pids_of(job.id)):
             raise NotDone(reason)
         ticket = await self._authorizer.authorize(
@@ -96,9 +99,11 @@ class JobActions:
         )
         try:
             await jobs.stop(job.id, StopPurpose.END, by=f"policy {rule.id}", reason=ticket.id)
-            is_done, outcome = True, f"job {job.name} is stopping"
+            is_done = True
+            outcome = f"job {job.name} is stopping"
         except JobRefused as error:
-            is_done, outcome = False, str(error)
+            is_done = False
+            outcome = str(error)
         await self._authorizer.finish(ticket, rule, gpu, outcome, is_done=is_done)
         return outcome
 
@@ -127,9 +132,11 @@ class JobActions:
 
 def _identify(pids: Iterable[int], seen_at: float) -> dict[tuple[int, int], str]:
     """Return the owner of each unprotected process, by PID and start time, or raise `NotDone`."""
-    victims, refusal = {}, "the driver lists no live compute process"
+    victims = {}
+    refusal = "the driver lists no live compute process"
     for pid in pids:
-        ticks, process = processes.start_ticks(pid), describe_process(pid)
+        ticks = processes.start_ticks(pid)
+        process = describe_process(pid)
         if ticks is None or process is None or ticks / os.sysconf("SC_CLK_TCK") > seen_at:
             continue  # exited, or the PID was reused since the reading
         if reason := protection_reason(process):

@@ -25,16 +25,20 @@ def plan_limits(snapshot: Snapshot, workloads: Sequence[Workload]) -> list[Limit
     """Return a request for each workload that asks for a limit."""
     requests = []
     for workload in workloads:
-        watts, error = None, ""
+        watts = None
+        error = ""
         if workload.tracked:
             job = workload.tracked.job
-            watts, error = job.power_limit_watts, job.power_limit_error
+            watts = job.power_limit_watts
+            error = job.power_limit_error
         elif workload.job and workload.job.spec:
             watts = workload.job.spec.power_limit_watts
         if error:
             requests.append(LimitRequest(workload, None, (), {"": error}))
         elif watts:
-            reasons = {gpu: _sharing(gpu, workload, snapshot, workloads) for gpu in workload.gpus}
+            reasons = {
+                gpu: _why_shared(gpu, workload, snapshot, workloads) for gpu in workload.gpus
+            }
             alone = tuple(gpu for gpu, reason in reasons.items() if not reason)
             refusals = {gpu: reason for gpu, reason in reasons.items() if reason}
             requests.append(LimitRequest(workload, watts, alone, refusals))
@@ -42,7 +46,7 @@ def plan_limits(snapshot: Snapshot, workloads: Sequence[Workload]) -> list[Limit
 
 
 def has_left(workload: Workload, snapshot: Snapshot, local_jobs: Collection[str]) -> bool:
-    """Judge without the scheduler whether its job has ended. Missing data is no evidence.
+    """Decide without the scheduler whether its job has ended. Missing data is no evidence.
 
     `local_jobs` are the jobs with a step on this node; empty if there are none, or unknown.
     """
@@ -61,10 +65,12 @@ def has_left(workload: Workload, snapshot: Snapshot, local_jobs: Collection[str]
     )
 
 
-def _sharing(gpu: str, workload: Workload, snapshot: Snapshot, all_: Sequence[Workload]) -> str:
+def _why_shared(
+    gpu: str, workload: Workload, snapshot: Snapshot, workloads: Sequence[Workload]
+) -> str:
     """Return why the workload does not hold the GPU alone; empty if it does."""
     uses = [use for use in snapshot.gpu_jobs.jobs if use.uuid == gpu]
-    reading = next((one.reading for one in snapshot.gpus if one.uuid == gpu), None)
+    reading = next((state.reading for state in snapshot.gpus if state.uuid == gpu), None)
     if (reading and reading.is_mig_enabled) or any(use.mig_uuid for use in uses):
         return "the GPU is in MIG mode"
     if any(use.is_time_sliced for use in uses):
@@ -75,7 +81,7 @@ def _sharing(gpu: str, workload: Workload, snapshot: Snapshot, all_: Sequence[Wo
     others = [use.name for use in uses if use.kind != OWN and not _is_of(use, workload)]
     others += [
         other.name
-        for other in all_
+        for other in workloads
         if (other.job or other.tracked) and other.key != workload.key and gpu in other.gpus
     ]
     if workload.kind == "slurm":

@@ -57,15 +57,19 @@ class JobLimits:
         scheduler: "SchedulerService | None",
         executor: ActionExecutor,
     ) -> None:
-        self._is_enabled, self._power, self._jobs = is_enabled, power, jobs
-        self._scheduler, self._executor = scheduler, executor
+        self._is_enabled = is_enabled
+        self._power = power
+        self._jobs = jobs
+        self._scheduler = scheduler
+        self._executor = executor
         self._file = StateFile(state_folder / "job-limits.json", _SavedLimits)
         self._claims = ClaimedLimits(power, ClaimSource.JOB, "the job's own power limit")
         self._owners: dict[str, tuple[str, str]] = {}
         """The workload key of each claim, by GPU."""
         self._requests: dict[tuple[str, str], LimitRequest] = {}
         self._announced: dict[tuple[str, str], str] = {}
-        self._local_jobs: tuple[float, Collection[str]] = (-math.inf, ())
+        self._local_jobs: Collection[str] = ()
+        self._local_jobs_seconds = -math.inf
         self._snapshot = Snapshot(taken_at_seconds=0.0, sequence=0)
         self._observed = trio.Event()
 
@@ -98,7 +102,7 @@ class JobLimits:
             return ""
         notes = self._problems(request)
         if limited := [gpu for gpu in request.gpus if self._is_applied(gpu)]:
-            watts = max(self._floor(gpu, request) for gpu in limited)
+            watts = max(self._settable_watts(gpu, request) for gpu in limited)
             line = f"own power limit {watts} W per GPU"
             if watts != request.watts:
                 line += f" (the hardware minimum; {request.watts} W was requested)"
@@ -121,20 +125,27 @@ class JobLimits:
             yield Condition.of(kind, f"Job power limits: {error}", "state file")
 
     async def _plan(self) -> None:
-        snapshot, scheduler = self._snapshot, self._scheduler
+        snapshot = self._snapshot
+        scheduler = self._scheduler
         workloads = self._jobs.inventory.workloads(snapshot)
         scheduled = [workload for workload in workloads if workload.tracked]
-        if scheduler and scheduler.error and any(map(_asks, scheduled)):
-            if trio.current_time() >= self._local_jobs[0] + _LOCAL_JOBS_SECONDS:
-                self._local_jobs = trio.current_time(), await scheduler.backend.local_jobs()
+        if scheduler and scheduler.error and any(map(_asks_for_limit, scheduled)):
+            # The scheduler cannot report that a job has ended, and its limit must not outlast it.
+            if trio.current_time() >= self._local_jobs_seconds + _LOCAL_JOBS_SECONDS:
+                asked_seconds = trio.current_time()
+                self._local_jobs = await scheduler.backend.local_jobs()
+                self._local_jobs_seconds = asked_seconds
             workloads = [
                 workload
                 for workload in workloads
-                if not (workload.tracked and has_left(workload, snapshot, self._local_jobs[1]))
+                if not (workload.tracked and has_left(workload, snapshot, self._local_jobs))
             ]
         else:
-            self._local_jobs = -math.inf, ()
-        self._requests = {one.workload.key: one for one in plan_limits(snapshot, workloads)}
+            self._local_jobs = ()
+            self._local_jobs_seconds = -math.inf
+        self._requests = {
+            request.workload.key: request for request in plan_limits(snapshot, workloads)
+        }
 
     async def _apply(self) -> None:
         claims = self._claims
@@ -144,27 +155,30 @@ class JobLimits:
         else:
             await self._update_claims()
         for gpu, outcome in await claims.write():
-            job = self._owners[gpu][1]
+            _, job = self._owners[gpu]
             line = f"own power limit of job {job} lifted from GPU {gpu}: {outcome}"
             await self._executor.note(printable(line), target=f"job {job} {gpu}")
         if await self._save():
             self._owners = {gpu: self._owners[gpu] for gpu in claims.claims}
 
     async def _update_claims(self) -> None:
-        claims, before = self._claims, set(self._claims.claims)
+        claims = self._claims
+        before = set(self._claims.claims)
         requests = self._requests.values() if self._is_enabled() else ()
         wanted = {gpu: request for request in requests for gpu in request.gpus}
         for gpu in before - wanted.keys():
-            if self._is_listed(self._owners[gpu][0]):
+            kind, _ = self._owners[gpu]
+            if self._is_listed(kind):
                 claims.update_target(gpu, None)
         readable = {gpu.uuid for gpu in self._snapshot.gpus if gpu.reading}
         for gpu in wanted.keys() & readable:
-            watts = self._floor(gpu, wanted[gpu])
+            watts = self._settable_watts(gpu, wanted[gpu])
             if watts != claims.watts(gpu) and (current := await claims.poll(gpu)):
                 claims.claim(gpu, watts, current)
             if claims.watts(gpu):
                 self._owners[gpu] = wanted[gpu].workload.key
         if not await self._save():
+            # A limit that is not on disk would never be lifted after a crash, so do not write it.
             for gpu in claims.claims.keys() - before:
                 claims.forget(gpu)
 
@@ -175,7 +189,9 @@ class JobLimits:
         for key, line in self._announced.items():
             if not line or line == before.get(key):
                 continue
-            request, job = self._requests[key], f"job {key[1]}"
+            request = self._requests[key]
+            _, job_id = key
+            job = f"job {job_id}"
             watts = request.watts if any(map(self._is_applied, request.gpus)) else None
             await self._executor.note(
                 printable(f"{job}: {line}"), target=job, own_limit_watts=watts
@@ -186,15 +202,15 @@ class JobLimits:
                     await backend.warn(request.workload.tracked.job, "PowerLimitNotApplied", line)
 
     async def _save(self) -> bool:
-        gpus = {
-            gpu: _SavedLimit(
+        gpus = {}
+        for gpu, hold in self._claims.claims.items():
+            kind, job = self._owners[gpu]
+            gpus[gpu] = _SavedLimit(
                 watts=self._claims.persisted_watts(gpu, hold),
                 original_watts=hold.original_watts,
-                kind=self._owners[gpu][0],
-                job=self._owners[gpu][1],
+                kind=kind,
+                job=job,
             )
-            for gpu, hold in self._claims.claims.items()
-        }
         return await self._file.save(_SavedLimits(gpus=gpus))
 
     @property
@@ -211,18 +227,20 @@ class JobLimits:
         is_reading = any(source.state == "pending" for source in self._snapshot.sources)
         return not is_reading and bool(scheduler.polled_unix_seconds or scheduler.error)
 
-    def _floor(self, gpu: str, request: LimitRequest) -> int:
+    def _settable_watts(self, gpu: str, request: LimitRequest) -> int:
         """Return the requested watts, or the GPU's minimum if that is higher."""
-        readings = (one.reading for one in self._snapshot.gpus if one.uuid == gpu)
-        lowest = [one.capabilities.lowest_limit_watts or 0 for one in readings if one]
+        readings = (state.reading for state in self._snapshot.gpus if state.uuid == gpu)
+        lowest = [reading.capabilities.lowest_limit_watts or 0 for reading in readings if reading]
         return math.ceil(max([request.watts or 0, *lowest]))
 
     def _is_applied(self, gpu: str) -> bool:
-        watts, in_force = self._claims.watts(gpu), self._claims.in_force_watts(gpu)
+        watts = self._claims.watts(gpu)
+        in_force = self._claims.in_force_watts(gpu)
         return watts is not None and in_force is not None and in_force <= watts
 
     def _problems(self, request: LimitRequest) -> list[str]:
-        claims, reasons = self._claims, dict(request.refusals)
+        claims = self._claims
+        reasons = dict(request.refusals)
         for gpu in request.gpus:
             if not self._is_enabled():
                 reasons[gpu] = "job_power_limits is off on this node"
@@ -235,13 +253,14 @@ class JobLimits:
         by_reason: dict[str, list[str]] = {}
         for gpu, reason in reasons.items():
             by_reason.setdefault(reason, []).append(str(indices.get(gpu, gpu)))
-        return [
-            f"own power limit not applied{f' to GPU {names}' if names else ''}: {reason}"
-            for reason, gpus in by_reason.items()
-            if reason
-            for names in (", ".join(gpus),)
-        ]
+        problems = []
+        for reason, gpus in by_reason.items():
+            if reason:
+                names = ", ".join(gpus)
+                where = f" to GPU {names}" if names else ""
+                problems.append(f"own power limit not applied{where}: {reason}")
+        return problems
 
 
-def _asks(workload: Workload) -> bool:
+def _asks_for_limit(workload: Workload) -> bool:
     return workload.tracked is not None and workload.tracked.job.power_limit_watts is not None

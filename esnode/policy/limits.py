@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import field
+from typing import NamedTuple
 
 from cluster.base.structs import dataclass
 from esnode.control.claimed_limits import ClaimedLimits
@@ -26,6 +27,12 @@ class SavedLimits:
     megahertz: dict[str, int] = field(default_factory=dict)
 
 
+class _ClockAttempt(NamedTuple):
+    megahertz: int | None
+    """None for an attempt to lift the limit."""
+    at_seconds: float
+
+
 class PolicyLimits:
     """Moves the devices towards the wanted limits, and releases all others."""
 
@@ -38,7 +45,7 @@ class PolicyLimits:
         self.clock_errors: dict[str, str] = {}
         self._to_release: dict[str, int] = {}
         """Clock limits that may be in force, including those with an unknown result."""
-        self._attempts: dict[str, tuple[int | None, float]] = {}
+        self._attempts: dict[str, _ClockAttempt] = {}
 
     async def load(self) -> None:
         """Restore the claims of the previous run."""
@@ -57,14 +64,16 @@ class PolicyLimits:
         rules = self._deps.executor.guardrails
         is_paused = rules.pause_of(POLICY.name) is not None
         if is_paused and self._deps.power.governor and not rules.local_pause_of(POLICY.name):
-            is_paused, watts, megahertz = False, {}, {}
-        if not is_paused:
+            is_paused = False
+            watts = {}
+            megahertz = {}
+        if is_paused:
+            for gpu in list(self.power.claims):
+                self.power.freeze(gpu)
+        else:
             await self._claim_power(watts)
             for gpu in {**self._to_release, **self._attempts, **megahertz}:
                 await self._sync_clock(gpu, megahertz.get(gpu))
-        else:
-            for gpu in list(self.power.claims):
-                self.power.freeze(gpu)
         for gpu, outcome in await self.power.write():
             await self._announce(gpu, f"policy limit lifted: {outcome}")
         await self._save()
@@ -92,24 +101,30 @@ class PolicyLimits:
             if watts != self.power.watts(gpu) and (current := await self.power.poll(gpu)):
                 self.power.claim(gpu, watts, current)
         if not await self._save():
+            # A limit that is not on disk would never be lifted after a crash, so do not write it.
             for gpu in new:
                 self.power.forget(gpu)
 
     async def _sync_clock(self, gpu: str, megahertz: int | None) -> None:
-        now, attempt = self._deps.executor.now, self._attempts.get(gpu)
-        if attempt and attempt[0] == megahertz and now - attempt[1] < CLOCK_REFRESH_SECONDS:
+        """Set a GPU's clock limit, or lift it if `megahertz` is None."""
+        now = self._deps.executor.now
+        attempt = self._attempts.get(gpu)
+        is_recent = attempt is not None and now - attempt.at_seconds < CLOCK_REFRESH_SECONDS
+        if attempt and is_recent and attempt.megahertz == megahertz:
             return
         may_be_locked = gpu in self._to_release
         if megahertz is not None:
             self._to_release[gpu] = megahertz
             if not await self._save():
                 return
-        self._attempts[gpu] = megahertz, now
-        if gpu in self._to_release and (result := await self._write_clock(gpu, megahertz)).error:
-            self.clock_errors[gpu] = f"cannot change the clock limit of {gpu}: {result.error}"
-            if not (result.may_have_changed or may_be_locked):
-                del self._to_release[gpu]
-            return
+        self._attempts[gpu] = _ClockAttempt(megahertz, now)
+        if gpu in self._to_release:
+            result = await self._write_clock(gpu, megahertz)
+            if result.error:
+                self.clock_errors[gpu] = f"cannot change the clock limit of {gpu}: {result.error}"
+                if not (result.may_have_changed or may_be_locked):
+                    del self._to_release[gpu]
+                return
         self.clock_errors.pop(gpu, None)
         if megahertz is not None:
             self.megahertz[gpu] = megahertz
@@ -120,7 +135,8 @@ class PolicyLimits:
             await self._announce(gpu, "policy clock limit lifted")
 
     async def _write_clock(self, gpu: str, megahertz: int | None) -> ClockLimitResult:
-        hardware, mode = self._deps.power.hardware, self._deps.config.power_control
+        hardware = self._deps.power.hardware
+        mode = self._deps.config.power_control
         if not isinstance(hardware, CapWriter):
             return ClockLimitResult(error=hardware.reason, may_have_changed=False)
         if mode != "enforce":

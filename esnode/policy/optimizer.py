@@ -34,7 +34,9 @@ class Session:
     def phase(self) -> str:
         """``waiting``, ``probing`` or ``settled``."""
         search = self.tuner.search
-        return "waiting" if search is None else "settled" if search.is_settled else "probing"
+        if search is None:
+            return "waiting"
+        return "settled" if search.is_settled else "probing"
 
     @property
     def detail(self) -> str:
@@ -78,7 +80,8 @@ class PowerOptimizer:
         """Process a snapshot."""
         active: dict[Rule, set[str]] = {}
         for binding in bindings:
-            if binding.trigger.is_active and (uuid := binding.key[2]) in gpus:
+            _, _, uuid = binding.key
+            if binding.trigger.is_active and uuid in gpus:
                 active.setdefault(binding.rule, set()).add(uuid)
         self.sessions = {
             workload.key: session
@@ -91,7 +94,8 @@ class PowerOptimizer:
                     await self._advance(session, workload, snapshot, gpus)
                 except (Unmeasurable, NotDone) as reason:
                     session.tuner.reset(str(reason))
-                session.is_authorized &= session.tuner.search is not None
+                if session.tuner.search is None:
+                    session.is_authorized = False  # the next search is a new action
 
     def _session(self, workload: Workload, active: Mapping[Rule, set[str]]) -> Session | None:
         """Return the session of the strictest rule that is active on all the workload's GPUs."""
@@ -113,22 +117,28 @@ class PowerOptimizer:
     async def _advance(
         self, session: Session, workload: Workload, snapshot: Snapshot, gpus: Mapping[str, GpuFacts]
     ) -> None:
-        sample, tuner = sample_of(workload, snapshot), session.tuner
+        sample = sample_of(workload, snapshot)
+        tuner = session.tuner
         for uuid in workload.gpus:
             if len(gpus[uuid].workloads) > 1:
                 raise NotDone("the GPU is shared with another workload")
             if reason := self._authorizer.blocked or self._limits.power.gpu_error(uuid):
                 raise NotDone(reason)
-        saved_before, phase_before = tuner.saved_joules, session.phase
+        saved_before = tuner.saved_joules
+        phase_before = session.phase
         tuner.observe(sample)
         if tuner.saved_joules is not None:
             self._add_saving(workload, tuner.saved_joules - (saved_before or 0.0))
         if tuner.limit_watts and tuner.latest and not session.is_authorized:
-            gpu, rule = gpus[workload.gpus[0]], session.rule
+            gpu = gpus[workload.gpus[0]]
+            rule = session.rule
             ticket = await self._authorizer.authorize(
-                rule, gpu, str(rule.action), target=f"job {workload.id}",
+                rule,
+                gpu,
+                str(rule.action),
+                target=f"job {workload.id}",
                 measured=("work per second", tuner.latest.work_per_second),
-            )  # fmt: skip
+            )
             session.is_authorized = True
             self._nursery.start_soon(self._confirm, ticket, rule, gpu, tuner.limit_watts)
         if session.is_authorized and session.phase != phase_before:
@@ -141,6 +151,7 @@ class PowerOptimizer:
     def _add_saving(self, workload: Workload, joules_per_gpu: float) -> None:
         joules = joules_per_gpu * len(workload.gpus)
         self.node_saved_joules = (self.node_saved_joules or 0.0) + joules
+        # Reinsert the entry, so that the least recently updated one is first, and is dropped.
         self.saved_joules[workload.key] = self.saved_joules.pop(workload.key, 0.0) + joules
         if len(self.saved_joules) > SAVINGS_MAX:
             del self.saved_joules[next(iter(self.saved_joules))]

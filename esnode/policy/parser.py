@@ -50,15 +50,15 @@ _VERBATIM = (
     "policies.name",
     *(f"selectors.{name}" for name in schema.Selectors.__struct_encode_fields__),
 )
-_RESTRICTING_WORDS = frozenset({
-    "enable", "enabled", "disable", "disabled", "active", "inactive", "suspend", "suspended",
-    "pause", "paused", "skip", "state", "status", "dry", "dryrun", "mode", "enforce",
-    "enforcement", "observe", "selector", "selectors", "select", "match", "filter", "scope",
-    "only", "include", "exclude", "except", "unless", "if", "when", "where", "and", "applies",
-    "gpu", "gpus", "device", "devices", "node", "nodes", "host", "hosts", "rack", "racks", "job",
-    "jobs", "user", "users", "namespace", "namespaces", "pod", "pods", "partition", "duration",
-    "delay", "after", "until", "expires", "schedule", "hours", "days", "cooldown", "min", "max",
-})  # fmt: skip
+_RESTRICTING_WORDS = frozenset(
+    """
+    enable enabled disable disabled active inactive suspend suspended pause paused skip state
+    status dry dryrun mode enforce enforcement observe selector selectors select match filter
+    scope only include exclude except unless if when where and applies gpu gpus device devices
+    node nodes host hosts rack racks job jobs user users namespace namespaces pod pods partition
+    duration delay after until expires schedule hours days cooldown min max
+    """.split()  # noqa: SIM905
+)
 """An unknown field with one of these words was meant to restrict a rule."""
 _DEFAULT_SWITCHES = {"enabled": True, "disabled": False, "dry_run": False, "dryRun": False}
 """Unknown fields that, with this value, ask for what happens anyway."""
@@ -71,6 +71,7 @@ class _FieldError(Exception):
 def parse_profile(text: str) -> model.Profile:
     """Parse YAML or JSON. Raises `BadDocument`."""
     check_size(len(text.encode(errors="replace")), PROFILE_BYTES_MAX)
+    # YAML would read an unquoted `> 80` as a block scalar, and `!= 0` as a tag.
     if unquoted := re.search(r"(?m)^[ -]*condition: *((>|!=)[= ]*[0-9][^#\n]*)", text):
         line = text.count("\n", 0, unquoted.start()) + 1
         raise BadDocument(f'line {line}: quote the condition: "{shortened(unquoted[1].strip())}"')
@@ -137,7 +138,8 @@ class _ProfileBuilder:
         known = _SECTIONS[section].__struct_encode_fields__
         if key in known:
             return True
-        meant = difflib.get_close_matches({"for": "duration"}.get(key, key.lower()), known, 1, 0.8)
+        spelling = "duration" if key == "for" else key.lower()
+        meant = difflib.get_close_matches(spelling, known, n=1, cutoff=0.8)
         if meant or section == "selectors":
             raise _FieldError(path, f"unknown field; did you mean {(meant or known)[0]}?")
         if key in ("duration", "selectors", *schema.Selectors.__struct_encode_fields__):
@@ -173,7 +175,8 @@ class _ProfileBuilder:
         )
 
     def _condition(self, policy: schema.Policy, path: str) -> Condition:
-        target, hysteresis = policy.target, None
+        target = policy.target
+        hysteresis = None
         if target is None or policy.condition is None:
             raise _FieldError(path, "needs both `target` and `condition`")
         if policy.hysteresis is not None:
@@ -202,6 +205,7 @@ class _Parameters:
     def __init__(self, action: schema.Action, path: str) -> None:
         self._path = path
         self.remaining: dict[str, tuple[str, object]] = {}
+        """The path and the value of each parameter that has not been taken yet."""
         for prefix, holder in ((path, action), (f"{path}.parameters", action.parameters)):
             for key in schema.Parameters.__struct_fields__:
                 name = "limit_watts" if key == "limit" else key
@@ -212,6 +216,7 @@ class _Parameters:
                 self.remaining[name] = (f"{prefix}.{key}", value)
 
     def take(self, name: str, parse: Callable[[str], T], default: T | None = None) -> T:
+        """Parse and remove a parameter. Without a default, it is required."""
         if name in self.remaining:
             return _parse(*self.remaining.pop(name), parse)
         if default is None:
@@ -221,7 +226,8 @@ class _Parameters:
 
 
 def _action(kind: schema.ActionType, parameters: _Parameters) -> model.Action:
-    take, given = parameters.take, parameters.remaining
+    take = parameters.take
+    given = parameters.remaining
     match kind:
         case "throttle_power" if "step_watts" in given:
             floor = take("min_watts" if "min_watts" in given else "limit_watts", _watts, 0)

@@ -21,7 +21,8 @@ from esnode.runtime.documents import Document
 
 def plan_document(engine: PolicyEngine, profile: Profile, source: Source) -> Document:
     """Describe what applying the profile from this source would do. Changes nothing."""
-    gpus = list(engine.survey()[2].values())
+    _, _, facts = engine.survey()
+    gpus = list(facts.values())
     selected = [gpu for gpu in gpus if not gpu.mismatch(profile)]
     revision, current = engine.store.in_force.get(profile.name, (None, None))
     warnings = list(profile.warnings)
@@ -69,11 +70,15 @@ def _text(rule: Rule | None) -> str | None:
 
 
 def _verdict(rule: Rule, gpu: GpuFacts) -> Document:
-    value, action, condition = gpu.value_for(rule), rule.action, rule.condition
+    value = gpu.value_for(rule)
+    action = rule.action
+    condition = rule.condition
     if condition is None:
         verdict = "applies"
+    elif value is None:
+        verdict = "unknown"
     else:
-        verdict = "unknown" if value is None else "violated" if condition.is_met(value) else "ok"
+        verdict = "violated" if condition.is_met(value) else "ok"
     intended = str(action)
     limit = None if gpu.reading is None else gpu.reading.power_limit_enforced_watts
     if isinstance(action, ThrottlePower) and limit is not None:

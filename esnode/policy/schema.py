@@ -13,9 +13,14 @@ Text = Annotated[str, Meta(max_length=1000)]
 Quantity = str | float | None
 Matchers = dict[str, str | float | bool]
 ActionType = Literal[
-    "throttle_power", "lock_clock", "alert", "migrate", "migrate_pod", "kill_process",
+    "throttle_power",
+    "lock_clock",
+    "alert",
+    "migrate",
+    "migrate_pod",
+    "kill_process",
     "optimize_power",
-]  # fmt: skip
+]
 
 
 class Parameters(Struct, kw_only=True):

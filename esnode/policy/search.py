@@ -67,7 +67,11 @@ class Measurement:
 
 
 class PowerSearch:
-    """One search. Apply `limit_watts`, measure a window, call `observe`, and repeat."""
+    """One search. Apply `limit_watts`, measure a window, call `observe`, and repeat.
+
+    The steps are written as the generator `_run`: each `yield` names the limit to measure next, and
+    receives that measurement.
+    """
 
     def __init__(self, limits_watts: Iterable[int], max_slowdown_ratio: float) -> None:
         self._limits = sorted(limits_watts, reverse=True)
@@ -89,7 +93,8 @@ class PowerSearch:
             except StopIteration as end:
                 self.outdated = end.value
         if self.outdated is not None:
-            self.limit_watts, self.is_settled = self.top_watts, False
+            self.limit_watts = self.top_watts
+            self.is_settled = False
 
     def slowdown_ratio(self, watts: int) -> float:
         """Return the added time at a measured limit."""
@@ -118,12 +123,13 @@ class PowerSearch:
             # A limit wastes energy only by slowing the job; draw also rises as a GPU warms up.
             time_ratio = self._speed(best) / self._speed(watts)
             is_wasteful = min(energy_ratio, time_ratio) > 1 + TOLERANCE_RATIO + self._margin(watts)
-            if excess > max(self._allowance, TOLERANCE_RATIO) or (
-                is_binding and (excess > 0 or is_wasteful)
-            ):
+            is_far_too_slow = excess > max(self._allowance, TOLERANCE_RATIO)
+            if is_far_too_slow or (is_binding and (excess > 0 or is_wasteful)):
                 break
+        # Confirm the baseline: if it has changed, the differences may not be due to the limits.
         for _ in range(CHANGED_WINDOWS):
-            if not self._differs((yield self.top_watts), self.top_watts):
+            measurement = yield self.top_watts
+            if not self._differs(measurement, self.top_watts):
                 return (yield from self._monitor(best))
         return Outdated.WORKLOAD
 
@@ -141,15 +147,18 @@ class PowerSearch:
             count *= 2
 
     def _measure(self, watts: int, total: int) -> Generator[int, Measurement, None]:
+        """Measure a limit until it has `total` windows, counting earlier ones."""
         while len(self.windows.get(watts, ())) < total:
             measurement = yield watts
             self.windows.setdefault(watts, []).append(measurement)
 
     def _monitor(self, watts: int) -> Generator[int, Measurement, Outdated]:
+        """Stay at the chosen limit until the workload changes or the measurements are old."""
         self.is_settled = True
         changed = 0
         for _ in range(SETTLED_WINDOWS_MAX):
-            changed = changed + 1 if self._differs((yield watts), watts) else 0
+            measurement = yield watts
+            changed = changed + 1 if self._differs(measurement, watts) else 0
             if changed == CHANGED_WINDOWS:
                 return Outdated.WORKLOAD
         return Outdated.AGE
@@ -177,5 +186,6 @@ class PowerSearch:
         return math.sqrt(sum(squares) / (len(squares) - len(self.windows)))
 
     def _margin(self, watts: int) -> float:
+        """Return how much of the slowdown at a limit may be noise."""
         weight = 1 / len(self.windows[watts]) + 1 / len(self.windows[self.top_watts])
         return STANDARD_ERRORS * self._noise_ratio() * math.sqrt(weight)

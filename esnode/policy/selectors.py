@@ -31,7 +31,8 @@ def parse_indices(text: str) -> list[range]:
     ranges = []
     for part in text.split(","):
         bounds = re.fullmatch(r" *([0-9]{1,4})(?: *- *([0-9]{1,4}))? *", part)
-        if not (bounds and (indices := range(int(bounds[1]), int(bounds[2] or bounds[1]) + 1))):
+        indices = range(int(bounds[1]), int(bounds[2] or bounds[1]) + 1) if bounds else None
+        if not indices:
             raise BadValue('is not a list of GPU indices; write e.g. 0, 0-3 or "0,2"')
         ranges.append(indices)
     return ranges

@@ -61,7 +61,8 @@ class PolicyService:
                 task_status.started()
                 await engine.run()
         finally:
-            self._engine, self._advice = None, "see `esnode status`"
+            self._engine = None
+            self._advice = "see `esnode status`"
 
     def observe(self, snapshot: Snapshot) -> None:
         """Learn the draw of running jobs, and watch the operator log for a first profile."""

@@ -85,11 +85,9 @@ def _short_hold_gpus(
 
 
 def _is_decode_only(app: AppReading) -> bool:
-    """Judge by the token counters, which omit the prompts that another worker computed."""
-    prompts, generated = (
-        [count.tokens_total for count in app.tokens if count.kind == kind]
-        for kind in ("prompt", "generation")
-    )
+    """Decide by the token counters, which omit the prompts that another worker computed."""
+    prompts = [count.tokens_total for count in app.tokens if count.kind == "prompt"]
+    generated = [count.tokens_total for count in app.tokens if count.kind == "generation"]
     return bool(prompts) and sum(prompts) < _DECODE_PROMPT_RATIO * sum(generated)
 
 
@@ -113,13 +111,18 @@ def _gpus_of(app: AppReading, snapshot: Snapshot, workloads: Sequence[Workload])
     owned = tuple(gpu for workload in owners for gpu in workload.gpus)
     if app.of or any(workload.job for workload in owners):
         return owned
-    others = {gpu for one in workloads if one.app not in (None, app) for gpu in one.gpus}
+    of_other_servers = {
+        gpu for workload in workloads if workload.app not in (None, app) for gpu in workload.gpus
+    }
     names = _PROCESS_NAMES.get(app.engine, ())
     named = tuple(
         gpu.uuid
         for gpu in snapshot.gpus
-        if gpu.reading is not None and gpu.uuid not in others
-        if any((one.name or "").lower().startswith(names) for one in gpu.reading.processes or ())
+        if gpu.reading is not None and gpu.uuid not in of_other_servers
+        if any(
+            (process.name or "").lower().startswith(names)
+            for process in gpu.reading.processes or ()
+        )
     )
     if len(workloads) == 1 and workloads[0].app is None:  # an esnode job without `metrics_url`
         owned = workloads[0].gpus

@@ -1,4 +1,4 @@
-"""Tells the power controller which GPUs serve requests. A reserve writes no limit of its own."""
+"""Reports to the power controller which GPUs serve requests. A reserve writes no limit itself."""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -48,8 +48,11 @@ class ServingReserves:
         scheduler: "SchedulerService | None",
         executor: ActionExecutor,
     ) -> None:
-        self._setting, self._power, self._jobs = setting, power, jobs
-        self._scheduler, self._executor = scheduler, executor
+        self._setting = setting
+        self._power = power
+        self._jobs = jobs
+        self._scheduler = scheduler
+        self._executor = executor
         self._servers: dict[str, tuple[AppReading, float]] = {}
         """The last scrape of each endpoint, and when it was seen."""
         self._checked_seconds = -inf
@@ -58,7 +61,9 @@ class ServingReserves:
 
     def observe(self, snapshot: Snapshot) -> None:
         """Update the reserves from a snapshot."""
-        hardware, scheduler, now = self._power.hardware, self._scheduler, snapshot.taken_at_seconds
+        hardware = self._power.hardware
+        scheduler = self._scheduler
+        now = snapshot.taken_at_seconds
         if isinstance(hardware, NoPowerHardware):
             return
         scraped = {source.target for source in snapshot.sources if source.collector == "app"}
@@ -105,9 +110,10 @@ class ServingReserves:
 
     async def run(self) -> None:
         """Report each invalid request of a scheduler's job once, until cancelled."""
-        scheduler, reported = self._scheduler, set[tuple[str, str]]()
+        scheduler = self._scheduler
+        reported = set[tuple[str, str]]()
         while scheduler is not None:
-            jobs = [one.job for one in scheduler.jobs.running.values()]
+            jobs = [tracked.job for tracked in scheduler.jobs.running.values()]
             errors = {(job.id, job.power_reserve_error): job for job in jobs}
             for (_, error), job in errors.items():
                 if error and (job.id, error) not in reported:

@@ -105,7 +105,7 @@ def firing_conditions(engine: PolicyEngine) -> Iterator[Condition]:
             firing.setdefault(binding.rule.id, []).append(binding)
     for name, bindings in firing.items():
         rule = bindings[0].rule
-        gpus = ", ".join(str(one.key[2] if one.gpu is None else one.gpu.index) for one in bindings)
+        gpus = ", ".join(map(_gpu_name, bindings))
         text = f"{rule.condition_text} -> {rule.action}"
         yield Condition(
             kind=ConditionKind.POLICY_FIRING.value,
@@ -115,8 +115,16 @@ def firing_conditions(engine: PolicyEngine) -> Iterator[Condition]:
         )
 
 
+def _gpu_name(binding: Binding) -> str:
+    _, _, uuid = binding.key
+    return uuid if binding.gpu is None else str(binding.gpu.index)
+
+
 def _rule(engine: PolicyEngine, binding: Binding) -> Document:
-    rule, gpu, trigger, uuid = binding.rule, binding.gpu, binding.trigger, binding.key[2]
+    rule = binding.rule
+    gpu = binding.gpu
+    trigger = binding.trigger
+    _, _, uuid = binding.key
     detail = binding.detail
     if trigger.state is RuleState.FLAPPING:
         left = max(0.0, trigger.held_until - engine.deps.executor.now)

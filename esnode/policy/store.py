@@ -59,6 +59,7 @@ class ProfileStore:
         self._lock = trio.Lock()
         self._records: Sequence[SignedRecord] | None = None
         self._parsed: dict[str, Profile | str] = {}
+        """The profile, or the error, by text."""
         self._source_errors: dict[Source, str] = {}
         self._file_text: str | None = None
         self.revisions: list[Revision] = []
@@ -117,12 +118,14 @@ class ProfileStore:
 
     async def _follow_file(self, path: str | None) -> None:
         desired: dict[str, str] = {}
-        previous, self._file_text = self._file_text, None
+        previous = self._file_text
+        self._file_text = None
         try:
             if path is not None:
-                self._file_text = text = await self._reads.run(
+                text = await self._reads.run(
                     lambda: read_file(path, PROFILE_BYTES_MAX, streams=False)
                 )
+                self._file_text = text
                 if text == previous:
                     return
                 desired[parse_profile(text).name] = text
@@ -172,9 +175,13 @@ class ProfileStore:
         same = (item for item in self.revisions if (item.source, item.name) == (source, name))
         number = 1 + max((revision.number for revision in same), default=0)
         return Revision(
-            source=source, name=name, number=number, text=text, by=by,
+            source=source,
+            name=name,
+            number=number,
+            text=text,
+            by=by,
             at_unix_seconds=unix_seconds(),
-        )  # fmt: skip
+        )
 
     async def _commit(self, revision: Revision) -> Revision:
         with trio.CancelScope(shield=True):  # the client may disconnect
@@ -185,11 +192,13 @@ class ProfileStore:
 
     def _adopt(self, revisions: list[Revision]) -> None:
         """Select the revisions in force and drop old history."""
-        self.revisions, self.in_force = [], {}
+        self.revisions = []
+        self.in_force = {}
         for source in Source:
             history = [revision for revision in revisions if revision.source is source]
             decided: set[str] = set()
             retained = set(history[-REVISIONS_MAX:])
+            # The newest deletion or valid revision of each name decides. Invalid ones are skipped.
             for revision in reversed(history):
                 if revision.name in decided:
                     continue

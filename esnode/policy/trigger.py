@@ -24,7 +24,11 @@ class RuleState(StrEnum):
 
 
 class Trigger:
-    """The state machine of one rule on one GPU."""
+    """The state machine of one rule on one GPU.
+
+    A rule that toggles `FLAP_TOGGLES` times within a window is flapping. It is then held on its
+    safe side, for twice as long each time, until it has been calm for a whole window.
+    """
 
     def __init__(self, rule: Rule, dampening_seconds: float, *, is_active: bool = False) -> None:
         self.rule = rule
@@ -66,7 +70,8 @@ class Trigger:
 
     def restart(self) -> None:
         """Require the whole duration again."""
-        self.is_active, self._violated_since = False, None
+        self.is_active = False
+        self._violated_since = None
 
     def _toggle(self, now: float) -> None:
         self.is_active = not self.is_active

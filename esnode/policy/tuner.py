@@ -28,9 +28,12 @@ class Tuner:
         """Per GPU with its share of the host, against the baseline, net of probing."""
         self._previous: Sample | None = None
         self._top: Sample | None = None
+        """The sample from before the search, which shows the limit that applies without it."""
         self._window: list[Sample] = []
         self._steady_since: float | None = None
+        """Since when the requested limit has been in effect."""
         self._usable_at: float | None = None
+        """When the job last made progress under the requested limit."""
         self._wall_clock = WallClockCheck()
         self._too_slow_watts = 0
         """The highest limit that exceeded the allowance by the wall clock."""
@@ -45,14 +48,18 @@ class Tuner:
 
     def reset(self, reason: str) -> None:
         """Release the limit and discard the search."""
-        self.search, self.reason = None, reason
-        self._window, self._steady_since, self._usable_at = [], None, None
+        self.search = None
+        self.reason = reason
+        self._window = []
+        self._steady_since = None
+        self._usable_at = None
         self._wall_clock = WallClockCheck()
         self._too_slow_watts = 0
 
     def observe(self, sample: Sample) -> None:
         """Process the latest sample; repeats of one scrape are ignored."""
-        previous, now = self._previous, sample.at_seconds
+        previous = self._previous
+        now = sample.at_seconds
         self._previous = sample
         if previous is None or now <= previous.at_seconds:
             return
@@ -69,7 +76,8 @@ class Tuner:
         if now - self._usable_at > patience:
             self.reset("no progress" if is_in_effect else "another power limit is in effect")
         elif not is_in_effect:
-            self._window, self._steady_since = [], None
+            self._window = []
+            self._steady_since = None
         elif self._steady_since is None:
             self._steady_since = now
         elif now - self._steady_since >= SETTLE_SECONDS and (has_progress or self._window):
@@ -79,14 +87,16 @@ class Tuner:
 
     def curve(self) -> MeasuredCurve | None:
         """Return the curve of a settled search, unless another limit capped its baseline."""
-        search, top = self.search, self._top
+        search = self.search
+        top = self._top
         if search is None or top is None or not search.is_settled:
             return None
         if self._too_slow_watts:  # the windows have missed part of the slowdown
             return None
         if top.is_throttled and top.limit_watts < (1 - STEP_RATIO) * top.maximum_watts:
             return None
-        points, speed = [], 1.0
+        points = []
+        speed = 1.0
         for watts in sorted(search.windows, reverse=True):
             speed = min(speed, 1 / (1 + search.slowdown_ratio(watts)))
             points.append((watts / top.maximum_watts, speed))
@@ -105,7 +115,8 @@ class Tuner:
         self._too_slow_watts = search.limit_watts
         assert self._top is not None
         self.search = PowerSearch(self._limits(self._top), self.action.max_slowdown_ratio)
-        self._window, self._steady_since = [], None
+        self._window = []
+        self._steady_since = None
         return True
 
     def _is_in_effect(self, sample: Sample) -> bool:
@@ -122,7 +133,9 @@ class Tuner:
     def _end_window(self, measurement: Measurement, sample: Sample) -> None:
         work = sample.work_total - self._window[0].work_total
         seconds = work / measurement.work_per_second  # without the pauses of a timed job
-        self.latest, self._window, search = measurement, [sample], self.search
+        self.latest = measurement
+        self._window = [sample]
+        search = self.search
         if search is None:  # the first window only shows which limit applies without the tuner
             self._top = sample
             self.search = PowerSearch(self._limits(sample), self.action.max_slowdown_ratio)
@@ -134,13 +147,13 @@ class Tuner:
             return
         if measured_watts != search.top_watts:
             # From the probe's ratio, so that a change of the workload does not count as a saving.
-            ratio = search.joules_per_unit(search.top_watts) / search.joules_per_unit(
-                measured_watts
-            )
+            baseline_joules = search.joules_per_unit(search.top_watts)
+            ratio = baseline_joules / search.joules_per_unit(measured_watts)
             joules = (measurement.gpu_watts + measurement.host_watts) * seconds
             self.saved_joules = (self.saved_joules or 0.0) + (ratio - 1) * joules
         if search.limit_watts != measured_watts:
-            self._window, self._steady_since = [], None
+            self._window = []
+            self._steady_since = None
 
     def _limits(self, sample: Sample) -> list[int]:
         step = max(1, round(STEP_RATIO * sample.maximum_watts))
