@@ -43,7 +43,7 @@ class LoadedLog:
     cut_bytes: int
     """Size of the truncated tail; 0 if the tail was intact."""
     damaged_bytes: int = 0
-    """Corrupt bytes before the tail. They stay in the file until `mend`."""
+    """Corrupt bytes before the tail. They stay in the file until `RecordLog.repair`."""
 
 
 class RecordLog:

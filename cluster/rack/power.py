@@ -738,7 +738,7 @@ class RackPower:
     def handle_write_result(
         self, in_force_watts: int | None, now: float, *, taken_seconds: float | None = None
     ) -> list[Effect]:
-        """Handle a finished `SetCap` and its read-back; see `Actuator.written`."""
+        """Handle a finished `SetCap` and its read-back; see `Actuator.handle_write_result`."""
         effects = self._actuator.handle_write_result(
             in_force_watts, now, taken_seconds=taken_seconds
         )
@@ -754,7 +754,7 @@ class RackPower:
         begun: float | None = None,
         drawn_watts: int | None = None,
     ) -> list[Effect]:
-        """Handle a poll of the enforced cap; see `Actuator.observed`."""
+        """Handle a poll of the enforced cap; see `Actuator.handle_poll`."""
         self._queue_hardware_effects(
             self._actuator.handle_poll(in_force_watts, now, begun=begun, drawn_watts=drawn_watts)
         )
