@@ -52,7 +52,7 @@ class AskedHost:
     def members_in(self, racks, now) -> list[MemberView]:
         return [one for one in self.seen.view.gossip.members if one.rack in racks]
 
-    def standing(self) -> LocalGossipStatus:
+    def local_status(self) -> LocalGossipStatus:
         return self.seen.view.gossip
 
     def observed_elsewhere(self) -> None:

@@ -26,7 +26,7 @@ async def test_certificate_that_is_not_in_force_replaces_nothing(tmp_path, monke
     async def ask(*_):
         return (encode_document((issued.der, issuer.certificate.der)),)
 
-    peer = SimpleNamespace(name="gpu-2", rack=identity.rack, is_here=True, address="a:1")
+    peer = SimpleNamespace(name="gpu-2", rack=identity.rack, is_live=True, address="a:1")
     view = SimpleNamespace(gossip=SimpleNamespace(members=[peer]))
     host = SimpleNamespace(keys=node, ask=ask, view=lambda: view)
     monkeypatch.setattr(renewal, "unix_seconds", lambda: NOW)
