@@ -1,15 +1,45 @@
 """What the probes and the gate taint need to know about power capping."""
 
-from esnode.power.admin.gate_check import evaluate_gate
+from esnode.power.admin.gate_check import _decide_gate, _GateFacts
 from esnode.power.controller import PowerController
 from esnode.power.enforce.cap_writer import CapWriter
-from esnode.power.report.status_rack import describe_power
+from esnode.power.report.status import PowerStatus
+from esnode.power.report.status_rack import _peer_report, _slot_state, grade, scoped_to
 from esnode.power.view import power_status_of
 
 
 def power_gate_of(power: PowerController) -> tuple[bool, str]:
     """Return whether work may start on this node, and the reason."""
-    return evaluate_gate(describe_power(power_status_of(power)))
+    return _decide_gate(_gate_facts(power_status_of(power)))
+
+
+def _gate_facts(status: PowerStatus) -> _GateFacts:
+    return _GateFacts(
+        node=status.node,
+        state=status.state,
+        detail=status.detail,
+        is_gate_open=status.is_gate_open,
+        gate_reason=status.gate_reason,
+        is_cap_settled=lambda: status.view is not None and status.view.actuator.is_settled,
+        own_slot_states=lambda: _own_slot_states(status),
+    )
+
+
+def _own_slot_states(status: PowerStatus) -> list[str]:
+    """Return the states of the slots that the power status shows under this node's name."""
+    states = []
+    for config in status.domain_configs.values():
+        domain_status = scoped_to(status, config)
+        graded = grade(domain_status, config)
+        graded_states = dict(graded.states)
+        for slot in config.slots:
+            report = _peer_report(domain_status, slot.node_id)
+            if report is not None and report.name == status.node:
+                state, _ = _slot_state(
+                    domain_status, config, slot, graded, graded_states[slot.name]
+                )
+                states.append(state)
+    return states
 
 
 def why_nvml_is_needed(power: PowerController) -> str:

@@ -6,10 +6,8 @@ from cluster.rack.conditions import KIND_TRAITS
 from cluster.rack.migration.causes import Cause
 from cluster.rack.units import PowerDomainId, watts_of
 from esnode.migration.service import drain_reason_of
-from esnode.power.admin.gate_check import evaluate_gate
 from esnode.power.controller import rack_domain
-from esnode.power.report.status_rack import describe_power
-from esnode.power.view import power_status_of
+from esnode.power.readiness import power_gate_of
 from esnode.readings.snapshot import Snapshot
 from esnode.schedulers.decisions import Conditions, headroom_of
 from esnode.schedulers.dependencies import SchedulerDependencies
@@ -77,7 +75,7 @@ class NodeHealth:
 
     def _failed_prolog_check(self) -> str:
         """End a drain only by the prolog's stricter check, or the prolog would drain again."""
-        is_open, reason = evaluate_gate(describe_power(power_status_of(self._deps.monitor.power)))
+        is_open, reason = power_gate_of(self._deps.monitor.power)
         return "" if is_open else reason
 
     def _rack_headroom(self) -> Headroom | None:

@@ -1,7 +1,11 @@
-"""Decides from a power status document whether work may start on the node."""
+"""Decides whether work may start on the node. This check is stricter than the agent's own gate.
 
-from collections.abc import Mapping
-from typing import Any
+The CLI takes the facts from a power status document, and `esnode.power.readiness` from the agent's
+state. Both apply `_decide_gate`.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
 
 FREE_STATES = ("ungoverned", "observing", "static")
 """States without a cap that would have to settle."""
@@ -9,30 +13,56 @@ UNSURE_STATES = ("starting", "unavailable")
 """States in which the hardware limits are unknown, so the gate counts as closed."""
 
 
+class _GateFacts(NamedTuple):
+    """The input of the decision. The callables are needed only in some states."""
+
+    node: str
+    state: str
+    detail: str
+    is_gate_open: bool
+    gate_reason: str
+    is_cap_settled: Callable[[], bool]
+    own_slot_states: Callable[[], list[str]]
+    """Returns the state of this node's slot in each power domain that gives it one."""
+
+
+def _decide_gate(facts: _GateFacts) -> tuple[bool, str]:
+    """Return whether work may start, and the reason."""
+    detail = facts.detail or f"this node is {facts.state}"
+    if not facts.is_gate_open:
+        return False, facts.gate_reason or detail
+    if facts.state == "parked" and not facts.own_slot_states():
+        return False, (
+            f"{facts.node} is not included in the rack's power budget; add it with `esnode "
+            f"power join {facts.node} --slot SLOT`"
+        )
+    if facts.state in UNSURE_STATES:
+        return False, detail
+    if facts.state == "static" and "missing" in facts.own_slot_states():
+        return False, detail  # a budget relies on a cap that this node cannot enforce
+    if facts.state not in FREE_STATES and not facts.is_cap_settled():
+        return False, "the cap is set and has not settled yet"
+    return True, f"open: {facts.state}"
+
+
 def evaluate_gate(document: Mapping[str, Any]) -> tuple[bool, str]:
     """Return whether a power document shows an open gate, and the reason."""
-    from esnode.power.admin.inventory import is_outside
 
-    state = str(document["state"])
-    gate = document["gate"]
-    if gate["is_open"] is not True:
-        return False, str(gate["reason"] or document.get("detail") or f"this node is {state}")
-    if is_outside(document):
-        return False, (
-            f"{document['node']} is not included in the rack's power budget; add it with `esnode "
-            f"power join {document['node']} --slot SLOT`"
-        )
-    if state in UNSURE_STATES or (state == "static" and _has_capped_slot(document)):
-        return False, str(document.get("detail") or f"this node is {state}")
-    if state not in FREE_STATES and document["cap"]["is_settled"] is not True:
-        return False, "the cap is set and has not settled yet"
-    return True, f"open: {state}"
+    def own_slot_states() -> list[str]:
+        return [
+            slot["state"]
+            for domain in document["currencies"]
+            for slot in domain["slots"]
+            if slot.get("node") == document["node"]
+        ]
 
-
-def _has_capped_slot(document: Mapping[str, Any]) -> bool:
-    """Whether a budget relies on this node to enforce a cap."""
-    return any(
-        slot["node"] == document["node"] and slot["state"] == "missing"
-        for domain in document["currencies"]
-        for slot in domain["slots"]
+    facts = _GateFacts(
+        node=document.get("node", ""),
+        state=str(document["state"]),
+        detail=str(document.get("detail") or ""),
+        is_gate_open=document["gate"]["is_open"] is True,
+        gate_reason=str(document["gate"].get("reason") or ""),
+        is_cap_settled=lambda: document["cap"]["is_settled"] is True,
+        own_slot_states=own_slot_states,
     )
+    return _decide_gate(facts)
