@@ -106,9 +106,18 @@ class _RenamedNamesLoader(SourceFileLoader):
         for path, renames in _parameters.get(self.name, {}).items():
             class_name, _, function_name = path.rpartition(".")
             owner = getattr(module, class_name) if class_name else module
-            setattr(owner, function_name, _accept_old_keywords(vars(owner)[function_name], renames))
+            _wrap_in_place(owner, function_name, renames)
         for class_name, renames in _members.get(self.name, {}).items():
             _alias_members(getattr(module, class_name), renames)
+
+
+def _wrap_in_place(owner: Any, name: str, renames: Mapping[str, str]) -> None:
+    wrapper = _accept_old_keywords(vars(owner)[name], renames)
+    setattr(owner, name, wrapper)
+    # An override of a renamed method got its old name when its class was created.
+    for old, value in list(vars(owner).items()):
+        if isinstance(value, _OldMember) and value._new_name == name:
+            setattr(owner, old, _OldMember(name, wrapper))
 
 
 def _accept_old_keywords(function: Any, renames: Mapping[str, str]) -> Any:

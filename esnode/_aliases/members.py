@@ -199,7 +199,17 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         "UncappedLoadBound": {"figure_watts": "nominal_watts", "is_said": "is_configured"},
     },
     "esnode.power.plan._device_states": {
-        "DeviceStates": {"foreign": "external_writers", "may_show": "upper_bound_watts"},
+        "DeviceStates": {
+            "answered": "record_outcomes",
+            "asked": "record_request",
+            "found": "record_discovery",
+            "loaded": "record_loads",
+            "saw_gpus": "record_gpus",
+            "saw_unknown_limits": "record_unknown_limits",
+            "seen": "record_poll",
+            "foreign": "external_writers",
+            "may_show": "upper_bound_watts",
+        },
     },
     "esnode.power.plan.external_writers": {
         "ExternalWriters": {

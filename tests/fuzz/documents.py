@@ -84,8 +84,8 @@ def records(seed: int) -> Step:
     club.roster.learn([operators, club.say(NodeRevoked(node_id=NodeId(bytes(16)), note="gone"))])
     other = RosterBuilder(seed + 1)
     other.admit(other.newcomer("stranger"))
-    foreign = [*other.roster.give(()), encode_membership_record(other.introduce_operator())]
-    good = [*club.roster.give(()), *foreign]
+    foreign = [*other.roster.records_for(()), encode_membership_record(other.introduce_operator())]
+    good = [*club.roster.records_for(()), *foreign]
     before = (club.roster.identities(), club.roster.withdrawals(), club.roster.log)
 
     def step() -> str:

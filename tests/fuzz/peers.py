@@ -124,7 +124,7 @@ class Peers:
                     pass
 
     def _exchange(self, node: Node, sync_request: StartSync) -> None:
-        other = self.nodes.get(sync_request.ask)
+        other = self.nodes.get(sync_request.address)
         if other is None or other is node:
             return
         request = decode_request(encode_request(node.peer.request_for(sync_request)))
@@ -136,4 +136,4 @@ class Peers:
                 encode_membership_record(chain_of(other.keys)),
                 *other.peer.sync_response(request),
             )
-            self._obey(node, node.peer.merge_records(parts, sync_request.ask, self.now))
+            self._obey(node, node.peer.merge_records(parts, sync_request.address, self.now))

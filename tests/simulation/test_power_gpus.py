@@ -58,8 +58,8 @@ def test_the_target_cap_never_rises_during_a_rollback_check():
     node = max(site.living, key=lambda node: node.machine.limit_watts)
     node.stop()
     node.start()
-    node.power.written(100, node.now)
-    node.power.written(500, node.now)
+    node.power.handle_write_result(100, node.now)
+    node.power.handle_write_result(500, node.now)
     assert node.power.view(node.now).actuator.wanted_watts == 100
 
 
@@ -81,11 +81,13 @@ async def test_an_ignored_write_is_noticed_while_the_bmc_hides_it(tmp_path):
 
 def test_the_probe_of_a_gpu_that_rejects_raises_respects_a_claim():
     tracked = devices.PowerDevices(settle_seconds=1, rest_watts=100)
-    tracked.found([LimitRange(device="a", kind="gpu", minimum_watts=200, maximum_watts=700)])
-    tracked.seen([EnforcedLimit(device="a", enforced_watts=300, requested_watts=300)], 0)
+    tracked.record_discovery(
+        [LimitRange(device="a", kind="gpu", minimum_watts=200, maximum_watts=700)]
+    )
+    tracked.record_poll([EnforcedLimit(device="a", enforced_watts=300, requested_watts=300)], 0)
     tracked.cap_watts = 2000
     for now in (0, 5, 10):
-        tracked.answered(
+        tracked.record_outcomes(
             [LimitRefused(device="a", asked_watts=700, enforced_watts=300, reason="")], now
         )
     tracked.claim(ClaimSource.THERMAL, {"a": LimitClaim(source=ClaimSource.THERMAL, watts=300)})
@@ -94,11 +96,13 @@ def test_the_probe_of_a_gpu_that_rejects_raises_respects_a_claim():
 
 def test_contested_gpu_under_a_bmc_limit_counts_at_its_request():
     tracked = devices.PowerDevices(settle_seconds=1, rest_watts=100)
-    tracked.found([LimitRange(device="a", kind="gpu", minimum_watts=200, maximum_watts=1120)])
+    tracked.record_discovery(
+        [LimitRange(device="a", kind="gpu", minimum_watts=200, maximum_watts=1120)]
+    )
     stuck = EnforcedLimit(device="a", enforced_watts=897, requested_watts=1120)
     ignored = LimitWritten(device="a", asked_watts=787, before_watts=897, enforced_watts=897)
     for now in range(0, 60, 10):
-        tracked.seen([stuck], now)
-        tracked.answered([ignored], now)
+        tracked.record_poll([stuck], now)
+        tracked.record_outcomes([ignored], now)
     (part,) = tracked.parts()
     assert (part.is_settable, part.range.maximum_watts) == (False, 1120)

@@ -172,13 +172,13 @@ def test_lost_sensor_holds_the_current_limit(loss: str) -> None:
 
     assert ceilings(bench) == [held]
     assert bench.latest[uuid].word == "unknown"
-    assert not bench.latest[uuid].is_taking_work
+    assert not bench.latest[uuid].accepts_jobs
 
     getattr(bench, loss).clear()
     bench.run(CALM_SECONDS)
 
     assert ceilings(bench) == [None]
-    assert bench.latest[uuid].is_taking_work
+    assert bench.latest[uuid].accepts_jobs
 
 
 def test_thermal_checks_fail_without_thermal_control() -> None:

@@ -217,8 +217,8 @@ class StandIns:
                     domain,
                     ledger.RollbackResponse(
                         epoch=FIRST_EPOCH,
-                        incarnation=request.life,
-                        known_incarnation=request.life,
+                        incarnation=request.incarnation,
+                        known_incarnation=request.incarnation,
                         sequence=max(credits, default=0),
                         row=self.row(one, domain),
                     ),

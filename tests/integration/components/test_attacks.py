@@ -145,7 +145,7 @@ async def test_replayed_datagram_costs_no_signature_check(tmp_path: Path) -> Non
 
 def is_in_life(observer: ClusterHost, subject: HostState, epoch: int) -> bool:
     seen = observer.view().gossip.get(subject.keys.identity.node_id)
-    return seen is not None and seen.is_here and seen.version.epoch == epoch
+    return seen is not None and seen.is_live and seen.version.epoch == epoch
 
 
 async def test_restarted_node_rejects_replayed_datagrams(tmp_path: Path) -> None:

@@ -149,7 +149,7 @@ async def silent_reader(ends: Ends, question: bytes) -> None:
         await conversation.send(Request(kind="checkpoint", body=question))
         await trio.sleep_forever()
     finally:
-        await conversation.cut()
+        await conversation.abort()
 
 
 async def test_stalled_reader_is_bounded_and_blocks_no_other_transfer(

@@ -130,7 +130,7 @@ async def test_nonenforcing_mode_changes_nothing(tmp_path, mock_clock, mode, wor
         bench.cool(hot, 0.1)
 
         await bench.run(90)
-        planned = {one.word for one in life.executor.rules.standing(life.executor.now)}
+        planned = {one.word for one in life.executor.guardrails.recent_verdicts(life.executor.now)}
 
     assert watts_of(bench, hot) == [700]
     assert len(bench.jobs.starts) == 1
@@ -219,7 +219,7 @@ async def test_exhausted_action_budget_switches_to_observe_with_an_alarm(tmp_pat
         bench.cool(hot, 0.1)
         await bench.run(120)
 
-        assert life.executor.rules.mode("thermal") is Mode.OBSERVE
+        assert life.executor.guardrails.mode("thermal") is Mode.OBSERVE
         assert len(bench.jobs.starts) == 1
 
     assert len(bench.rules_done()) == 2

@@ -294,7 +294,7 @@ async def test_revocation_lost_on_disk_is_refetched_from_a_member(tmp_path: Path
             founder.submit_operator_record(cluster.introduce_operator())
             founder.submit_operator_record(cluster.say(revoked))
             await until(lambda: revoked.node_id in peer.view().withdrawn)
-            assert await peer.kept() is None
+            assert await peer.wait_persisted() is None
         path = second.folder / "operator.log"
         path.write_bytes(path.read_bytes().replace(b"stolen", b"stoleN"))
 

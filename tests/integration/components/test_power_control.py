@@ -77,7 +77,7 @@ async def test_share_holder_keeps_its_cap_without_its_cluster(rack: Rack) -> Non
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing")
         assert node.host is not None
-        assert await node.host.kept() is None
+        assert await node.host.wait_persisted() is None
     node.device.enforced_watts = node.device.requested_watts = 700  # a reboot
 
     async with node.alone():
@@ -109,7 +109,7 @@ async def test_lost_ledger_gives_no_shares(rack: Rack) -> None:
         await until(lambda: node.state == "enforcing")
         host = node.host
         assert host is not None
-        assert await host.kept() is None
+        assert await host.wait_persisted() is None
     (node.machine.folder / "power" / "ledger-rack:r01.log").unlink()
 
     async with node.running():

@@ -38,7 +38,7 @@ async def test_resumed_thermal_limit_never_exceeds_the_power_share(
         await until(lambda: node.state == "enforcing")
         await until(lambda: node.device.requested_watts == 350)
         assert node.host is not None
-        assert await node.host.kept() is None
+        assert await node.host.wait_persisted() is None
     assert device.requested_watts == 350
     device.asked_watts.clear()
 

@@ -63,7 +63,7 @@ async def govern(rack: Rack, node: Node, shared_watts: int = 150) -> None:
         await until(lambda: node.state == "enforcing")
         await until(lambda: node.device.requested_watts > node.device.minimum_watts)
         assert node.host is not None
-        assert await node.host.kept() is None
+        assert await node.host.wait_persisted() is None
     node.device.enforced_watts = node.device.requested_watts = 700
 
 
@@ -287,7 +287,7 @@ async def test_lost_ledger_gives_no_shares_without_a_cluster(rack: Rack) -> None
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing")
         assert node.host is not None
-        assert await node.host.kept() is None
+        assert await node.host.wait_persisted() is None
     (node.machine.folder / "power" / "ledger-rack:r01.log").unlink()
     node.device.enforced_watts = node.device.requested_watts = 700  # a reboot
 

@@ -38,7 +38,7 @@ def invites(*opened: OpenedInvite) -> dict[int, IssuingRights]:
 
 
 def names(settlement: AdmissionResults) -> list[str]:
-    return [one.record.name for one in settlement.standing]
+    return [one.record.name for one in settlement.valid]
 
 
 def flags(settlement: AdmissionResults) -> list[tuple[str, ValidationRule]]:

@@ -40,7 +40,7 @@ def welcome(
 ) -> tuple[RosterDelta, ValidationFailure | None]:
     """Somebody comes alone."""
     chain = chain_of(keys)
-    learned, refused = roster.welcome([chain], now_unix_seconds=now)
+    learned, refused = roster.admit([chain], now_unix_seconds=now)
     return learned, refused.get(chain)
 
 
@@ -56,7 +56,7 @@ class RosterBuilder:
         self.lab = Lab(seed)
         self.founder = self.lab.join(self.lab.invite(may_found=True, uses=1), "n1")
         self.roster = roster_of(self.founder)
-        self.roster.found(now_unix_seconds=NOW)
+        self.roster.admit_founder(now_unix_seconds=NOW)
         self.operator: OperatorKeys = add_operator(
             self.lab.keys,
             parse_node_name("ada"),
@@ -107,4 +107,4 @@ class RosterBuilder:
 
 def send_records(to: Roster, of: Roster) -> None:
     """All that one has, for the other."""
-    to.learn(decode_membership_records(of.give((), to.marks())))
+    to.learn(decode_membership_records(of.records_for((), to.marks())))

@@ -51,7 +51,7 @@ class Machine:
         self.names = [f"GPU-{index}" for index in range(self.gpus)]
         self.latest = Snapshot(taken_at_seconds=0, sequence=0)
         self.devices = PowerDevices(settle_seconds=2, rest_watts=None)
-        self.devices.found(
+        self.devices.record_discovery(
             LimitRange(
                 device=name, kind="gpu", minimum_watts=self.lowest, maximum_watts=self.highest
             )
@@ -59,8 +59,8 @@ class Machine:
         )
         if self.has_cpu:
             cpu = LimitRange(device="c", kind="cpu", minimum_watts=CPU_WATTS_MIN, maximum_watts=300)
-            self.devices.found([cpu])
-            self.devices.loaded({"c": DeviceLoad(draw_watts=CPU_WATTS, is_capped=None)}, 0)
+            self.devices.record_discovery([cpu])
+            self.devices.record_loads({"c": DeviceLoad(draw_watts=CPU_WATTS, is_capped=None)}, 0)
 
     def draw(self, at):
         limit = next(watts for when, watts in reversed(self.limits) if when + self.settle <= at)

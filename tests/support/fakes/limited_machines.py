@@ -28,14 +28,14 @@ class Machine:
     def __init__(self, *kinds: Kind) -> None:
         self.devices = PowerDevices(settle_seconds=SETTLE_SECONDS, rest_watts=100, efficiency=EXACT)
         self.names = [f"{kind}{place}" for place, kind in enumerate(kinds or ("gpu", "gpu"))]
-        self.devices.found(
+        self.devices.record_discovery(
             limits_of(name, "cpu" if name.startswith("cpu") else "gpu") for name in self.names
         )
         self.in_force = dict.fromkeys(self.names, 700)
         self.see(0.0)
 
     def see(self, now: float) -> tuple[object, ...]:
-        return self.devices.seen(
+        return self.devices.record_poll(
             (
                 EnforcedLimit(device=name, enforced_watts=watts, requested_watts=watts)
                 for name, watts in self.in_force.items()
@@ -45,9 +45,9 @@ class Machine:
 
     def write(self, now: float) -> dict[str, int]:
         plan = self.devices.plan(now)
-        self.devices.asked(plan, now)
+        self.devices.record_request(plan, now)
         self.in_force |= {limit.device: limit.watts for limit in plan}
-        self.devices.answered(
+        self.devices.record_outcomes(
             (
                 LimitWritten(
                     device=limit.device,

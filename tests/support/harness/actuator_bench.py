@@ -16,10 +16,10 @@ def made(*, is_gate_open: bool = False, now: float = 0.0) -> Actuator:
 def settled(watts: int, *, now: float = 10.0) -> Actuator:
     """One whose hardware has kept this cap for long."""
     actuator = made(is_gate_open=True)
-    actuator.observed(watts, now - SETTLE - 1.0)
+    actuator.handle_poll(watts, now - SETTLE - 1.0)
     look(actuator, watts, now - SETTLE)
     look(actuator, watts, now)
-    actuator.want(watts, now)
+    actuator.set_target(watts, now)
     assert actuator.bound_watts(now) == watts
     return actuator
 
@@ -30,7 +30,7 @@ def look(actuator: Actuator, watts: int | None, until: float) -> list[Effect]:
     at = actuator._polled_seconds
     while at < until:
         at = min(until, at + 0.2)
-        effects += actuator.observed(watts, at)
+        effects += actuator.handle_poll(watts, at)
     return effects
 
 

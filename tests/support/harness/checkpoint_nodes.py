@@ -141,7 +141,7 @@ class Node:
         self.receiver.fetch(fetch_of(job, checkpoint))
         while True:
             progress = self.receiver.progress_of(checkpoint.digest)
-            if progress.is_whole or progress.error:
+            if progress.is_complete or progress.error:
                 return progress.error
             await trio.sleep(0.002)
 

@@ -111,9 +111,9 @@ class Node:
             notify=lambda notice: self.notices.append(notice.line),
         )
         deps = PowerDependencies(
-            terms=terms,
+            settings=terms,
             gate=PowerGate(),
-            logs=LedgerStore(folder, self.notices.append),
+            ledger_store=LedgerStore(folder, self.notices.append),
             audit=PowerAudit(folder / "power", lambda: float(unix_seconds())),
             clock=boottime_seconds,
             rng=random.Random(self.name),
@@ -220,7 +220,7 @@ class Rack:
         )
         each, rest = divmod(SHARES_TOTAL, len(nodes))
         return GenesisCommand(
-            currency=RACK,
+            domain_id=RACK,
             budget_watts=shared_watts + FLOOR_WATTS * len(nodes),
             margin_ppm=0,
             slots=slots,

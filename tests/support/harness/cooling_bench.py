@@ -164,7 +164,7 @@ class CoolingBench:
                     node=lambda: NodeName(id="ab", name="n1", rack="r01"),
                     power=PowerHeadroom,
                     boot_id=lambda: "b1",
-                    refusals=heat.refusals,
+                    refusals=heat.excluded_gpus,
                     why_no_preemption=lambda: executor.why_cannot_act("preemption"),
                 ),
                 gate=power.deps.gate,

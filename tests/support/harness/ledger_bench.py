@@ -139,7 +139,7 @@ class BenchNode:
         """The disk has the next entry."""
         keep = self.waiting.pop(0)
         self.disk.append(keep.entry)
-        entry, effects = self.ledger.kept(keep.number, NOW)
+        entry, effects = self.ledger.confirm_persisted(keep.number, NOW)
         self.take(effects)
         return entry
 
@@ -155,7 +155,7 @@ class BenchNode:
 
     def bound(self, watts: int | None) -> None:
         """The hardware says what may show in the draw."""
-        self.take(self.ledger.bounded(watts, NOW))
+        self.take(self.ledger.set_bound(watts, NOW))
 
     def receive(self, sender: NodeId, message: Message) -> None:
         """A message has come."""
@@ -163,7 +163,7 @@ class BenchNode:
 
     def give(self, to: NodeId, watts: int) -> bool:
         """Begin to give what is worth so much in the first budget."""
-        is_begun, effects = self.ledger.give(to, watts * SHARES_TOTAL // 1000, NOW)
+        is_begun, effects = self.ledger.reserve(to, watts * SHARES_TOTAL // 1000, NOW)
         self.take(effects)
         return is_begun
 

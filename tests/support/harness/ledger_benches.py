@@ -62,7 +62,7 @@ class BenchNode:
         """The oldest write comes to disk."""
         keep = self.waiting.pop(0)
         self.log.append(keep.entry)
-        entry, effects = self.ledger.kept(keep.number, self.now)
+        entry, effects = self.ledger.confirm_persisted(keep.number, self.now)
         self.take(effects)
         return entry
 
@@ -88,7 +88,7 @@ class BenchNode:
 
     def bounded(self, watts: int | None) -> None:
         """The hardware may draw so much."""
-        self.take(self.ledger.bounded(watts, self.now))
+        self.take(self.ledger.set_bound(watts, self.now))
 
     def is_low(self) -> None:
         """The hardware may draw what it is allowed to."""
@@ -96,7 +96,7 @@ class BenchNode:
 
     def give(self, to: "BenchNode", shares: int) -> bool:
         """Set shares aside."""
-        is_begun, effects = self.ledger.give(to.id, shares, self.now)
+        is_begun, effects = self.ledger.reserve(to.id, shares, self.now)
         self.take(effects)
         return is_begun
 

@@ -115,7 +115,7 @@ class ThermalBench:
             self.machine = advance(self.machine, self.now + self._look_seconds)
             for gpu in self.machine.gpus:
                 self.seen[gpu.uuid].see(gpu, self.machine, self._look_seconds)
-            for care in self.care.take(self._looks(), self.now):
+            for care in self.care.update(self._looks(), self.now):
                 self.latest[care.gpu] = care
                 self._obey(care)
 

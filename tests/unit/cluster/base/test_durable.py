@@ -65,7 +65,7 @@ def test_log_repair_keeps_intact_records_and_saves_the_damaged_file(tmp_path: Pa
     kept = log.load(may_lose_records=True)
     log.append([b"fourth"])  # before it is mended, or where a full disk does not let it be
     again = open_log(path)
-    again.mend(again.load(may_lose_records=True))
+    again.repair(again.load(may_lose_records=True))
     again.append([b"fifth"])
 
     assert kept.damaged_bytes == len(b"second") + 8

@@ -215,8 +215,8 @@ def test_often_suspected_member_is_shown_degraded_then_recovers() -> None:
     for moment in (0.0, 10.0, 20.0):
         one.flaps.add(moment, SETTINGS.flap_half_life_seconds)
 
-    assert one.shown(20.0, SETTINGS) is MemberStatus.DEGRADED
-    assert one.shown(200.0, SETTINGS) is MemberStatus.ALIVE
+    assert one.reported_status(20.0, SETTINGS) is MemberStatus.DEGRADED
+    assert one.reported_status(200.0, SETTINGS) is MemberStatus.ALIVE
 
 
 @pytest.mark.parametrize(
@@ -226,7 +226,7 @@ def test_degraded_status_never_masks_a_worse_status(status: MemberStatus) -> Non
     one = member(status)
     one.misses_count, one.is_quarantined = 9, True
 
-    assert one.shown(0.0, SETTINGS) is status
+    assert one.reported_status(0.0, SETTINGS) is status
 
 
 def test_a_flap_counts_half_after_its_half_life() -> None:
@@ -258,7 +258,7 @@ def test_high_water_marks_keep_newest_version_and_silent_members() -> None:
         node(2): HighWaterMark(node_id=node(2), member=high),
     }
 
-    heads = members.heads(floors)
+    heads = members.high_water_marks(floors)
 
     assert heads == (
         HighWaterMark(node_id=node(1), member=FIRST, state=high),

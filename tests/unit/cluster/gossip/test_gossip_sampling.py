@@ -38,8 +38,8 @@ def test_removed_peer_is_not_sampled_until_readded(
     roll = make(5)
     gone, back, new = ids(1, 2, 9)
 
-    roll.strike(gone)
-    roll.strike(back)
+    roll.discard(gone)
+    roll.discard(back)
     roll.add(back)
     roll.add(new)
     roll.add(new)
@@ -102,7 +102,7 @@ def test_round_includes_added_peers_and_skips_removed_peers(
     gone = next(one for one in roll if one not in first)
 
     roll.add(newcomer)
-    roll.strike(gone)
+    roll.discard(gone)
     rest = [turns.next() for _ in range(6)]
 
     assert newcomer in rest
@@ -117,7 +117,7 @@ def test_peer_list_is_compacted_after_many_removals() -> None:
         turns.next()
 
     for one in ids(*range(190)):
-        roll.strike(one)
+        roll.discard(one)
     taken = {turns.next() for _ in range(40)}
 
     assert taken == set(ids(*range(190, 200)))
@@ -127,7 +127,7 @@ def test_peer_list_is_compacted_after_many_removals() -> None:
 def test_empty_peer_list_yields_no_peer() -> None:
     roll = own(1)
     turns = ShuffledRoundRobin(roll, random.Random(1))
-    roll.strike(ids(0)[0])
+    roll.discard(ids(0)[0])
 
     assert turns.next() is None
     assert roll.draw(random.Random(1), 3) == []

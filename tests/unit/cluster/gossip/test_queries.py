@@ -16,7 +16,7 @@ def test_partial_queries_match_the_full_view() -> None:
     whole = view_of(fleet, node)
     outlook, now = node.gossip.queries, fleet.local(node)
 
-    peers, standing = outlook.rack_peers(now), outlook.standing(now)
+    peers, standing = outlook.rack_peers(now), outlook.local_status(now)
 
     assert peers == tuple(one for one in whole.members if one.rack == node.introduction.rack)
     assert MemberStatus.FAILED in {one.status for one in whole.members}

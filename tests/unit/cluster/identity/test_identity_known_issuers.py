@@ -144,7 +144,7 @@ def test_issuer_cache_is_bounded() -> None:
     assert known.get(keys.chain[1]) is not None
 
     for number in range(256):
-        known.keep(replace(keys.chain[1], der=b"%d" % number), keys.identity.rights)
+        known.add(replace(keys.chain[1], der=b"%d" % number), keys.identity.rights)
 
     assert known.get(keys.chain[1]) is None
 

@@ -93,8 +93,8 @@ def test_accepted_admissions_respect_invite_limits(
     settlement = evaluate_admissions(merged, invites=INVITES, approved=approved)
 
     _check_uses(settlement, approved)
-    standing = {one.record.node_id for one in settlement.standing}
-    for one in settlement.standing:
+    standing = {one.record.node_id for one in settlement.valid}
+    for one in settlement.valid:
         record = one.record
         is_approved = (record.node_id, record.invite_serial) in approved
         assert record.admitted_unix_seconds <= END or is_approved

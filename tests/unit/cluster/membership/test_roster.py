@@ -25,7 +25,7 @@ def test_only_the_founder_can_admit_itself() -> None:
     club = RosterBuilder()
     other = roster_of(club.newcomer("n2"))
 
-    other.found(now_unix_seconds=NOW)
+    other.admit_founder(now_unix_seconds=NOW)
 
     assert club.roster.is_local_node_admitted
     assert not other.is_local_node_admitted
@@ -66,7 +66,7 @@ def test_third_member_learns_a_new_node_with_its_admission_chain() -> None:
     assert refused is None
     fresh = roster_of(club.newcomer("n4"))
 
-    fresh.learn(decode_membership_records(admitting.give((third.identity.node_id,))))
+    fresh.learn(decode_membership_records(admitting.records_for((third.identity.node_id,))))
 
     assert "n3" in names(fresh)
 
@@ -76,7 +76,7 @@ def test_roster_is_independent_of_record_order() -> None:
     club = RosterBuilder()
     for name in ("n2", "n3"):
         club.admit(club.newcomer(name))
-    records = decode_membership_records(club.roster.give(()))
+    records = decode_membership_records(club.roster.records_for(()))
     outcomes = set()
     for order in itertools.permutations(records[:5]):
         roster = roster_of(club.newcomer("n9"))
@@ -268,27 +268,27 @@ def test_duplicate_node_name_is_reported_until_an_operator_resolves_it() -> None
     club.admit(first, NOW)
     club.admit(second, NOW + 1)
     club.roster.learn([club.introduce_operator()])
-    shared = club.roster.settlement.shared_names()
+    shared = club.roster.admission_results.shared_names()
     assert shared == {"n2": (first.identity.node_id, second.identity.node_id)}
 
     said = NameForgotten(name=first.identity.name, node_id=first.identity.node_id)
     club.roster.learn([club.say(said)])
 
-    assert club.roster.settlement.shared_names(club.roster.log.forgotten) == {}
+    assert club.roster.admission_results.shared_names(club.roster.log.forgotten) == {}
 
 
 def test_malformed_records_are_skipped_and_the_rest_imported() -> None:
     club = RosterBuilder()
     keys = club.newcomer("n2")
     club.admit(keys)
-    parts = (b"junk", b"", *club.roster.give(()), b"\x93\x01\xa5chain\xc4\x01x")
+    parts = (b"junk", b"", *club.roster.records_for(()), b"\x93\x01\xa5chain\xc4\x01x")
 
     fresh = roster_of(club.newcomer("n3"))
     fresh.learn(decode_membership_records(parts))
 
     assert names(fresh) == ["n1", "n2"]
     with pytest.raises(Malformed):
-        fresh.welcome([Chain(node_der=b"x", issuer_der=b"y")], now_unix_seconds=NOW)
+        fresh.admit([Chain(node_der=b"x", issuer_der=b"y")], now_unix_seconds=NOW)
 
 
 def test_chain_of_another_cluster_is_rejected() -> None:
@@ -314,7 +314,7 @@ def test_sync_responder_requests_the_records_it_lacks() -> None:
 
     assert names(poor) == names(club.roster)
     assert poor.record_store.lacking(club.roster.marks()) == ()
-    assert read_wanted(club.roster.give(())) == ()
+    assert read_wanted(club.roster.records_for(())) == ()
 
 
 def test_invite_overuse_during_partition_is_revoked_after_merge() -> None:
@@ -330,7 +330,7 @@ def test_invite_overuse_during_partition_is_revoked_after_merge() -> None:
     assert refused is None
     assert "n4" in names(other_side)
 
-    learned = other_side.learn(decode_membership_records(club.roster.give(())))
+    learned = other_side.learn(decode_membership_records(club.roster.records_for(())))
     send_records(club.roster, other_side)
 
     assert [node_id for node_id, _ in learned.excluded] == [late.identity.node_id]

@@ -18,7 +18,7 @@ def test_batch_admission_matches_sequential_admission() -> None:
     limited = [chain_of(club.lab.join(invite, f"n{number}")) for number in range(2, 5)]
     others = [chain_of(club.newcomer(f"n{number}")) for number in range(5, 7)]
 
-    learned, refused = club.roster.welcome([*limited, *others, others[0]], now_unix_seconds=NOW)
+    learned, refused = club.roster.admit([*limited, *others, others[0]], now_unix_seconds=NOW)
 
     assert {one: why.rule for one, why in refused.items()} == {
         limited[2]: ValidationRule.USES_SPENT
@@ -40,9 +40,9 @@ def test_key_with_two_names_in_one_batch_keeps_the_first() -> None:
         join(invite, parse_node_name(name), now_unix_seconds=NOW, random_bytes=same_key)
         for name in ("aa", "bb")
     ]
-    club.roster.welcome(map(chain_of, both), now_unix_seconds=NOW)
+    club.roster.admit(map(chain_of, both), now_unix_seconds=NOW)
     reported = roster_of(club.newcomer("n9"))
-    reported.learn(decode_membership_records(club.roster.give(())))
+    reported.learn(decode_membership_records(club.roster.records_for(())))
 
     assert both[0].identity.node_id == both[1].identity.node_id
     assert names(club.roster) == names(reported) == ["aa", "n1"]
@@ -51,14 +51,14 @@ def test_key_with_two_names_in_one_batch_keeps_the_first() -> None:
 def test_batch_signature_is_invalid_for_other_admissions() -> None:
     club = RosterBuilder()
     newcomers = [club.newcomer(f"n{number}") for number in range(2, 6)]
-    club.roster.welcome(map(chain_of, newcomers), now_unix_seconds=NOW)
-    records = decode_membership_records(club.roster.give(()))
-    first, *others = [one for one in records if isinstance(one, SignedAdmission) and one.beside]
+    club.roster.admit(map(chain_of, newcomers), now_unix_seconds=NOW)
+    records = decode_membership_records(club.roster.records_for(()))
+    first, *others = [one for one in records if isinstance(one, SignedAdmission) and one.proof]
     fresh = roster_of(newcomers[0])
 
-    forged = [replace(first, proof=one.beside) for one in others if one.beside != first.beside]
+    forged = [replace(first, proof=one.proof) for one in others if one.proof != first.proof]
     chains = [one for one in records if isinstance(one, Chain)]
-    founding = [one for one in records if isinstance(one, SignedAdmission) and not one.beside]
+    founding = [one for one in records if isinstance(one, SignedAdmission) and not one.proof]
     fresh.learn([*chains, *founding, *forged])
 
     assert forged

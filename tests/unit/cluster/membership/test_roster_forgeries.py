@@ -77,8 +77,8 @@ def lab() -> Lab:
 @pytest.fixture
 def roster(lab: Lab) -> Roster:
     roster = make_roster(lab.founder, ())
-    roster.found(now_unix_seconds=NOW)
-    roster.welcome([chain_of(lab.victim)], now_unix_seconds=NOW + 1)
+    roster.admit_founder(now_unix_seconds=NOW)
+    roster.admit([chain_of(lab.victim)], now_unix_seconds=NOW + 1)
 
     def watch_victim(node_id: NodeId) -> bytes:
         return chain_of(lab.victim).hash if node_id == lab.victim.identity.node_id else b""
@@ -113,14 +113,14 @@ def test_misused_invite_does_not_block_valid_nodes(lab: Lab, roster: Roster) -> 
         roster.learn([chain_of(lab.join(lab.used, "stranger"))])
 
     member = lab.join(lab.unused, "gpu-03")
-    refused = roster.welcome([chain_of(member)], now_unix_seconds=NOW + 1)[1]
+    refused = roster.admit([chain_of(member)], now_unix_seconds=NOW + 1)[1]
     elsewhere = make_roster(lab.founder, ())
-    elsewhere.found(now_unix_seconds=NOW)
+    elsewhere.admit_founder(now_unix_seconds=NOW)
     late = lab.join(lab.used, "gpu-04")
-    reported = elsewhere.welcome([chain_of(late)], now_unix_seconds=NOW + 1)[0].membership_records
+    reported = elsewhere.admit([chain_of(late)], now_unix_seconds=NOW + 1)[0].membership_records
 
     by_the_same = lab.join(lab.used, "gpu-05")
-    roster.welcome([chain_of(by_the_same)], now_unix_seconds=NOW + 1)
+    roster.admit([chain_of(by_the_same)], now_unix_seconds=NOW + 1)
 
     assert refused == {}
     assert roster.identity_of(by_the_same.identity.node_id) == by_the_same.identity

@@ -42,7 +42,7 @@ def test_persisted_state_is_restored(tmp_path: Path) -> None:
     club.admit(club.newcomer("n2"))
     club.roster.learn([club.introduce_operator()])
     club.roster.learn([club.say(NodeRevoked(node_id=OTHER))])
-    records = decode_membership_records(club.roster.give(()))
+    records = decode_membership_records(club.roster.records_for(()))
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
 
@@ -51,7 +51,7 @@ def test_persisted_state_is_restored(tmp_path: Path) -> None:
     remembered = ClusterStateStore(tmp_path).begin(OWN)
 
     assert sorted(map(repr, remembered.records)) == sorted(map(repr, records))
-    assert remembered.heads == {OTHER: head(OTHER, 4)}
+    assert remembered.marks == {OTHER: head(OTHER, 4)}
     assert remembered.addresses == {OTHER: "10.0.0.2:7947"}
     assert remembered.notes == ()
 
@@ -63,7 +63,7 @@ def test_departure_of_a_member_is_remembered_after_restart(tmp_path: Path) -> No
 
     keeping.persist_marks([gone], {OTHER: Address("10.0.0.2:7947")})
 
-    assert ClusterStateStore(tmp_path).begin(OWN).heads == {OTHER: gone}
+    assert ClusterStateStore(tmp_path).begin(OWN).marks == {OTHER: gone}
 
 
 def test_lost_epoch_is_recovered_from_high_water_marks(tmp_path: Path) -> None:
@@ -83,7 +83,7 @@ def test_damaged_roster_tail_is_reported_and_the_rest_loaded(tmp_path: Path) -> 
     club.admit(club.newcomer("n2"))
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
-    keeping.persist_records(decode_membership_records(club.roster.give(())))
+    keeping.persist_records(decode_membership_records(club.roster.records_for(())))
     path = tmp_path / ROSTER_LOG
     path.write_bytes(path.read_bytes()[:-5])
 
@@ -101,7 +101,9 @@ def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> N
     before = club.say(NodeRevoked(node_id=OTHER))
     revoked = club.say(NodeRevoked(node_id=thief.identity.node_id))
     club.roster.learn([before, revoked])
-    ClusterStateStore(tmp_path).persist_records(decode_membership_records(club.roster.give(())))
+    ClusterStateStore(tmp_path).persist_records(
+        decode_membership_records(club.roster.records_for(()))
+    )
     path = tmp_path / OPERATOR_LOG
     damaged = bytearray(path.read_bytes())
     damaged[damaged.index(encode_membership_record(before)) + 50] ^= 0x10
@@ -116,7 +118,7 @@ def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> N
     again = ClusterStateStore(tmp_path).begin(OWN)
 
     assert "revoked" in roster.withdrawals()[thief.identity.node_id]
-    assert remembered.is_cut
+    assert remembered.has_lost_records
     assert f"{len(encode_membership_record(before)) + 8} bytes were damaged" in remembered.losses[0]
     assert "recovered automatically" in remembered.losses[0]
     assert "esnode cluster log" in remembered.losses[0]
@@ -135,7 +137,7 @@ def test_torn_record_write_is_not_reported_as_data_loss(tmp_path: Path) -> None:
     remembered = ClusterStateStore(tmp_path).begin(OWN)
 
     assert remembered.losses == ()
-    assert remembered.is_cut
+    assert remembered.has_lost_records
 
 
 def test_startup_fails_if_the_epoch_cannot_be_persisted(tmp_path: Path) -> None:

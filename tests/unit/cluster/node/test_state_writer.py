@@ -15,7 +15,7 @@ from tests.support.builders.rosters import RosterBuilder
 def records() -> tuple[MembershipRecord, ...]:
     club = RosterBuilder()
     club.roster.learn([club.introduce_operator()])
-    return decode_membership_records(club.roster.give(()))
+    return decode_membership_records(club.roster.records_for(()))
 
 
 async def test_failure_of_one_file_does_not_rewrite_the_other(
@@ -28,7 +28,7 @@ async def test_failure_of_one_file_does_not_rewrite_the_other(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
         writing.persist_records(records())
-        assert ROSTER_LOG in str(await writing.kept())
+        assert ROSTER_LOG in str(await writing.wait_persisted())
         size = (tmp_path / OPERATOR_LOG).stat().st_size
 
         await trio.sleep(60)
@@ -44,7 +44,7 @@ async def test_flush_returns_only_after_records_are_on_disk(tmp_path: Path) -> N
         nursery.start_soon(writing.run)
         writing.persist_records(records())
 
-        error = await writing.kept()
+        error = await writing.wait_persisted()
 
         assert error is None
         remembered = ClusterStateStore(tmp_path).begin(NodeId(bytes(16)))
@@ -59,7 +59,9 @@ async def test_writes_are_batched_unless_a_caller_waits(
     for number in range(MASS_JOIN_COUNT):
         club.admit(club.newcomer(f"gpu-{number}"))
     crowd = [
-        one for one in decode_membership_records(club.roster.give(())) if isinstance(one, Chain)
+        one
+        for one in decode_membership_records(club.roster.records_for(()))
+        if isinstance(one, Chain)
     ]
     writing = ClusterStateWriter(ClusterStateStore(tmp_path), lambda _: None)
     async with trio.open_nursery() as nursery:
@@ -68,7 +70,7 @@ async def test_writes_are_batched_unless_a_caller_waits(
         writing.persist_records(crowd)
         await trio.sleep(GATHER_SECONDS / 8)
         assert not (tmp_path / ROSTER_LOG).exists()
-        assert await writing.kept() is None
+        assert await writing.wait_persisted() is None
         assert len(ClusterStateStore(tmp_path).read_records()) == len(crowd)
 
         writing.persist_records(crowd[:1])

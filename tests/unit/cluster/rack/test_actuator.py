@@ -20,14 +20,14 @@ def test_draw_bound_is_unknown_before_first_read() -> None:
     actuator = made()
 
     assert actuator.bound_watts(0.0) is None
-    assert actuator.want(500, 0.0) == [WriteCap(watts=500)]
+    assert actuator.set_target(500, 0.0) == [WriteCap(watts=500)]
     assert actuator.bound_watts(0.0) is None
 
 
 def test_restart_assumes_maximum_cap_until_settle_time_passes() -> None:
     actuator = made(is_gate_open=True, now=5.0)
 
-    actuator.observed(500, 5.0)
+    actuator.handle_poll(500, 5.0)
     look(actuator, 500, 6.9)
     early = actuator.bound_watts(6.9)
     look(actuator, 500, 7.0)
@@ -39,7 +39,7 @@ def test_restart_assumes_maximum_cap_until_settle_time_passes() -> None:
 def test_cap_increase_counts_as_soon_as_it_is_requested() -> None:
     actuator = settled(500)
 
-    effects = actuator.want(900, 10.0)
+    effects = actuator.set_target(900, 10.0)
 
     assert writes(effects) == [900]
     assert actuator.bound_watts(10.0) == 900
@@ -48,9 +48,9 @@ def test_cap_increase_counts_as_soon_as_it_is_requested() -> None:
 def test_cap_decrease_counts_only_after_settling() -> None:
     actuator = settled(900)
 
-    effects = actuator.want(500, 10.0)
+    effects = actuator.set_target(500, 10.0)
     during = actuator.bound_watts(10.0)
-    actuator.written(500, 10.1)
+    actuator.handle_write_result(500, 10.1)
     look(actuator, 500, 12.09)
     early = actuator.bound_watts(12.11)
     look(actuator, 500, 12.11)
@@ -71,10 +71,10 @@ def test_cap_decrease_counts_only_after_settling() -> None:
 )
 def test_settle_time_starts_at_delayed_read_back(taken_at: float | None, settled_at: float) -> None:
     actuator = settled(900)
-    actuator.want(500, 9.2)
+    actuator.set_target(500, 9.2)
     look(actuator, 900, 10.2)
 
-    actuator.written(500, 11.3, taken_seconds=taken_at)
+    actuator.handle_write_result(500, 11.3, taken_seconds=taken_at)
     look(actuator, 500, settled_at - 0.01)
     before = actuator.bound_watts(settled_at)
     look(actuator, 500, settled_at + 0.01)
@@ -85,13 +85,13 @@ def test_settle_time_starts_at_delayed_read_back(taken_at: float | None, settled
 
 def test_cap_decrease_counts_only_after_a_read_following_settle_time() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
-    actuator.written(500, 10.1)
+    actuator.set_target(500, 10.0)
+    actuator.handle_write_result(500, 10.1)
     look(actuator, 500, 11.9)
 
-    actuator.observed(500, 13.0, begun=12.0)
+    actuator.handle_poll(500, 13.0, begun=12.0)
     slow_look = actuator.bound_watts(13.0)
-    actuator.observed(500, 13.1)
+    actuator.handle_poll(500, 13.1)
 
     assert slow_look == 900
     assert actuator.bound_watts(13.1) == 500
@@ -99,8 +99,8 @@ def test_cap_decrease_counts_only_after_a_read_following_settle_time() -> None:
 
 def test_cap_is_unknown_after_a_pause_or_hung_read() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
-    actuator.written(500, 10.1)
+    actuator.set_target(500, 10.0)
+    actuator.handle_write_result(500, 10.1)
     look(actuator, 500, 12.2)
 
     assert actuator.bound_watts(13.6) == 500
@@ -114,10 +114,10 @@ def test_cap_is_unknown_after_a_pause_or_hung_read() -> None:
 def test_read_gap_restarts_the_settle_time(found: int) -> None:
     actuator = settled(500)
 
-    effects = actuator.observed(found, 60.0)
+    effects = actuator.handle_poll(found, 60.0)
     for effect in effects:
         if isinstance(effect, WriteCap):
-            actuator.written(500, 60.1)
+            actuator.handle_write_result(500, 60.1)
 
     assert actuator.bound_watts(60.2) == MAXIMUM
     look(actuator, 500, 61.9)
@@ -128,12 +128,12 @@ def test_read_gap_restarts_the_settle_time(found: int) -> None:
 
 def test_gate_closes_on_lost_cap_and_reopens_once_restored() -> None:
     actuator = settled(500)
-    actuator.want(600, 10.0)
-    actuator.written(600, 10.1)
+    actuator.set_target(600, 10.0)
+    actuator.handle_write_result(600, 10.1)
     look(actuator, 600, 12.5)
 
-    effects = actuator.observed(MAXIMUM, 12.6)
-    actuator.written(600, 12.7)
+    effects = actuator.handle_poll(MAXIMUM, 12.6)
+    actuator.handle_write_result(600, 12.7)
     during = look(actuator, 600, 14.6)
     after = look(actuator, 600, 14.8)
 
@@ -144,10 +144,10 @@ def test_gate_closes_on_lost_cap_and_reopens_once_restored() -> None:
 
 def test_requested_increase_counts_even_if_read_back_is_lower() -> None:
     actuator = settled(500)
-    actuator.want(900, 10.0)
+    actuator.set_target(900, 10.0)
 
-    actuator.written(500, 10.1)
-    actuator.want(500, 10.1)
+    actuator.handle_write_result(500, 10.1)
+    actuator.set_target(500, 10.1)
     look(actuator, 500, 12.0)
     early = actuator.bound_watts(12.0)
     look(actuator, 500, 12.2)
@@ -158,9 +158,9 @@ def test_requested_increase_counts_even_if_read_back_is_lower() -> None:
 
 def test_empty_read_back_keeps_previous_cap_then_becomes_unknown() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
 
-    effects = actuator.written(None, 10.1)
+    effects = actuator.handle_write_result(None, 10.1)
 
     assert actuator.bound_watts(10.2) == 900
     assert actuator.bound_watts(20.0) is None
@@ -169,10 +169,10 @@ def test_empty_read_back_keeps_previous_cap_then_becomes_unknown() -> None:
 
 def test_writes_are_serialized_and_use_the_latest_target() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
 
-    meanwhile = actuator.want(300, 10.01)
-    after = actuator.written(500, 10.1)
+    meanwhile = actuator.set_target(300, 10.01)
+    after = actuator.handle_write_result(500, 10.1)
 
     assert writes(meanwhile) == []
     assert writes(after) == [300]
@@ -181,21 +181,23 @@ def test_writes_are_serialized_and_use_the_latest_target() -> None:
 def test_small_increase_is_skipped_but_small_decrease_is_written() -> None:
     actuator = settled(500)
 
-    assert actuator.want(500 + RAISE_WATTS_MIN - 1, 10.0) == []
-    assert writes(actuator.want(499, 10.0)) == [499]
+    assert actuator.set_target(500 + RAISE_WATTS_MIN - 1, 10.0) == []
+    assert writes(actuator.set_target(499, 10.0)) == [499]
 
 
 def test_cap_is_clamped_to_hardware_maximum() -> None:
     actuator = settled(500)
 
-    assert writes(actuator.want(10 * MAXIMUM, 10.0)) == [MAXIMUM]
+    assert writes(actuator.set_target(10 * MAXIMUM, 10.0)) == [MAXIMUM]
 
 
 def test_hardware_is_marked_refusing_after_four_failed_writes() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
 
-    reported = [actuator.written(900, 10.0 + 0.1 * number) for number in range(1, TRIES_MAX + 1)]
+    reported = [
+        actuator.handle_write_result(900, 10.0 + 0.1 * number) for number in range(1, TRIES_MAX + 1)
+    ]
 
     assert [writes(one) for one in reported] == [[500], [500], [500], []]
     assert HardwareRefused(wanted_watts=500, in_force_watts=900) in reported[-1]
@@ -205,10 +207,10 @@ def test_hardware_is_marked_refusing_after_four_failed_writes() -> None:
 
 def test_refused_write_is_retried_indefinitely_with_backoff() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
     now = 10.0
     for _ in range(TRIES_MAX):
-        actuator.written(900, now)
+        actuator.handle_write_result(900, now)
 
     waits = []
     for _ in range(7):
@@ -221,19 +223,19 @@ def test_refused_write_is_retried_indefinitely_with_backoff() -> None:
             assert later is not None
             waits[-1] += round(later - now, 2)
             now = later
-        actuator.written(900, now)
+        actuator.handle_write_result(900, now)
 
     assert [round(one, 1) for one in waits] == [0.3, 0.6, 1.2, 2.4, 4.8, 5.0, 5.0]
 
 
 def test_successful_write_clears_refusing_state() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
     for _ in range(TRIES_MAX):
-        actuator.written(900, 10.0)
+        actuator.handle_write_result(900, 10.0)
 
     actuator.advance(11.0)
-    actuator.written(500, 11.1)
+    actuator.handle_write_result(500, 11.1)
     look(actuator, 500, 13.2)
 
     assert not actuator.is_refusing
@@ -242,33 +244,33 @@ def test_successful_write_clears_refusing_state() -> None:
 
 def test_ignored_increase_does_not_end_a_refusal() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
     for _ in range(TRIES_MAX):
-        actuator.written(900, 10.0)
+        actuator.handle_write_result(900, 10.0)
 
-    assert writes(actuator.want(1500, 11.0)) == [1500]
-    actuator.written(900, 11.1)
+    assert writes(actuator.set_target(1500, 11.0)) == [1500]
+    actuator.handle_write_result(900, 11.1)
     assert actuator.is_refusing
 
     assert writes(look(actuator, 900, 20.0)) == [1500]
-    actuator.written(1500, 20.1)
+    actuator.handle_write_result(1500, 20.1)
     assert not actuator.is_refusing
 
 
 def test_new_decrease_skips_pending_retry_delay() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
     for _ in range(TRIES_MAX):
-        actuator.written(900, 10.0)
+        actuator.handle_write_result(900, 10.0)
 
-    assert writes(actuator.want(400, 10.01)) == [400]
+    assert writes(actuator.set_target(400, 10.01)) == [400]
 
 
 def test_rejected_increase_is_retried_with_delay() -> None:
     actuator = settled(500)
-    actuator.want(900, 10.0)
+    actuator.set_target(900, 10.0)
 
-    first = actuator.written(500, 10.1)
+    first = actuator.handle_write_result(500, 10.1)
     early = actuator.advance(10.2)
     due = actuator.advance(10.5)
 
@@ -279,7 +281,7 @@ def test_rejected_increase_is_retried_with_delay() -> None:
 def test_external_cap_increase_is_counted_and_reverted() -> None:
     actuator = settled(500)
 
-    effects = actuator.observed(800, 10.0)
+    effects = actuator.handle_poll(800, 10.0)
 
     assert writes(effects) == [500]
     assert actuator.bound_watts(10.0) == 800
@@ -287,22 +289,22 @@ def test_external_cap_increase_is_counted_and_reverted() -> None:
 
 def test_read_during_a_write_does_not_lower_the_bound() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
 
-    assert actuator.observed(500, 10.01) == []
+    assert actuator.handle_poll(500, 10.01) == []
     assert actuator.bound_watts(10.02) == 900
 
 
 def test_reads_during_a_slow_write_keep_cap_known_and_gate_open() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
 
     effects = look(actuator, 900, 12.0)
 
     assert effects == []
     assert actuator.bound_watts(12.0) == 900
     assert actuator.view(12.0).in_force_watts == 900
-    actuator.written(500, 12.1)
+    actuator.handle_write_result(500, 12.1)
     assert actuator.bound_watts(12.1) == 900
     look(actuator, 500, 14.2)
     assert actuator.bound_watts(14.2) == 500
@@ -315,7 +317,7 @@ def test_unexpected_cap_read_during_a_write_closes_the_gate(
     found: int | None,
 ) -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
 
     effects = look_while_writing(actuator, found)
 
@@ -325,42 +327,42 @@ def test_unexpected_cap_read_during_a_write_closes_the_gate(
 
 def look_while_writing(actuator: Actuator, watts: int | None) -> list[Effect]:
     """From 10.0 to 12.0, as often as an agent does."""
-    return [one for tick in range(1, 11) for one in actuator.observed(watts, 10.0 + 0.2 * tick)]
+    return [one for tick in range(1, 11) for one in actuator.handle_poll(watts, 10.0 + 0.2 * tick)]
 
 
 def test_lowered_cap_must_settle_however_long_the_machine_has_run() -> None:
     actuator = made(is_gate_open=True, now=1e6)
 
-    actuator.observed(500, 1e6)
+    actuator.handle_poll(500, 1e6)
 
     assert actuator.bound_watts(1e6) == MAXIMUM
 
 
 @pytest.mark.parametrize("step_watts", [RAISE_WATTS_MIN - 1, RAISE_WATTS_MIN])
 def test_smallest_increase_that_is_written(step_watts: int) -> None:
-    effects = settled(500).want(500 + step_watts, 10.0)
+    effects = settled(500).set_target(500 + step_watts, 10.0)
 
     assert bool(writes(effects)) is (step_watts == RAISE_WATTS_MIN)
 
 
 def test_successful_increase_does_not_delay_the_next() -> None:
     actuator = settled(500)
-    actuator.want(700, 10.0)
-    actuator.written(700, 10.0)
+    actuator.set_target(700, 10.0)
+    actuator.handle_write_result(700, 10.0)
 
-    assert writes(actuator.want(900, 10.0)) == [900]
+    assert writes(actuator.set_target(900, 10.0)) == [900]
 
 
 def test_superseded_write_resets_the_backoff() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
     for _ in range(TRIES_MAX):
-        actuator.written(900, 10.0)
+        actuator.handle_write_result(900, 10.0)
     now = 10.0 + RETRY_SECONDS
     assert writes(look(actuator, 900, now)) == [500]
 
-    actuator.want(400, now)
-    assert writes(actuator.written(900, now)) == [400]
-    actuator.written(900, now)
+    actuator.set_target(400, now)
+    assert writes(actuator.handle_write_result(900, now)) == [400]
+    actuator.handle_write_result(900, now)
 
     assert writes(look(actuator, 900, now + RETRY_SECONDS)) == [400]

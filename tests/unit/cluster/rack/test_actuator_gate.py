@@ -8,10 +8,10 @@ from tests.support.harness.actuator_bench import MAXIMUM, look, made, settled
 
 def test_the_gate_opens_only_once_the_cap_is_set_and_has_settled() -> None:
     actuator = made()
-    actuator.observed(MAXIMUM, 0.0)
+    actuator.handle_poll(MAXIMUM, 0.0)
 
-    asked = actuator.want(500, 0.0)
-    written = actuator.written(500, 0.1)
+    asked = actuator.set_target(500, 0.0)
+    written = actuator.handle_write_result(500, 0.1)
     early = look(actuator, 500, 2.05)
     due = look(actuator, 500, 2.15)
 
@@ -22,7 +22,7 @@ def test_the_gate_opens_only_once_the_cap_is_set_and_has_settled() -> None:
 
 def test_gate_stays_closed_without_a_target_cap() -> None:
     actuator = made()
-    actuator.observed(100, 0.0)
+    actuator.handle_poll(100, 0.0)
 
     assert actuator.advance(100.0) == []
     assert not actuator.view(100.0).is_gate_open
@@ -35,9 +35,9 @@ def test_gate_stays_closed_without_a_target_cap() -> None:
 )  # fmt: skip
 def test_the_gate_closes_when_the_cap_cannot_be_brought_down(read: int | None, words: str) -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
 
-    reported = [actuator.written(read, 10.0) for _ in range(TRIES_MAX)]
+    reported = [actuator.handle_write_result(read, 10.0) for _ in range(TRIES_MAX)]
 
     closed = [one for one in reported[-1] if isinstance(one, GateClosed)]
     assert [
@@ -49,22 +49,22 @@ def test_the_gate_closes_when_the_cap_cannot_be_brought_down(read: int | None, w
 
 def test_gate_does_not_flap_when_a_refused_target_is_withdrawn() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
+    actuator.set_target(500, 10.0)
     for _ in range(TRIES_MAX):
-        actuator.written(900, 10.0)
+        actuator.handle_write_result(900, 10.0)
     assert not actuator.view(10.0).is_gate_open
 
-    effects = [*actuator.want(900, 10.1)]
+    effects = [*actuator.set_target(900, 10.1)]
     for tenth in range(50):
-        effects += actuator.observed(900, 10.2 + tenth / 10)
+        effects += actuator.handle_poll(900, 10.2 + tenth / 10)
 
     assert [one for one in effects if isinstance(one, GateOpened | GateClosed)] == [GateOpened()]
 
 
 def test_actuator_view_reports_full_state() -> None:
     actuator = settled(900)
-    actuator.want(500, 10.0)
-    actuator.written(500, 10.1)
+    actuator.set_target(500, 10.0)
+    actuator.handle_write_result(500, 10.1)
 
     view = actuator.view(10.2)
 
@@ -82,11 +82,11 @@ def test_unexpected_increase_closes_gate_unless_it_is_own_late_write(
     watts: int, is_shut: bool
 ) -> None:
     actuator = settled(500)
-    actuator.want(900, 10.0)
-    actuator.written(900, 10.1)
-    actuator.want(500, 10.5)
-    actuator.written(500, 10.6)
+    actuator.set_target(900, 10.0)
+    actuator.handle_write_result(900, 10.1)
+    actuator.set_target(500, 10.5)
+    actuator.handle_write_result(500, 10.6)
 
-    effects = actuator.observed(watts, 10.8)
+    effects = actuator.handle_poll(watts, 10.8)
 
     assert any(isinstance(one, GateClosed) for one in effects) == is_shut

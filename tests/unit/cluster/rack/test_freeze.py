@@ -115,7 +115,7 @@ def settle(reports, count, passive=()):
             rebalancer = Rebalancer()
             for other in before.values():
                 rebalancer.record_report(other, 0.0)
-            gifts = rebalancer.gives(
+            gifts = rebalancer.propose_transfers(
                 own, nodes(count), BUDGET.watts, 0.0, last_in={}, config=config
             )
             for gift in gifts:

@@ -39,7 +39,7 @@ def measure(
     emergency: EmergencyThrottle, watts: float | None, now: float = NOW, *, age_seconds: float = 0.0
 ) -> list[int]:
     """What is proclaimed."""
-    effects = emergency.measured(
+    effects = emergency.handle_summed_draw(
         watts, age_seconds, BUDGET_TOTAL_WATTS, now, budget_watts=DYNAMIC_WATTS
     )
     return [
@@ -74,7 +74,9 @@ def test_no_emergency_without_measured_overdraw(watts: float | None, age_seconds
 def test_overdraw_throttles_by_excess_plus_margin_and_is_broadcast() -> None:
     emergency = new()
 
-    effects = emergency.measured(41_800.0, 0.0, BUDGET_TOTAL_WATTS, NOW, budget_watts=DYNAMIC_WATTS)
+    effects = emergency.handle_summed_draw(
+        41_800.0, 0.0, BUDGET_TOTAL_WATTS, NOW, budget_watts=DYNAMIC_WATTS
+    )
 
     # 2000 W of 20 000 W, times 1.15.
     assert effects == [
@@ -196,7 +198,7 @@ def test_throttle_is_clamped_to_the_available_watts() -> None:
 
 
 def test_zero_dynamic_budget_broadcasts_a_full_throttle() -> None:
-    effects = new().measured(41_800.0, 0.0, BUDGET_TOTAL_WATTS, NOW, budget_watts=0)
+    effects = new().handle_summed_draw(41_800.0, 0.0, BUDGET_TOTAL_WATTS, NOW, budget_watts=0)
 
     assert isinstance(effects[0], BroadcastEmergency)
     assert effects[0].message.cut_parts_per_million == MILLION

@@ -40,7 +40,7 @@ def test_emergency_never_raises_a_cap(
         if isinstance(event, EmergencyMessage):
             emergency.receive(event, now)
         elif event is not None:
-            emergency.measured(event, 0.5, 40_000, now, budget_watts=20_000)
+            emergency.handle_summed_draw(event, 0.5, 40_000, now, budget_watts=20_000)
         else:
             emergency.advance(now)
         after = emergency.view(now).cut_parts_per_million

@@ -75,7 +75,7 @@ def test_one_false_row_cannot_park_other_nodes() -> None:
     own = replace(row(1, 2000), demand=wants(1500, minimum_watts=800))
     market = market_of(greedy, *others)
 
-    gifts = market.gives(own, nodes(count), BUDGET.watts, NOW, last_in={})
+    gifts = market.propose_transfers(own, nodes(count), BUDGET.watts, NOW, last_in={})
 
     given = sum(gift.shares for gift in gifts if gift.to == node(2))
     assert given <= 1200 * SHARES_PER_WATT

@@ -29,7 +29,9 @@ class Rack:
             age = now % self.period
             draw = MeteredDraw(**{"watts": self.draws[-3 - age], "age_seconds": age} | result)
             for node, peer in (self.nodes, self.nodes[::-1]):
-                for effect in node.metered(draw, BUDGET, now, budget_watts=SHARED, lag_seconds=4):
+                for effect in node.handle_metered_draw(
+                    draw, BUDGET, now, budget_watts=SHARED, lag_seconds=4
+                ):
                     if isinstance(effect, BroadcastEmergency):
                         peer.receive(effect.message, now)
                 node.advance(now)

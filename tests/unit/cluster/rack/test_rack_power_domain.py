@@ -93,7 +93,7 @@ def test_sole_live_member_trusts_its_meter_while_overdraw_lasts(
         now = NOW + second
         if is_another_alive:
             bench.receive_report(other, now)
-        bench.part.measured(1.05 * bench.part.config.budget_watts, 0.0, now)
+        bench.part.handle_summed_draw(1.05 * bench.part.config.budget_watts, 0.0, now)
         bench.part.advance(now)
         cuts.append(bench.part.emergency.view(now).cut_parts_per_million)
 
@@ -148,6 +148,6 @@ def test_budget_cut_has_a_grace_period_before_emergency(ratio, seconds, is_emerg
     before = bench.part.config.budget_watts
     bench.cut_to(bench.part.config.version.watts // 2, NOW)
 
-    bench.part.measured(ratio * before, 0.0, NOW + seconds)
+    bench.part.handle_summed_draw(ratio * before, 0.0, NOW + seconds)
 
     assert any(isinstance(one, EmergencyChanged) for one in bench.effects) == is_emergency

@@ -48,7 +48,7 @@ def gifts(
 ) -> dict[int, float]:
     """To whom how many watts are given."""
     among = members or sorted(one.node_id for one in (own, *others))
-    given = market(*others).gives(
+    given = market(*others).propose_transfers(
         own,
         among,
         BUDGET.watts,
@@ -112,8 +112,10 @@ def test_no_transfer_is_planned_with_a_silent_node() -> None:
     own, other = row(1, 3000, 1000), row(2, 1000, 3000)
     received = market(other)
 
-    in_time = received.gives(own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS, last_in={})
-    too_late = received.gives(
+    in_time = received.propose_transfers(
+        own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS, last_in={}
+    )
+    too_late = received.propose_transfers(
         own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS + 0.1, last_in={}
     )
 
@@ -166,7 +168,7 @@ def test_refusing_node_still_plans_transfers() -> None:
 
 
 def test_without_a_budget_nothing_moves() -> None:
-    given = market(row(2, 1000, 3000)).gives(row(1, 3000), nodes(2), 0, NOW, last_in={})
+    given = market(row(2, 1000, 3000)).propose_transfers(row(1, 3000), nodes(2), 0, NOW, last_in={})
 
     assert given == ()
 
@@ -295,7 +297,7 @@ def test_custom_target_function_changes_the_transfers() -> None:
     received = Rebalancer(partial(throughput_target, curves=curves))
     received.record_report(row(2, 1500, 4000), NOW)
 
-    given = received.gives(row(1, 1500, 4000), nodes(2), BUDGET.watts, NOW, last_in={})
+    given = received.propose_transfers(row(1, 1500, 4000), nodes(2), BUDGET.watts, NOW, last_in={})
 
     assert given == (ProposedTransfer(to=node(2), shares=500 * SHARES_PER_WATT),)
 

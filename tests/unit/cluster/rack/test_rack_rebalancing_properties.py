@@ -61,7 +61,7 @@ def all_gifts(rows: list[AccountReport], members: list[NodeId]) -> dict[tuple[No
         for row in rows:
             if row.node_id != own.node_id:
                 market.record_report(row, NOW)
-        for gift in market.gives(own, members, BUDGET_WATTS, NOW, last_in={}):
+        for gift in market.propose_transfers(own, members, BUDGET_WATTS, NOW, last_in={}):
             given[own.node_id, gift.to] = gift.shares
     return given
 

@@ -47,7 +47,7 @@ class LimiterBench:
         await wait_all_tasks_blocked()
 
     async def _call(self, name: str, node_id: NodeId, busy: float) -> None:
-        with self.limiter.know(node_id) as may_stay:
+        with self.limiter.authenticated_slot(node_id) as may_stay:
             if not may_stay:
                 self.refused.append(name)
                 return
@@ -59,7 +59,7 @@ class LimiterBench:
 
     async def _stand(self, name: str, host: str) -> None:
         try:
-            with self.limiter.stand(host, 30.0):
+            with self.limiter.handshake_slot(host, 30.0):
                 await trio.sleep_forever()
         except trio.TooSlowError:
             self.gone.append(name)

@@ -76,9 +76,9 @@ async def test_pause_and_resume_requests_take_effect(tmp_path: Path) -> None:
             f"{PATH}/pause", content=json.dumps({"feature": "cooling", "reason": "fans"})
         )
         document = paused.json()
-        pause = executor.rules.pause_of("cooling")
+        pause = executor.guardrails.pause_of("cooling")
         await client.post(f"{PATH}/resume", content="{}")
-        after = executor.rules.pause_of("cooling")
+        after = executor.guardrails.pause_of("cooling")
 
     assert pause is not None
     assert pause.reason == "fans"
@@ -107,7 +107,7 @@ async def test_control_stats_count_modes_actions_and_skips(tmp_path: Path) -> No
     async with living(tmp_path, Mode.OBSERVE) as (bench, executor):
         await executor.authorize(proposal())
         await executor.authorize(proposal("reaping"))
-        stats = count_control(executor.rules, bench.now)
+        stats = count_control(executor.guardrails, bench.now)
 
     assert (("cooling", "observe"), True) in stats.modes
     assert stats.actions_total == ((("cooling", "observe", "would"), 1),)

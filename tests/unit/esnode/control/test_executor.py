@@ -47,7 +47,7 @@ LEASE = Lease(
 
 async def until_paused(executor: ActionExecutor, feature: str) -> None:
     with trio.fail_after(WITHIN_SECONDS):
-        while executor.rules.pause_of(feature) is None:  # noqa: ASYNC110  # nobody is told of it
+        while executor.guardrails.pause_of(feature) is None:  # noqa: ASYNC110  # nobody is told of it
             await trio.sleep(0.02)
 
 
@@ -60,7 +60,7 @@ async def test_action_is_audited_before_and_after(bench: Bench) -> None:
         ticket = ticket_of(await executor.authorize(proposal()))
         before = bench.entries("before")
         bench.pass_by(2.5)
-        await executor.done(
+        await executor.record_result(
             ticket, ActionResult.DONE, read_back="500 W", effect="4 C", has_effect=True
         )
 
@@ -104,7 +104,7 @@ async def test_hung_disk_at_startup_is_awaited_and_leases_are_kept(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with bench.life() as action_executor:
-        await action_executor.lend(LEASE)
+        await action_executor.start_lease(LEASE)
     monkeypatch.setattr(executor, "DISK_SECONDS", 0.05)
     read, times = ActionExecutor._read_memory, iter((0.2,))
 
@@ -145,8 +145,8 @@ async def test_pause_file_is_noticed_within_a_second(bench: Bench) -> None:
     async with bench.life() as executor:
         (bench.control / "PAUSED.cooling").write_text("fans are being changed\n")
         await until_paused(executor, "cooling")
-        pause = executor.rules.pause_of("cooling")
-        other = executor.rules.pause_of("reaping")
+        pause = executor.guardrails.pause_of("cooling")
+        other = executor.guardrails.pause_of("reaping")
 
     assert pause is not None
     assert pause.reason == "fans are being changed"
@@ -182,7 +182,7 @@ async def test_pause_applies_even_if_its_file_cannot_be_written(tmp_path: Path) 
     async with bench.life() as executor:
         (bench.control / "PAUSED").mkdir()  # no file can be opened there
         await executor.reload_pauses()
-        paused = executor.rules.pause_of("cooling")
+        paused = executor.guardrails.pause_of("cooling")
 
     assert paused is not None
 
@@ -197,7 +197,7 @@ async def test_exhausted_action_budget_alarms_and_survives_restart(bench: Bench)
             for number in range(4)
         ]
     async with bench.life() as executor:
-        mode = executor.rules.mode("reaping")
+        mode = executor.guardrails.mode("reaping")
 
     assert why(words[3]) == "budget"
     assert len(bench.alarms) == 1
@@ -258,7 +258,7 @@ async def test_expired_lease_is_reverted_with_retries(
         until_seconds=bench.now + 150.0,
     )
     async with bench.life() as executor:
-        assert await executor.lend(lease)
+        assert await executor.start_lease(lease)
     bench.can_restore = False
     async with bench.life() as executor:
         held = executor.leases.all

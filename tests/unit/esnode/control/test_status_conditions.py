@@ -67,7 +67,7 @@ def test_an_observing_controller_names_its_setting_while_it_would_act(feature, m
 
 def test_a_rate_limited_controller_is_resumed_not_reconfigured():
     rules = Guardrails(FEATURES, {"thermal": Mode.ENFORCE}, now=0.0, settling_seconds=0.0)
-    rules.memory.tripped["thermal"] = "too many actions"
+    rules.state.tripped["thermal"] = "too many actions"
     propose(rules, "thermal")
 
     (condition,) = controller_conditions(rules, 20.0)

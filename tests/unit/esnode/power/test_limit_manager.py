@@ -70,13 +70,13 @@ class LimitMachine(RuleBasedStateMachine):
     @rule(source=sources, watts=limits)
     def claim(self, source, watts):
         found = trio.run(self.views[source].poll, GPU)
-        self.views[source].hold(GPU, watts, found)
+        self.views[source].claim(GPU, watts, found)
         self.wanted[source] = watts
         self.unsaved.add(source)
 
     @rule(source=sources)
     def release(self, source):
-        if GPU in self.views[source].holds:
+        if GPU in self.views[source].claims:
             self.views[source].update_target(GPU, None)
             self.wanted.pop(source, None)
 
@@ -90,9 +90,11 @@ class LimitMachine(RuleBasedStateMachine):
         view = self.views[source]
         self.unsaved.discard(source)
         self.files.pop(source, None)
-        if hold := view.holds.get(GPU):
-            watts = hold.before_watts if source is CALIBRATION else view.persisted_watts(GPU, hold)
-            self.files[source] = watts, hold.before_watts
+        if hold := view.claims.get(GPU):
+            watts = (
+                hold.original_watts if source is CALIBRATION else view.persisted_watts(GPU, hold)
+            )
+            self.files[source] = watts, hold.original_watts
 
     @rule(source=sources)
     def write(self, source):

@@ -27,7 +27,7 @@ def test_a_hot_gpu_without_readings_keeps_the_node_drained_until_it_is_replaced(
         penalty_seconds=0,
     )  # fmt: skip
     heat = ThermalMonitor(str, print)
-    heat.begin([saved])
+    heat.restore([saved])
     heat.tick(snapshot, 1.0)
     means = SimpleNamespace(gate=SimpleNamespace(is_open=True))
     peers = SimpleNamespace(own=lambda: None, others=list, steady_seconds=float, why_not_now=str)

@@ -393,7 +393,7 @@ def test_node_that_closed_no_epoch_sends_no_switch_to_a_peer_that_is_behind() ->
     old_row = second.ledger.row(0.0)
     first, _ = retire_third(bench)
     bench.settle()
-    first.start(book=replace(first.ledger.state, last_statement=None))
+    first.start(state=replace(first.ledger.state, last_statement=None))
     first.keep_all()
 
     first.receive(second, AccountUpdate(row=old_row))

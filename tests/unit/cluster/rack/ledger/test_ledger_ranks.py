@@ -194,7 +194,7 @@ def test_record_omitting_a_creditor_raises_alarm_and_is_not_signed() -> None:
     bench.desk._sign(wrong)
     first.apply_commands()
 
-    word = first.ledger._epoch_closer._statements.state(wrong)
+    word = first.ledger._epoch_closer._statements.sign_statement(wrong)
 
     assert word is None
     assert first.written == []

@@ -85,7 +85,7 @@ def test_rollback_check_times_out_without_replies() -> None:
     node.receive(other, AccountUpdate(row=row_of(other)))
 
     asked = []
-    while node.ledger.is_asking:
+    while node.ledger.is_checking_rollback:
         due = node.ledger.deadline()
         assert due is not None
         node.wait(max(0.01, due - node.now))
@@ -103,17 +103,17 @@ def test_rollback_check_waits_at_most_a_second_for_silent_peers() -> None:
     node.receive(other, other.messages(RollbackResponse)[0])
 
     node.wait(0.9)
-    early = node.ledger.is_asking
+    early = node.ledger.is_checking_rollback
     node.wait(0.2)
 
-    assert (early, node.ledger.is_asking) == (True, False)
+    assert (early, node.ledger.is_checking_rollback) == (True, False)
     assert node.give(third, TENTH)
 
 
 def test_new_ledger_skips_the_rollback_query() -> None:
     node, *_ = Bench().begin()
 
-    assert not node.ledger.is_asking
+    assert not node.ledger.is_checking_rollback
     assert node.messages(RollbackQuery) == []
 
 
@@ -292,7 +292,8 @@ def test_peer_in_the_next_epoch_is_no_evidence_while_the_switch_is_being_written
     row = AccountReport(node_id=peer, stamp=1, epoch=following, shares=0, version=state.version)
 
     detector.handle_response(
-        peer, RollbackResponse(epoch=following, life=2, known_life=2, sequence=0, row=row)
+        peer,
+        RollbackResponse(epoch=following, incarnation=2, known_incarnation=2, sequence=0, row=row),
     )
 
     assert not detector.claims
@@ -318,7 +319,7 @@ def test_peer_that_appears_after_the_rollback_check_is_still_queried() -> None:
     other.receive(node, node.messages(RollbackQuery)[0])
     node.receive(other, other.messages(RollbackResponse)[0])
     node.wait(1.1)
-    assert not node.ledger.is_asking
+    assert not node.ledger.is_checking_rollback
 
     def queried_within(seconds: float) -> set[NodeId]:
         node.said.clear()
@@ -340,7 +341,7 @@ def test_claim_about_an_epoch_that_this_incarnation_began_lowers_no_cap() -> Non
     bench.settle()
     allowance_watts = node.ledger.allowance_watts
 
-    claim = replace(row_of(other), credits=(Credit(giver=node.id, sequence=5),))
+    claim = replace(row_of(other), credits=(Credit(donor=node.id, sequence=5),))
     node.receive(other, AccountUpdate(row=claim))
 
     assert node.ledger.allowance_watts == allowance_watts > 0

@@ -118,7 +118,7 @@ def test_refused_cap_decrease_blocks_the_transfer() -> None:
     donor = opened(A, founded_log())
     donor.give(B, 200)
 
-    donor.take(donor.ledger.refused(NOW))
+    donor.take(donor.ledger.handle_cap_refused(NOW))
 
     assert donor.ledger.allowance_watts == 500
     assert donor.ledger.view().is_refusing
@@ -215,7 +215,7 @@ def test_restarted_sender_resends_grant_once_its_cap_is_confirmed() -> None:
         again.take(again.ledger.advance(later))
     assert all(isinstance(message, RollbackQuery) for _, message in again.drain())
 
-    again.take(again.ledger.bounded(300, later))
+    again.take(again.ledger.set_bound(300, later))
     assert [(to, type(message)) for to, message in again.drain()] == [(B, Grant)]
 
 
@@ -408,7 +408,7 @@ def test_stuck_node_acknowledges_only_a_floor_that_covers_its_cap(raises, is_ack
     node = opened(A, log)
     complied = node.ledger.reported_version
     node.bound(600)
-    node.take(node.ledger.refused(NOW))
+    node.take(node.ledger.handle_cap_refused(NOW))
     for slot in log.domain_config.slots:
         if slot.node_id in raises:
             raised = Slot(name=slot.name, floor_watts=slot.floor_watts + raises[slot.node_id])

@@ -78,14 +78,14 @@ def test_receipt_clears_the_senders_outbox() -> None:
 def test_hardware_can_be_marked_refusing_without_a_transfer() -> None:
     node, *_ = Bench().begin()
 
-    node.take(node.ledger.refused(node.now))
+    node.take(node.ledger.handle_cap_refused(node.now))
 
     assert node.view.is_refusing
 
 
 def test_refusing_flag_clears_when_no_decrease_is_pending() -> None:
     node, *_ = Bench().begin()
-    node.take(node.ledger.refused(node.now))
+    node.take(node.ledger.handle_cap_refused(node.now))
 
     node.ledger.clear_refusal()
 

@@ -8,7 +8,7 @@ import pytest
 from cluster.rack.ledger.commands import ChangeFinished, ChangePrepared, JoinCommand, Slot
 from cluster.rack.units import FIRST_EPOCH
 from tests.support.builders.power_documents import RACK, Log, founded, node_id
-from tests.support.harness.power_machines import config, found, operators_machine, rack_agent
+from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
 
 
 def prepare(log, after=None, **change):
@@ -87,18 +87,18 @@ def test_invalid_changes_sign_nothing(rack):
         assert (result.exit_code, message in result.output) == (code, True), result.output
     del domain_id["layout_support"][node_id(3).hex()]
     assert "gpu-03 is alive, but is not reporting" in run("margin set r01 5%").output
-    assert config(agent).changed_layout is None
+    assert charter(agent).changed_layout is None
 
 
 @pytest.mark.parametrize(("line", "margin_ppm"), [("margin set r01 5%", 50_000), ("cancel r01", 0)])
 def test_a_timed_out_change_can_be_resumed_or_cancelled(rack, line, margin_ppm):
     run, agent, domain_id = rack
     assert run("margin set r01 5% --timeout 0s").exit_code == 1
-    (change_id,) = config(agent).layout.pending
+    (change_id,) = charter(agent).layout.pending
     assert "another change is pending" in run("slot remove r01 u41").output
     domain_id["pending_changes"] = [{"id": change_id, "waiting_for": ["gpu-02"]}]
     assert "waiting for gpu-02" in run("margin set r01 5% --timeout 0s").output
     domain_id["pending_changes"][0]["waiting_for"] = []
 
     assert run(line).exit_code == 0
-    assert (config(agent).layout.margin_ppm, config(agent).layout.pending) == (margin_ppm, {})
+    assert (charter(agent).layout.margin_ppm, charter(agent).layout.pending) == (margin_ppm, {})

@@ -97,7 +97,7 @@ def test_reservation_of_a_dead_source_passes_to_the_next_owner() -> None:
     next_one = Reserve(job=JOB, epoch=1004, decision="d", work=b"work")
 
     assert isinstance(destination.receive(next_one, OTHER, 1.0).reply, Refused)
-    destination.give_up([SOURCE_ID])
+    destination.release_reservations_of([SOURCE_ID])
 
     assert node.dropped == [JOB]
     assert isinstance(destination.receive(next_one, OTHER, 2.0).reply, Reserved)
@@ -132,11 +132,11 @@ def test_unrenewed_reservation_expires() -> None:
     destination.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), SOURCE_ID, 0.0)
 
     destination.advance(119.0)
-    kept = dict(destination.places)
+    kept = dict(destination.reservations)
     destination.advance(121.0)
 
     assert list(kept) == [JOB]
-    assert destination.places == {}
+    assert destination.reservations == {}
     assert node.dropped == [JOB]
 
 
@@ -184,7 +184,7 @@ def test_reservation_lasts_until_the_acceptance_is_durable() -> None:
 
     record = destination.receive(commit(4), SOURCE_ID, 1.0).record
     assert node.dropped == []
-    destination.kept(record)
+    destination.confirm_persisted(record)
 
     assert node.dropped == [JOB]
 
@@ -206,7 +206,7 @@ def test_operator_reassignment_wins_over_a_token_of_the_same_epoch() -> None:
 
 @pytest.mark.parametrize(("epoch", "reply"), [(5, Refused), (6, Superseded)])
 def test_second_token_for_an_epoch_conflicts_until_the_job_has_advanced(epoch, reply) -> None:
-    held = JobOwnership(status=OwnershipStatus.HELD, epoch=epoch, arrival_epoch=5, giver=OTHER)
+    held = JobOwnership(status=OwnershipStatus.HELD, epoch=epoch, arrival_epoch=5, source=OTHER)
 
     assert isinstance(arrivals(Node(on_disk=held)).receive(commit(4), SOURCE_ID, 0.0).reply, reply)
 
@@ -216,7 +216,7 @@ def test_second_token_for_an_epoch_conflicts_until_the_job_has_advanced(epoch, r
     [(SOURCE_ID, 4, True), (SOURCE_ID, 6, False), (OTHER, 4, False)],
 )
 def test_only_the_migration_that_brought_a_job_settles_it(source, epoch, is_recorded) -> None:
-    held = JobOwnership(status=OwnershipStatus.HELD, epoch=5, arrival_epoch=5, giver=SOURCE_ID)
+    held = JobOwnership(status=OwnershipStatus.HELD, epoch=5, arrival_epoch=5, source=SOURCE_ID)
 
     response = arrivals(Node(on_disk=held)).receive(Settle(job=JOB, epoch=epoch), source, 0.0)
 

@@ -138,11 +138,11 @@ def test_ownership_token_verifies_only_with_the_source_key() -> None:
 
     assert read == SIGNED
     assert read.token == RIGHT
-    assert read.is_of(SOURCE.public_key, verifier)
-    assert not read.is_of(other.public_key, verifier)
+    assert read.is_signed_by(SOURCE.public_key, verifier)
+    assert not read.is_signed_by(other.public_key, verifier)
     forged = sign_ownership_token(RIGHT, other)
-    assert not forged.is_of(SOURCE.public_key, verifier)
-    assert not forged.is_of(other.public_key, verifier)  # it names another giver
+    assert not forged.is_signed_by(SOURCE.public_key, verifier)
+    assert not forged.is_signed_by(other.public_key, verifier)  # it names another giver
 
 
 @pytest.mark.parametrize(

@@ -22,8 +22,8 @@ def signed(*, job="job1", epoch=2, decision="d", data_digest=b""):
     token = OwnershipToken(
         job=job,
         epoch=epoch,
-        giver=NodeId.of_public_key(SIGNER.public_key),
-        taker=NodeId(b"\x01" * 16),
+        source=NodeId.of_public_key(SIGNER.public_key),
+        destination=NodeId(b"\x01" * 16),
         decision=decision,
         work_digest=digest_of(b"work"),
         data_digest=data_digest,

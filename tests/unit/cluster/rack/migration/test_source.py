@@ -49,8 +49,8 @@ TOKEN = sign_ownership_token(
     OwnershipToken(
         job="job1",
         epoch=5,
-        giver=NodeId.of_public_key(SIGNER.public_key),
-        taker=DESTINATION,
+        source=NodeId.of_public_key(SIGNER.public_key),
+        destination=DESTINATION,
         decision="d",
         work_digest=digest_of(b"w"),
     ),

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.builders.power_documents import node_id
-from tests.support.harness.power_machines import config, found, operators_machine, rack_agent
+from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
 
 BREAKER = "--breaker 60A --volts 208 --phases 3"
 
@@ -26,7 +26,7 @@ def test_breaker_sets_the_continuous_budget_and_a_peak_only_on_request(rack, opt
 
     result = run(f"{BREAKER} {option}")
 
-    assert (config(agent).budget_watts, config(agent).peak_watts) == (17_292, peak)
+    assert (charter(agent).budget_watts, charter(agent).peak_watts) == (17_292, peak)
     assert "60 A x 208 V line to line x 1.732 = 21,615 VA" in result.stderr
     assert "power factor 1 (assumed" in result.stderr
     assert "21,615 W x 80% = 17,292 W" in result.stderr
@@ -37,7 +37,7 @@ def test_contract_is_the_budget_and_the_breaker_its_peak(rack):
 
     run(f"15kW {BREAKER} --peak breaker")
 
-    assert (config(agent).budget_watts, config(agent).peak_watts) == (15_000, 21_615)
+    assert (charter(agent).budget_watts, charter(agent).peak_watts) == (15_000, 21_615)
 
 
 @pytest.mark.parametrize(("option", "is_warned"), [("", True), ("--spread", False)])
@@ -70,7 +70,7 @@ def test_incomplete_or_conflicting_options_sign_nothing(rack, line, text):
 
     result = run(line)
 
-    assert (result.exit_code, config(agent).budget_watts) == (2, 20_000)
+    assert (result.exit_code, charter(agent).budget_watts) == (2, 20_000)
     assert text in result.stderr
 
 
@@ -79,5 +79,5 @@ def test_breaker_factor_replaces_the_80_percent_rule(rack):
 
     result = run("--breaker 32A --volts 400 --phases 3 --breaker-factor 100%")
 
-    assert config(agent).budget_watts == 22_170
+    assert charter(agent).budget_watts == 22_170
     assert "22,170 W x 100% = 22,170 W\n" in result.stderr

@@ -26,7 +26,7 @@ from tests.support.harness.cluster_machines import Machine
 from tests.support.harness.power_machines import (
     UNDER_BUDGET,
     change_nodes,
-    config,
+    charter,
     found,
     last_command,
     operators_machine,
@@ -85,7 +85,7 @@ def test_a_machine_that_is_off_is_retired_and_replaced(
     assert "add       gpu-04 into slot u03" in result.stderr
     command = last_command(agent)
     assert isinstance(command, RetireCommand)
-    assert (command.out, command.added) == ((node_id(3),), ((node_id(4), "u03"),))
+    assert (command.retired, command.added) == ((node_id(3),), ((node_id(4), "u03"),))
 
 
 RETIREMENTS = [
@@ -209,7 +209,7 @@ def test_command_is_not_signed_if_the_log_changed_after_preview(
 
     assert ended.value.code == 1
     assert "the operator log changed since the preview" in capsys.readouterr().err
-    assert config(agent).budget_watts == 20_000
+    assert charter(agent).budget_watts == 20_000
 
 
 # -- status, explain, gate ------------------------------------------------------------------------

@@ -70,7 +70,7 @@ class Node(Machine):
     def __post_init__(self):
         super().__post_init__()
         load = DeviceLoad(draw_watts=700, is_capped=None, clock_max_hertz=2e9)
-        self.devices.loaded(dict.fromkeys(self.names, load), 0)
+        self.devices.record_loads(dict.fromkeys(self.names, load), 0)
 
     def snapshot(self):
         if self.latest is not (new := super().snapshot()):

@@ -105,7 +105,7 @@ async def test_resumed_thermal_limit_only_lowers(
     bench.limits.update_target("gpu0", None)  # it is cool again
     assert await bench.write() == back
     await bench.write()
-    assert bench.limits.holds == {}
+    assert bench.limits.claims == {}
 
 
 async def test_restore_begun_before_first_read_ends_at_the_found_limit(
@@ -118,7 +118,7 @@ async def test_restore_begun_before_first_read_ends_at_the_found_limit(
     bench.gate.open()
 
     assert await bench.write() == []
-    assert bench.limits.holds == {}
+    assert bench.limits.claims == {}
 
 
 async def test_baseboard_limit_is_not_recorded_as_the_original(

@@ -22,7 +22,7 @@ def watched(rules: str, *, margin: float) -> tuple[ThermalMonitor, list[str]]:
 def test_a_hot_gpu_gets_no_new_work_and_the_others_do():
     watch, reported = watched("", margin=3.0)
 
-    refusals = watch.refusals()
+    refusals = watch.excluded_gpus()
 
     assert list(refusals) == ["GPU-0"]
     assert "hot" in refusals["GPU-0"]
@@ -32,14 +32,14 @@ def test_a_hot_gpu_gets_no_new_work_and_the_others_do():
 def test_observe_mode_reports_a_hot_gpu_without_acting():
     watch, reported = watched("control_thermal is observe", margin=3.0)
 
-    assert watch.refusals() == {}
+    assert watch.excluded_gpus() == {}
     assert any("no action taken: control_thermal is observe" in line for line in reported)
 
 
 def test_cool_gpus_produce_no_messages():
     watch, reported = watched("", margin=40.0)
 
-    assert (watch.refusals(), reported) == ({}, [])
+    assert (watch.excluded_gpus(), reported) == ({}, [])
 
 
 def migration_only():
@@ -89,10 +89,10 @@ def test_hot_inlet_air_blocks_new_jobs_until_it_cools(sensors, is_blocked):
     ipmi = bmc(";".join(f"{name}|7.1|{value} degrees C" for name, value in sensors.items()))
     for second in range(30):
         watch.tick(replace(cool, ipmi=ipmi), second)
-    assert ["inlet" in reason for reason in watch.refusals().values()] == [True] * is_blocked
+    assert ["inlet" in reason for reason in watch.excluded_gpus().values()] == [True] * is_blocked
     assert not watch.decisions[0].must_drain
 
     cooled = replace(cool, ipmi=bmc("Inlet Temp|7.1|37 degrees C"))
     for second in range(30, 900):
         watch.tick(cooled, second)
-    assert not watch.refusals()
+    assert not watch.excluded_gpus()

@@ -32,13 +32,13 @@ class Life:
         until = self.now + seconds
         while self.now < until:
             self.now += 1.0
-            (care,) = self.care.take([look(self.now, margin, **more)], self.now)
+            (care,) = self.care.update([look(self.now, margin, **more)], self.now)
         return care
 
     def wait(self, seconds: float) -> ThermalDecision:
         """Nobody looks."""
         self.now += seconds
-        (care,) = self.care.take([], self.now)
+        (care,) = self.care.update([], self.now)
         return care
 
 
@@ -89,7 +89,7 @@ def test_single_hot_reading_changes_nothing() -> None:
 
     assert care.word == "ok"
     assert care.ceiling_watts is None
-    assert care.is_taking_work
+    assert care.accepts_jobs
 
 
 def test_three_of_four_hot_readings_trigger_the_level() -> None:
@@ -101,15 +101,15 @@ def test_three_of_four_hot_readings_trigger_the_level() -> None:
     care = life.feel(7.0)
 
     assert care.word == "warm"
-    assert not care.is_taking_work
+    assert not care.accepts_jobs
     assert care.ceiling_watts is None
 
 
 def test_sparse_readings_trigger_the_level_after_ten_seconds() -> None:
     care = ThermalPolicy()
-    care.take([look(0.0, 3.0)], 0.0)
+    care.update([look(0.0, 3.0)], 0.0)
 
-    (after,) = care.take([look(10.0, 3.0)], 10.0)
+    (after,) = care.update([look(10.0, 3.0)], 10.0)
 
     assert after.word == "hot"
 
@@ -117,7 +117,7 @@ def test_sparse_readings_trigger_the_level_after_ten_seconds() -> None:
 def test_repeated_sample_does_not_count_twice() -> None:
     care = ThermalPolicy()
     for now in (0.0, 1.0, 2.0, 3.0):
-        (after,) = care.take([look(0.0, 1.0)], now)
+        (after,) = care.update([look(0.0, 1.0)], now)
 
     assert after.word == "ok"
 
@@ -191,8 +191,8 @@ def test_level_clears_after_two_minutes_five_degrees_below_threshold() -> None:
     assert near.word == "warm"
     assert not_yet.word == "warm"
     assert after.word == "ok"
-    assert not after.is_taking_work, "on trial"
-    assert life.feel(13.5, 60.0).is_taking_work
+    assert not after.accepts_jobs, "on trial"
+    assert life.feel(13.5, 60.0).accepts_jobs
 
 
 def test_power_limit_recovers_two_percent_each_half_minute() -> None:
@@ -218,14 +218,14 @@ def test_flap_penalty_doubles_up_to_half_an_hour_then_resets() -> None:
         life.feel(7.0, 3.0)
         life.feel(20.0, 121.0)
         began = life.now
-        while not life.feel(20.0).is_taking_work:
+        while not life.feel(20.0).accepts_jobs:
             pass
         waits.append(round((life.now - began) / 10) * 10)
 
     life.feel(20.0, 7200.0)
     life.feel(7.0, 3.0)
     life.feel(20.0, 125.0)
-    is_taking_after_a_minute = life.feel(20.0, 60.0).is_taking_work
+    is_taking_after_a_minute = life.feel(20.0, 60.0).accepts_jobs
 
     assert waits == [60, 120, 240, 480, 960, 1800, 1800]
     assert is_taking_after_a_minute
@@ -239,8 +239,8 @@ def test_stale_readings_freeze_the_thermal_state() -> None:
 
     assert care.word == "unknown"
     assert care.ceiling_watts == held.ceiling_watts
-    assert not care.is_taking_work
-    assert "no temperature reading for 3600 s" in care.lines[0]
+    assert not care.accepts_jobs
+    assert "no temperature reading for 3600 s" in care.details[0]
 
 
 def test_unobserved_time_does_not_count_as_cool() -> None:
@@ -260,7 +260,7 @@ def test_gpu_without_temperature_is_unknown_and_not_limited() -> None:
     care = life.feel(None, 30.0)
 
     assert care.word == "unknown"
-    assert care.is_taking_work
+    assert care.accepts_jobs
     assert care.ceiling_watts is None
 
 
@@ -271,19 +271,19 @@ def test_gpu_without_settable_limit_is_drained_with_a_reason() -> None:
 
     assert care.ceiling_watts is None
     assert care.must_drain
-    assert "power limits are not supported" in care.lines
+    assert "power limits are not supported" in care.details
 
 
 def test_thermal_state_resumes_after_restart() -> None:
     before = Life()
     held = before.feel(1.0, 3.0)
-    kept = before.care.keep(before.now)
+    kept = before.care.saved_states(before.now)
 
     after = Life()
-    after.care.begin(kept, 0.0)
+    after.care.restore(kept, 0.0)
 
     assert after.wait(0.0).ceiling_watts == held.ceiling_watts
-    assert not after.feel(20.0, 3.0).is_taking_work
+    assert not after.feel(20.0, 3.0).accepts_jobs
     assert after.feel(20.0, 110.0).ceiling_watts == held.ceiling_watts
     assert after.feel(20.0, 2000.0).ceiling_watts is None
 

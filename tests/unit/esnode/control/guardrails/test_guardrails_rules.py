@@ -72,7 +72,7 @@ def test_actions_wait_a_minute_after_start_resume_or_clock_step() -> None:
 
     at_start = held.evaluate(proposal(), 59.0)
     after = held.evaluate(proposal(), 60.0)
-    held.unsettle(100.0)
+    held.restart_settling(100.0)
     unsettled = held.evaluate(proposal(target="gpu GPU-b"), 159.0)
 
     assert reason(at_start) == "settling"
@@ -95,7 +95,7 @@ def test_running_action_is_not_repeated_and_has_a_cooldown() -> None:
     ticket = ticket_of(held.evaluate(proposal("reaping"), 110.0))
 
     during = held.evaluate(proposal("reaping"), 111.0)
-    held.done(ticket, ActionResult.DONE, has_effect=True, now=112.0)
+    held.record_result(ticket, ActionResult.DONE, has_effect=True, now=112.0)
     after = held.evaluate(proposal("reaping"), 113.0)
     for now in range(120, 170, 10):
         held.evaluate(proposal("reaping"), float(now))
@@ -192,7 +192,7 @@ def test_an_action_without_effect_three_times_in_a_row_is_given_up_for_that_targ
     alarms = []
     for now in (100.0, 101.0, 102.0):
         ticket = ticket_of(held.evaluate(proposal(), now))
-        alarms.append(held.done(ticket, ActionResult.DONE, has_effect=False, now=now))
+        alarms.append(held.record_result(ticket, ActionResult.DONE, has_effect=False, now=now))
 
     given_up = held.evaluate(proposal(), 103.0)
     elsewhere = held.evaluate(proposal(target="gpu GPU-b"), 103.0)
@@ -209,7 +209,9 @@ def test_effective_or_unknown_outcome_prevents_giving_up() -> None:
     held = rules()
     for now, effect in enumerate([False, False, True, False, None, False]):
         ticket = ticket_of(held.evaluate(proposal(), 100.0 + now))
-        assert held.done(ticket, ActionResult.DONE, has_effect=effect, now=100.0 + now) == ""
+        assert (
+            held.record_result(ticket, ActionResult.DONE, has_effect=effect, now=100.0 + now) == ""
+        )
 
     assert isinstance(held.evaluate(proposal(), 110.0), Execute)
 
@@ -230,8 +232,8 @@ def test_decision_history_is_bounded_and_recent() -> None:
     for number in range(1500):
         held.evaluate(proposal(target=f"gpu {number}"), 100.0 + number)
 
-    assert len(held.memory.conditions) == 1000
-    assert [one.word for one in held.standing(1599.0, age_seconds=0.0)] == ["would"]
+    assert len(held.state.rule_states) == 1000
+    assert [one.word for one in held.recent_verdicts(1599.0, age_seconds=0.0)] == ["would"]
 
 
 def test_unknown_feature_raises_key_error() -> None:

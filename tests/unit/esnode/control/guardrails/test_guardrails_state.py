@@ -41,7 +41,7 @@ def again(
     held: Guardrails, *, now: float, elapsed: float, leases: tuple[Lease, ...] = ()
 ) -> Guardrails:
     """The rules of the next process, `now` on its own clock."""
-    document = json.loads(json.dumps(encode_guardrail_state(held.memory, leases, 200.0)))
+    document = json.loads(json.dumps(encode_guardrail_state(held.state, leases, 200.0)))
     memory, _ = decode_guardrail_state(document, now=now, elapsed_seconds=elapsed)
     return Guardrails(
         (REAPING, COOLING),
@@ -54,7 +54,7 @@ def again(
 def test_pauses_fallbacks_and_abandoned_targets_survive_restart() -> None:
     held = rules()
     held.pause(EVERYTHING, Pause(reason="r", by="alice", at_unix_seconds=5.0))
-    held.memory.tripped["reaping"] = "why"
+    held.state.tripped["reaping"] = "why"
 
     after = again(held, now=7.0, elapsed=10.0)
 
@@ -70,9 +70,9 @@ def test_budgets_and_ownership_expire_during_downtime() -> None:
     late = again(held, now=1000.0, elapsed=3600.0)
 
     assert soon.remaining_count("cooling", 1000.0) == COOLING.per_hour_count - 1
-    assert soon.memory.owner_at_seconds == 1000.0 - 60.0 - 100.0
+    assert soon.state.owner_at_seconds == 1000.0 - 60.0 - 100.0
     assert late.remaining_count("cooling", 1000.0) == COOLING.per_hour_count
-    assert late.memory.owner_at_seconds is None
+    assert late.state.owner_at_seconds is None
 
 
 def test_interrupted_action_is_unknown_and_can_be_retried() -> None:
@@ -101,7 +101,7 @@ def test_interrupted_action_is_unknown_and_can_be_retried() -> None:
     ],
 )
 def test_invalid_guardrail_state_gives_one_line_error(change: dict[str, object], line: str) -> None:
-    document = encode_guardrail_state(rules().memory, (), 0.0) | change
+    document = encode_guardrail_state(rules().state, (), 0.0) | change
 
     with pytest.raises(InvalidGuardrailState, match=line):
         decode_guardrail_state(document, now=0.0, elapsed_seconds=0.0)
@@ -120,7 +120,7 @@ def test_expired_lease_remains_until_reverted() -> None:
 def test_a_second_change_keeps_the_first_original() -> None:
     leases = Leases((LEASE,))
 
-    leases.take(replace(LEASE, id="act-2", original="closed", changed="shut", until_seconds=500.0))
+    leases.add(replace(LEASE, id="act-2", original="closed", changed="shut", until_seconds=500.0))
 
     assert [(one.id, one.original, one.changed) for one in leases.all] == [
         ("act-2", "open", "shut")
@@ -139,7 +139,7 @@ def test_one_lease_or_all_can_be_ended_on_request() -> None:
 
 
 def test_leases_keep_their_remaining_time_across_restart() -> None:
-    document = json.loads(json.dumps(encode_guardrail_state(rules().memory, (LEASE,), 150.0)))
+    document = json.loads(json.dumps(encode_guardrail_state(rules().state, (LEASE,), 150.0)))
 
     _, leases = decode_guardrail_state(document, now=1000.0, elapsed_seconds=20.0)
 

@@ -209,8 +209,8 @@ async def test_progress_is_reported_without_disk_access(
             raise AssertionError("the disk was asked")
 
         monkeypatch.setattr(again.receiver.staging, "held", hang)
-        assert again.receiver.progress_of(digest).is_whole
-        assert not again.receiver.progress_of(bytes(32)).is_whole
+        assert again.receiver.progress_of(digest).is_complete
+        assert not again.receiver.progress_of(bytes(32)).is_complete
 
 
 async def test_abandoned_checkpoint_releases_its_space(
@@ -330,7 +330,7 @@ async def test_verified_shared_checkpoint_survives_a_restart(
     anew = Node(tmp_path / "destination")
 
     async with anew.running():
-        assert anew.receiver.progress_of(checkpoint.digest).is_whole
+        assert anew.receiver.progress_of(checkpoint.digest).is_complete
 
 
 async def test_total_size_of_cached_manifests_is_bounded(tmp_path: Path) -> None:

@@ -285,7 +285,7 @@ def test_powered_off_node_can_be_retired() -> None:
         retired=(node_id(3),),
         evidence="outlet 3 is switched off",
     )
-    assert (plan.gone, plan.signers, plan.absent) == (("gpu-03",), ("gpu-01", "gpu-02"), ())
+    assert (plan.retired, plan.signers, plan.absent) == (("gpu-03",), ("gpu-01", "gpu-02"), ())
     encode_power_command(plan.command)
 
 
@@ -305,7 +305,7 @@ def test_second_failure_creates_a_superset_retirement_of_next_rank() -> None:
     plan = retire(founded(), first, who=second, machines=machines)
 
     assert plan.command.rank == 1
-    assert plan.command.out == (node_id(3), node_id(2))
+    assert plan.command.retired == (node_id(3), node_id(2))
     assert plan.command.added == ((node_id(4), "u03"),)
     assert plan.signers == ("gpu-01", "gpu-04")
     assert any("pending retirement of rank 0" in note for note in plan.notes)
@@ -317,7 +317,7 @@ def test_new_member_failing_before_epoch_end_is_dropped_from_next_rank() -> None
 
     plan = retire(founded(), first, who=dead, machines=(machine(1), machine(2), OFF, dead))
 
-    assert (plan.command.rank, plan.command.out, plan.command.added) == (1, (node_id(3),), ())
+    assert (plan.command.rank, plan.command.retired, plan.command.added) == (1, (node_id(3),), ())
 
 
 @pytest.mark.parametrize(

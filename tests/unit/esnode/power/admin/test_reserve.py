@@ -37,7 +37,9 @@ def node(*keys, cpus=0, **options):
         for index in range(cpus)
     ]
     devices = PowerDevices(settle_seconds=2, **{"rest_watts": None} | options)
-    devices.found(decode_reply(encode_reply(RangesListed(ranges=tuple(ranges), absent=()))).ranges)
+    devices.record_discovery(
+        decode_reply(encode_reply(RangesListed(ranges=tuple(ranges), absent=()))).ranges
+    )
     limits = [
         EnforcedLimit(
             device=device,
@@ -48,7 +50,7 @@ def node(*keys, cpus=0, **options):
         )
         for index, (device, model) in enumerate(models.items())
     ]
-    devices.seen(limits, 0)
+    devices.record_poll(limits, 0)
     return devices
 
 

@@ -96,12 +96,12 @@ async def test_unsupported_accelerator_is_covered_by_rest_watts(
 
 async def test_refused_limit_is_reported_until_a_probe_succeeds(tmp_path: Path) -> None:
     writer = await capped(tmp_path, gpu := MemoryDevice(refuses=True))
-    assert "refused a lower power limit" in writer.standing[0]
+    assert "refused a lower power limit" in writer.ongoing_problems[0]
     assert not await writer.accepts_reductions(lambda *_: None, lambda: True)
 
     gpu.refuses = False
     assert await writer.accepts_reductions(lambda *_: None, lambda: True)
-    assert writer.standing == ()
+    assert writer.ongoing_problems == ()
 
 
 @pytest.mark.parametrize(("found", "maximum"), [(100, 125), (253, 253), (4095, 500)])

@@ -68,7 +68,7 @@ class CappedNode:
         for _ in range(4):
             self.now += 5
             await self.writer.poll()
-            await self.writer.arrange("test")
+            await self.writer.rebalance("test")
         await self.store.save()
         return self.gpu.requested_watts
 
@@ -83,7 +83,7 @@ class CappedNode:
         for _ in range(3):
             self.now += 5
             await self.job.write()
-        assert not self.job.holds
+        assert not self.job.claims
         return self.gpu.requested_watts
 
     def set_limit(self, watts):
@@ -293,8 +293,8 @@ def test_lowest_draw_is_kept_under_load_and_forgotten_when_idle():
     monitor = ComplianceMonitor(2.0)
     for second in range(300):
         limit = 200 if second < 10 else 250
-        monitor.limited("gpu", limit, second, 200)
-        monitor.drew({"gpu": (max(240, limit) if second < 200 else 70, 0.0)}, second)
+        monitor.record_limit("gpu", limit, second, 200)
+        monitor.record_draws({"gpu": (max(240, limit) if second < 200 else 70, 0.0)}, second)
         if second == 199:
             assert monitor.lowest_draw_watts("gpu") == 245
     assert monitor.lowest_draw_watts("gpu") is None

@@ -20,15 +20,15 @@ from tests.support.harness.actuator_bench import SETTLE, look, settled, writes
 def test_lower_cap_supersedes_an_unapplied_write() -> None:
     actuator = settled(2000)
     at = 10.0
-    effects = actuator.want(1900, at)
+    effects = actuator.set_target(1900, at)
 
     for lower in range(1800, 1000, -100):
-        actuator.want(lower, at)
+        actuator.set_target(lower, at)
         is_overtaken = actuator.is_lower_wanted(lower + 100)
         at += 0.1
-        effects += actuator.written(2000, at)  # nobody waited until it was obeyed
+        effects += actuator.handle_write_result(2000, at)  # nobody waited until it was obeyed
         assert is_overtaken
-    effects += actuator.written(1100, at + 0.1)
+    effects += actuator.handle_write_result(1100, at + 0.1)
     look(actuator, 1100, at + SETTLE)
     early = actuator.bound_watts(at + SETTLE)
     look(actuator, 1100, at + 0.1 + SETTLE)
@@ -101,7 +101,7 @@ async def test_unreachable_setter_is_not_taken_for_a_busy_driver() -> None:
     writer = writer_of(UnreachableSetter())
 
     assert await writer.poll() is None
-    assert writer.standing == ("the helper is not running",)
+    assert writer.ongoing_problems == ("the helper is not running",)
 
 
 async def test_limit_that_a_cap_replaces_is_persisted(tmp_path: Path) -> None:

@@ -16,15 +16,15 @@ def play(
 ) -> tuple[ComplianceMonitor, list[str]]:
     """A GPU at 700 W takes these limits, and draws so much, each at its time."""
     monitor, lines = ComplianceMonitor(SETTLE_SECONDS), []
-    monitor.limited("gpu0", 700, -100.0)
+    monitor.record_limit("gpu0", 700, -100.0)
     events = sorted([(at, 0, watts) for at, watts in limits] + [(at, 1, w) for at, w in draws])
     for at, is_draw, watts in events:
         if at > until:
             break
         if is_draw:
-            lines += monitor.drew({"gpu0": (watts, 0.0)}, at)
+            lines += monitor.record_draws({"gpu0": (watts, 0.0)}, at)
         else:
-            monitor.limited("gpu0", watts, at)
+            monitor.record_limit("gpu0", watts, at)
     return monitor, lines
 
 
@@ -102,7 +102,7 @@ def test_reading_older_than_the_limit_is_ignored():
     monitor, _ = play([(0.0, 350)], [(-0.1, 340.0)], 1.0)
     assert not monitor.is_measured("gpu0")
 
-    monitor.drew({"gpu0": (340.0, 0.0)}, 1.0)
+    monitor.record_draws({"gpu0": (340.0, 0.0)}, 1.0)
 
     assert monitor.is_measured("gpu0")
 
@@ -132,7 +132,7 @@ def test_ripple_raises_an_alarm_only_with_an_excessive_mean(poll_seconds, mean_w
 def test_driver_average_overrides_readings_that_hit_bursts(average_watts, has_alarm):
     monitor, _ = play([(0.0, 400)], [], 0)
     for now in range(10, 20):
-        monitor.averaged("gpu0", average_watts, now)
-        monitor.drew({"gpu0": (570, 0.0)}, now)
+        monitor.record_driver_mean("gpu0", average_watts, now)
+        monitor.record_draws({"gpu0": (570, 0.0)}, now)
 
     assert bool(monitor.alarms) == has_alarm

@@ -14,7 +14,7 @@ def look(draws: DrawTracker, watts: int | None, at: float, *, is_held_back: bool
         draw_watts=watts,
         is_held_back=is_held_back,
     )
-    draws.seen([said], at)
+    draws.record_poll([said], at)
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,9 @@ def test_snapshot_draw_is_used_without_fast_samples() -> None:
     draws = DrawTracker(2.0)
     look(draws, None, 10.0)
 
-    draws.loaded({"gpu0": DeviceLoad(draw_watts=300.0, is_capped=True, age_seconds=1.0)}, 10.5)
+    draws.record_loads(
+        {"gpu0": DeviceLoad(draw_watts=300.0, is_capped=True, age_seconds=1.0)}, 10.5
+    )
 
     assert draws.newest_watts(["gpu0"]) == 300.0
     assert not draws.has_changed()
@@ -44,7 +46,9 @@ def test_stale_fast_samples_fall_back_to_the_snapshot() -> None:
     draws = DrawTracker(2.0)
     look(draws, 600, 10.0)
 
-    draws.loaded({"gpu0": DeviceLoad(draw_watts=80.0, is_capped=False, age_seconds=1.0)}, 20.0)
+    draws.record_loads(
+        {"gpu0": DeviceLoad(draw_watts=80.0, is_capped=False, age_seconds=1.0)}, 20.0
+    )
 
     assert draws.newest_watts(["gpu0"]) == 80.0
 

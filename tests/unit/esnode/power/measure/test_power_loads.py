@@ -124,12 +124,14 @@ def test_held_back_watts_are_the_room_above_a_throttled_limit(
 
 def test_demand_is_relative_to_floor_and_within_hardware_range() -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
-    devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
+    devices.record_discovery(
+        [LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)]
+    )
     estimator = NodeDemandEstimator(priority=2)
     busy = snapshot(650, 750, reasons=("sw_power_cap",))
 
-    estimator.take(busy, devices, is_settled=False, now=1.0)
-    wants = estimator.wants(devices, 300, is_short=False, now=1.0)
+    estimator.record_snapshot(busy, devices, is_settled=False, now=1.0)
+    wants = estimator.demand(devices, 300, is_short=False, now=1.0)
 
     assert (wants.maximum_watts, wants.minimum_watts, wants.priority) == (500, 0, 2)
     assert wants.demand_watts == 500
@@ -138,13 +140,15 @@ def test_demand_is_relative_to_floor_and_within_hardware_range() -> None:
 
 def test_watts_reserved_for_jobs_count_as_demand_while_idle() -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
-    devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
+    devices.record_discovery(
+        [LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)]
+    )
     idle = snapshot(60, 160)
     wants = []
     for promised in (0, 150):
         estimator = NodeDemandEstimator(promised_watts=lambda promised=promised: promised)
-        estimator.take(idle, devices, is_settled=False, now=1.0)
-        wants.append(estimator.wants(devices, 300, is_short=False, now=1.0))
+        estimator.record_snapshot(idle, devices, is_settled=False, now=1.0)
+        wants.append(estimator.demand(devices, 300, is_short=False, now=1.0))
 
     assert [one.minimum_watts for one in wants] == [0, 150]
     assert wants[0].demand_watts < 150
@@ -170,15 +174,17 @@ def test_draw_before_a_cap_settles_is_not_surplus(age_seconds: float, surplus_wa
 
 def test_surplus_is_measured_from_when_the_cap_settled() -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
-    devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
+    devices.record_discovery(
+        [LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)]
+    )
     devices.cap_watts = 600
-    devices.seen([EnforcedLimit(device="gpu", enforced_watts=500, requested_watts=500)], 0.0)
+    devices.record_poll([EnforcedLimit(device="gpu", enforced_watts=500, requested_watts=500)], 0.0)
     estimator = NodeDemandEstimator()
     surplus: list[int] = []
 
     for now in range(-10, 5):  # the GPU draws 100 W more than its limit
         over = snapshot(600, 700 + now % 2 / 10, meter_age_seconds=0.5)
-        estimator.take(over, devices, is_settled=now >= 2, now=float(now))
+        estimator.record_snapshot(over, devices, is_settled=now >= 2, now=float(now))
         surplus.append(devices.rest.surplus_watts)
 
     assert not any(surplus[:-2])
@@ -211,13 +217,17 @@ def test_gpu_is_unlimitable_only_if_its_driver_says_so(
 def test_a_cap_that_meets_the_demand_does_not_throttle(limit, draw):
     """The meter shows 100 W of uncapped load, but the cap reserves 400 W."""
     devices = PowerDevices(settle_seconds=2.0, rest_watts=400, efficiency=EXACT)
-    devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
-    devices.seen([EnforcedLimit(device="gpu", enforced_watts=limit, requested_watts=limit)], 0.0)
+    devices.record_discovery(
+        [LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)]
+    )
+    devices.record_poll(
+        [EnforcedLimit(device="gpu", enforced_watts=limit, requested_watts=limit)], 0.0
+    )
     busy = snapshot(draw, draw + 100, reasons=("sw_power_cap",) if draw == limit else ())
     estimator = NodeDemandEstimator()
-    estimator.take(busy, devices, is_settled=False, now=1.0)
+    estimator.record_snapshot(busy, devices, is_settled=False, now=1.0)
 
-    cap = 600 + estimator.wants(devices, 600, is_short=True, now=1.0).demand_watts
+    cap = 600 + estimator.demand(devices, 600, is_short=True, now=1.0).demand_watts
 
     assert cap - devices.chassis.rest_watts == 700
 

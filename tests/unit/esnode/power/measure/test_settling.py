@@ -8,10 +8,10 @@ from esnode.power.measure.settling import WATCH_SECONDS, ObservedSettleTime, Set
 def after(draws: list[tuple[float, float]]) -> ObservedSettleTime | None:
     """A GPU is lowered to 400 W at 100 s; it then draws so much at these times."""
     settling = SettleTimeTracker()
-    settling.limited("gpu0", 400, is_lowering=True, now=100.0)
+    settling.record_limit("gpu0", 400, is_lowering=True, now=100.0)
     for at, watts in draws:
-        settling.drew({"gpu0": (watts, 0.1)}, at + 0.1)
-    return settling.seen
+        settling.record_draws({"gpu0": (watts, 0.1)}, at + 0.1)
+    return settling.observed
 
 
 @pytest.mark.parametrize(
@@ -40,23 +40,23 @@ def test_settle_time_is_observed_from_draw_crossing_the_new_limit(
 
 def test_intervening_raise_discards_the_settle_observation() -> None:
     settling = SettleTimeTracker()
-    settling.limited("gpu0", 400, is_lowering=True, now=100.0)
-    settling.drew({"gpu0": (600.0, 0.0)}, 100.5)
-    settling.limited("gpu0", 700, is_lowering=False, now=101.0)
-    settling.drew({"gpu0": (390.0, 0.0)}, 102.0)
+    settling.record_limit("gpu0", 400, is_lowering=True, now=100.0)
+    settling.record_draws({"gpu0": (600.0, 0.0)}, 100.5)
+    settling.record_limit("gpu0", 700, is_lowering=False, now=101.0)
+    settling.record_draws({"gpu0": (390.0, 0.0)}, 102.0)
 
-    assert settling.seen is None
+    assert settling.observed is None
 
 
 def test_settle_estimate_drops_the_slowest_percent() -> None:
     settling = SettleTimeTracker()
     for number in range(100):
         began = 100.0 * number
-        settling.limited("gpu0", 400, is_lowering=True, now=began)
+        settling.record_limit("gpu0", 400, is_lowering=True, now=began)
         slow = 30.0 if number == 50 else 0.5
-        settling.drew({"gpu0": (600.0, 0.0)}, began + slow)
-        settling.drew({"gpu0": (390.0, 0.0)}, began + slow + 0.5)
+        settling.record_draws({"gpu0": (600.0, 0.0)}, began + slow)
+        settling.record_draws({"gpu0": (390.0, 0.0)}, began + slow + 0.5)
 
-    assert settling.seen == ObservedSettleTime(
+    assert settling.observed == ObservedSettleTime(
         at_least_seconds=0.5, at_most_seconds=1.0, lowerings_count=100
     )

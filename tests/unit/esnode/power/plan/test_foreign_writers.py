@@ -16,7 +16,7 @@ def found(enforced: int | None, requested: int | None = None) -> list[EnforcedLi
 
 def writers(ours: int = 400) -> ExternalWriters:
     made = ExternalWriters(settle_seconds=2.0)
-    made.wrote("a", ours, now=0.0)
+    made.record_write("a", ours, now=0.0)
     return made
 
 
@@ -25,7 +25,7 @@ def insist(foreign: ExternalWriters, now: float) -> float:
     for _ in range(3):
         (finding,) = foreign.detect(found(700, 700), now)
         assert isinstance(finding, ExternallyRaised)
-        foreign.wrote("a", finding.watts, now)
+        foreign.record_write("a", finding.watts, now)
         now += 3.0
     foreign.detect(found(700, 700), now)
     return now
@@ -84,9 +84,9 @@ def test_in_band_ceiling_persists_after_a_lower_own_write() -> None:
     foreign = writers()
     foreign.detect(found(300, 300), 10.0)
 
-    foreign.wrote("a", 250, 20.0)
+    foreign.record_write("a", 250, 20.0)
     foreign.detect(found(250, 250), 30.0)
-    foreign.wrote("a", 300, 40.0)
+    foreign.record_write("a", 300, 40.0)
     foreign.detect(found(300, 300), 5000.0)
 
     assert foreign.ceiling_watts("a") == 300
@@ -104,7 +104,7 @@ def test_ceiling_clears_when_the_external_writer_lifts_it() -> None:
 def test_hidden_out_of_band_ceiling_is_probed_again_later() -> None:
     foreign = writers()
     foreign.detect(found(300, 400), 10.0)
-    foreign.wrote("a", 300, 20.0)
+    foreign.record_write("a", 300, 20.0)
 
     foreign.detect(found(300, 300), 609.0)
     before = foreign.ceiling_watts("a")
@@ -129,7 +129,7 @@ def test_external_raise_is_reverted_three_times_then_given_up() -> None:
 
     for now in (10.0, 20.0, 30.0, 40.0, 50.0):
         findings.extend(foreign.detect(found(700, 700), now))
-        foreign.wrote("a", 400, now)
+        foreign.record_write("a", 400, now)
 
     assert findings == [
         ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=1),
@@ -137,7 +137,7 @@ def test_external_raise_is_reverted_three_times_then_given_up() -> None:
         ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=3),
         LimitContested(device="a", ours_watts=400, found_watts=700),
     ]
-    assert foreign.is_given_up("a")
+    assert foreign.is_contested("a")
     assert findings[-1].reason.endswith("the device is counted at 700 W and lowered every 60 s")
 
 
@@ -154,7 +154,7 @@ def test_external_raise_counts_once_until_the_rewrite_settles() -> None:
 def test_raise_count_resets_after_ten_quiet_minutes() -> None:
     foreign = writers()
     foreign.detect(found(700, 700), 10.0)
-    foreign.wrote("a", 400, 10.0)
+    foreign.record_write("a", 400, 10.0)
 
     foreign.detect(found(400, 400), 600.0)
     foreign.detect(found(400, 400), 610.0)
@@ -167,7 +167,7 @@ def test_raise_count_resets_after_ten_quiet_minutes() -> None:
 def test_raise_count_persists_within_ten_minutes() -> None:
     foreign = writers()
     foreign.detect(found(700, 700), 10.0)
-    foreign.wrote("a", 400, 10.0)
+    foreign.record_write("a", 400, 10.0)
 
     foreign.detect(found(400, 400), 609.0)
     (finding,) = foreign.detect(found(700, 700), 609.5)
@@ -181,11 +181,11 @@ def test_given_up_device_recovers_after_a_quiet_period() -> None:
     now = insist(foreign, 10.0)
 
     foreign.detect(found(400, 400), now + 599.0)
-    is_still_given_up = foreign.is_given_up("a")
+    is_still_given_up = foreign.is_contested("a")
     foreign.detect(found(400, 400), now + 600.0)
 
     assert is_still_given_up
-    assert not foreign.is_given_up("a")
+    assert not foreign.is_contested("a")
 
 
 def test_given_up_device_is_lowered_once_a_minute_while_raised() -> None:
@@ -197,11 +197,11 @@ def test_given_up_device_is_lowered_once_a_minute_while_raised() -> None:
         for finding in foreign.detect(found(700, 700), now + second):
             assert isinstance(finding, ExternallyRaised)
             lowered.append(second)
-            foreign.wrote("a", 400, now + second)
+            foreign.record_write("a", 400, now + second)
 
     assert len(lowered) == 10
     assert min(b - a for a, b in pairwise(lowered)) == 60
-    assert foreign.is_given_up("a")
+    assert foreign.is_contested("a")
     assert foreign.raised_watts("a") == 700
 
 
@@ -214,9 +214,9 @@ def test_higher_limit_after_a_read_gap_is_not_blamed_on_a_writer() -> None:
         assert foreign.detect(found(700, 700), now + 5.0) == (
             LimitReset(device="a", ours_watts=400, found_watts=700),
         )
-        foreign.wrote("a", 400, now + 5.0)
+        foreign.record_write("a", 400, now + 5.0)
 
-    assert not foreign.is_given_up("a")
+    assert not foreign.is_contested("a")
     (finding,) = foreign.detect(found(700, 700), 400.0)
     assert isinstance(finding, ExternallyRaised)
 
@@ -248,4 +248,4 @@ def test_operator_can_reclaim_a_given_up_device() -> None:
 
     foreign.release("a")
 
-    assert not foreign.is_given_up("a")
+    assert not foreign.is_contested("a")

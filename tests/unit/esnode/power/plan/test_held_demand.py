@@ -21,7 +21,7 @@ class CappedNode:
 
     def __init__(self, gang="", jobs="aaaa"):
         self.devices = PowerDevices(settle_seconds=1, rest_watts=0)
-        self.devices.found(
+        self.devices.record_discovery(
             LimitRange(device=gpu, kind="gpu", minimum_watts=200, maximum_watts=700) for gpu in GPUS
         )
         self.estimator, self.now = NodeDemandEstimator(), 0.0
@@ -49,13 +49,13 @@ class CappedNode:
             polls = [
                 EnforcedLimit(device=g, enforced_watts=w, requested_watts=w) for g, w in limits
             ]
-            self.devices.draws.seen(polls, self.now)
+            self.devices.draws.record_poll(polls, self.now)
             gpus = tuple(
                 GpuState(uuid=GPUS[at], is_up=True, reading=self.reading(at, watts))
                 for at, watts in enumerate(demand_watts)
             )
             snapshot = Snapshot(taken_at_seconds=0, sequence=0, gpus=gpus, gpu_jobs=self._jobs)
-            self.estimator.take(snapshot, self.devices, is_settled=True, now=self.now)
+            self.estimator.record_snapshot(snapshot, self.devices, is_settled=True, now=self.now)
             chassis = self.devices.chassis
             cap = chassis.inlet_watts(4 * EQUAL_WATTS + chassis.rest_watts)
             self.limits = [one.watts for one in split(cap, self.devices.parts(), chassis)]
@@ -63,7 +63,7 @@ class CappedNode:
 
     @property
     def need_watts(self):
-        return self.estimator.wants(self.devices, 870, now=self.now).need_watts
+        return self.estimator.demand(self.devices, 870, now=self.now).need_watts
 
 
 def process(name):

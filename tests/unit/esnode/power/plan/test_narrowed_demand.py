@@ -33,7 +33,7 @@ def test_held_gpu_asks_for_its_whole_range_only_if_it_is_busy(curve, wants_all):
     chassis = PowerDevices(settle_seconds=2, rest_watts=300).chassis
     devices = SimpleNamespace(parts=lambda: (part,), chassis=chassis, lowest_watts=550)
 
-    demand = NodeDemandEstimator().wants(devices, 550, now=0.0, fair_watts=400)
+    demand = NodeDemandEstimator().demand(devices, 550, now=0.0, fair_watts=400)
 
     assert demand.maximum_watts > 200
     assert demand.demand_watts == (demand.maximum_watts if wants_all else 0)

@@ -33,7 +33,7 @@ def test_idle_meter_reading_does_not_lower_the_draw_bound(
     rest_watts: int | None, counted_watts: int
 ) -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
-    devices.found([limits_of("gpu0"), limits_of("gpu1")])
+    devices.record_discovery([limits_of("gpu0"), limits_of("gpu1")])
 
     idle_for(devices, 4000)
     devices.cap_watts = 1500
@@ -46,7 +46,7 @@ def test_idle_meter_reading_does_not_lower_the_draw_bound(
 def hold_below(machine: Machine, device: str, watts: int, now: float) -> None:
     """The hardware itself holds a device there, whatever is asked of it."""
     requested = machine.in_force
-    machine.devices.seen(
+    machine.devices.record_poll(
         (
             EnforcedLimit(
                 device=name,
@@ -108,7 +108,7 @@ def lower(machine: Machine) -> None:
 
 
 def draw(machine: Machine, watts: float, at: float, now: float) -> tuple[str, ...]:
-    return machine.devices.loaded(
+    return machine.devices.record_loads(
         {
             "gpu0": DeviceLoad(draw_watts=watts, is_capped=False, age_seconds=now - at),
             "gpu1": DeviceLoad(draw_watts=200.0, is_capped=False, age_seconds=now - at),
@@ -187,8 +187,10 @@ def test_gpu_without_a_limit_range_leaves_the_node_unbounded(
     rest_watts: int | None, says_none: bool, line: str | None
 ) -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
-    devices.found([limits_of("gpu0")])
-    devices.seen([EnforcedLimit(device="gpu0", enforced_watts=700, requested_watts=700)], 0.0)
+    devices.record_discovery([limits_of("gpu0")])
+    devices.record_poll(
+        [EnforcedLimit(device="gpu0", enforced_watts=700, requested_watts=700)], 0.0
+    )
 
     devices.record_gpus({"gpu0": False, "gpu1": says_none})
 
@@ -202,7 +204,7 @@ def test_late_discovered_gpu_is_included_in_the_bound() -> None:
     machine = Machine("gpu")
     machine.devices.record_gpus({"gpu0": False, "gpu1": False})
 
-    machine.devices.found([limits_of("gpu1")])
+    machine.devices.record_discovery([limits_of("gpu1")])
 
     assert machine.devices.unbounded == ()
     assert machine.devices.in_force_watts is None  # until its limit is read
@@ -212,7 +214,7 @@ def test_late_discovered_gpu_is_included_in_the_bound() -> None:
 def test_cap_raise_blocked_by_journal_failure_is_withdrawn(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, gpu=at(300))
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
-    devices.found(bench.ranges().ranges)
+    devices.record_discovery(bench.ranges().ranges)
     estimator = NodeDemandEstimator()
     held_back = snapshot(300, 400, reasons=("sw_power_cap",))
     bench.journal.path.unlink(missing_ok=True)
@@ -222,13 +224,15 @@ def test_cap_raise_blocked_by_journal_failure_is_withdrawn(tmp_path: Path) -> No
 
     for second in range(10):
         now = float(second)
-        devices.seen(bench.read().limits, now)
+        devices.record_poll(bench.read().limits, now)
         plan = devices.plan(now)
         if plan:
-            devices.asked(plan, now)
-            devices.answered(bench.order(**{one.device: one.watts for one in plan}).outcomes, now)
-        estimator.take(held_back, devices, is_settled=True, now=now)
-        wanted.append(estimator.wants(devices, 300, is_short=False, now=now).maximum_watts)
+            devices.record_request(plan, now)
+            devices.record_outcomes(
+                bench.order(**{one.device: one.watts for one in plan}).outcomes, now
+            )
+        estimator.record_snapshot(held_back, devices, is_settled=True, now=now)
+        wanted.append(estimator.demand(devices, 300, is_short=False, now=now).maximum_watts)
 
     assert bench.devices.devices["gpu"].enforced_watts == 300
     assert wanted[0] == 500

@@ -38,7 +38,7 @@ def test_old_limit_counts_until_the_decrease_applies() -> None:
     machine = Machine()
     machine.devices.cap_watts = 900
     plan = machine.devices.plan(10.0)
-    machine.devices.asked(plan, 10.0)
+    machine.devices.record_request(plan, 10.0)
 
     assert machine.devices.in_force_watts == 1500
 
@@ -47,7 +47,7 @@ def test_a_device_is_raised_only_once_the_other_has_settled_lower() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(10.0)
-    machine.devices.loaded({"gpu0": BUSY, "gpu1": IDLE}, 15.0)
+    machine.devices.record_loads({"gpu0": BUSY, "gpu1": IDLE}, 15.0)
 
     first = machine.write(20.0)
     waiting = machine.devices.is_raise_waiting
@@ -76,7 +76,7 @@ def test_raise_that_fits_under_the_cap_is_immediate() -> None:
 def test_an_unknown_limit_makes_the_whole_cap_unknown_and_is_written() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
-    machine.devices.seen(
+    machine.devices.record_poll(
         [EnforcedLimit(device="gpu0", enforced_watts=None, requested_watts=None)], 1.0
     )
 
@@ -87,7 +87,7 @@ def test_an_unknown_limit_makes_the_whole_cap_unknown_and_is_written() -> None:
 def test_a_processor_that_refuses_counts_at_its_maximum() -> None:
     machine = Machine("gpu", "cpu")
     machine.devices.cap_watts = 1000
-    machine.devices.answered(
+    machine.devices.record_outcomes(
         [LimitRefused(device="cpu1", asked_watts=300, enforced_watts=400, reason="locked")], 1.0
     )
 
@@ -104,7 +104,7 @@ def test_processor_with_postponed_write_stays_settable() -> None:
         device="cpu1", asked_watts=300, enforced_watts=200, reason="disk full", is_postponed=True
     )
 
-    machine.devices.answered([refused], 1.0)
+    machine.devices.record_outcomes([refused], 1.0)
 
     assert all(part.is_settable for part in machine.devices.parts())
 
@@ -138,7 +138,7 @@ def test_driver_reloads_do_not_count_as_external_writes() -> None:
     machine.write(0.0)
     for cycle in range(1, 9):
         now = 100.0 * cycle
-        machine.devices.seen(
+        machine.devices.record_poll(
             (
                 EnforcedLimit(device=name, enforced_watts=None, requested_watts=None)
                 for name in machine.names
@@ -190,7 +190,7 @@ def test_node_power_range_includes_worst_case_uncapped_load(
     rest_watts: int | None, lowest: int, highest: int
 ) -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
-    devices.found([limits_of("gpu0"), limits_of("gpu1")])
+    devices.record_discovery([limits_of("gpu0"), limits_of("gpu1")])
 
     for second in range(1, 2000):
         devices.rest.observe(
@@ -224,8 +224,8 @@ def test_pending_own_write_is_attributed_to_esnode() -> None:
     machine.write(1.0)
     machine.devices.cap_watts = 1100
     plan = machine.devices.plan(20.0)
-    machine.devices.asked(plan, 20.0)
-    machine.devices.answered(
+    machine.devices.record_request(plan, 20.0)
+    machine.devices.record_outcomes(
         (
             LimitWritten(
                 device=one.device, asked_watts=one.watts, before_watts=300, enforced_watts=300
@@ -253,7 +253,7 @@ def test_limits_from_before_a_restart_are_adopted() -> None:
 
 def test_unknown_limit_has_unknown_source() -> None:
     machine = Machine()
-    machine.devices.seen(
+    machine.devices.record_poll(
         [EnforcedLimit(device="gpu0", enforced_watts=None, requested_watts=None)], 1.0
     )
 
@@ -265,7 +265,7 @@ class Stubborn(Machine):
 
     def write(self, now: float) -> dict[str, int]:
         plan = self.devices.plan(now)
-        self.devices.asked(plan, now)
+        self.devices.record_request(plan, now)
         for limit in plan:
             before = self.in_force[limit.device]
             outcome: LimitRefused | LimitWritten
@@ -281,7 +281,7 @@ class Stubborn(Machine):
                     before_watts=before,
                     enforced_watts=limit.watts,
                 )
-            self.devices.answered([outcome], now)
+            self.devices.record_outcomes([outcome], now)
         return {limit.device: limit.watts for limit in plan}
 
 
@@ -335,7 +335,7 @@ def test_refusing_device_is_retried_when_far_above_its_minimum() -> None:
 
 def test_plan_contains_limits_only_for_discovered_devices() -> None:
     machine = Machine()
-    machine.devices.seen(
+    machine.devices.record_poll(
         [EnforcedLimit(device="strange", enforced_watts=9, requested_watts=9)], 1.0
     )
     machine.devices.cap_watts = 900

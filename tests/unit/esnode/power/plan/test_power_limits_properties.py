@@ -56,7 +56,7 @@ class Machine:
             rest_watts=REST_WATTS,
             efficiency=Efficiency(points=((0, 1.0),)),
         )
-        self.devices.found(
+        self.devices.record_discovery(
             LimitRange(device=name, kind="gpu", minimum_watts=LOWEST_WATTS, maximum_watts=700)
             for name in self.gpus
         )
@@ -78,15 +78,15 @@ class Machine:
             is_silent = gpu.coming is not None or (self.now > 0.0 and self.rng.random() < 0.08)
             watts = None if is_silent else gpu.limits[-1][1]
             seen.append(EnforcedLimit(device=name, enforced_watts=watts, requested_watts=watts))
-        self.devices.seen(seen, self.now)
+        self.devices.record_poll(seen, self.now)
 
     def write(self) -> None:
         plan = self.devices.plan(self.now)
-        self.devices.asked(plan, self.now)
+        self.devices.record_request(plan, self.now)
         seconds = self.rng.choice((0.02, 0.1, 0.3, 1.0, 2.0))
         outcomes = [self._order(one, seconds) for one in plan]
         self.wait(seconds if plan else 0.0)
-        self.devices.answered(outcomes, self.now)
+        self.devices.record_outcomes(outcomes, self.now)
 
     def _order(self, limit: Limit, seconds: float) -> LimitOutcome:
         gpu, watts = self.gpus[limit.device], limit.watts
@@ -106,7 +106,7 @@ class Machine:
             name: DeviceLoad(draw_watts=watts, is_capped=None)
             for name, watts in zip(self.gpus, draws, strict=True)
         }
-        self.devices.loaded(loads, self.now)
+        self.devices.record_loads(loads, self.now)
 
 
 @settings(max_examples=examples(40), deadline=None)

@@ -11,12 +11,12 @@ def test_delayed_limit_settles_from_the_write_reply() -> None:
     machine = Machine()
     machine.devices.cap_watts = 900
     plan = machine.devices.plan(10.0)
-    machine.devices.asked(plan, 10.0)
+    machine.devices.record_request(plan, 10.0)
     late = [
         LimitWritten(device=one.device, asked_watts=one.watts, before_watts=700, enforced_watts=700)
         for one in plan
     ]
-    machine.devices.answered(late, 10.1)
+    machine.devices.record_outcomes(late, 10.1)
     machine.in_force = {one.device: one.watts for one in plan}
     machine.see(11.0)
 
@@ -27,11 +27,11 @@ def test_slow_decrease_settles_from_the_drivers_reply() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(10.0)
-    machine.devices.loaded({"gpu0": BUSY, "gpu1": IDLE}, 15.0)
+    machine.devices.record_loads({"gpu0": BUSY, "gpu1": IDLE}, 15.0)
     (lowering,) = machine.devices.plan(20.0)
-    machine.devices.asked([lowering], 20.0)
+    machine.devices.record_request([lowering], 20.0)
     taken = LimitWritten(device="gpu1", asked_watts=200, before_watts=450, enforced_watts=200)
-    machine.devices.answered([taken], 23.0)  # it may have been taken just now
+    machine.devices.record_outcomes([taken], 23.0)  # it may have been taken just now
 
     assert machine.devices.plan(24.9) == ()
     assert machine.devices.plan(25.1) == (Limit(device="gpu0", watts=700),)
@@ -45,7 +45,7 @@ def test_unacknowledged_write_is_recognized_as_own(is_refusal_received: bool) ->
     machine.write(10.0)
     machine.devices.cap_watts = 700
     lowerings = machine.devices.plan(20.0)
-    machine.devices.asked(lowerings, 20.0)
+    machine.devices.record_request(lowerings, 20.0)
     if is_refusal_received:
         silent = [
             LimitRefused(
@@ -53,7 +53,7 @@ def test_unacknowledged_write_is_recognized_as_own(is_refusal_received: bool) ->
             )
             for one in lowerings
         ]
-        machine.devices.answered(silent, 22.0)
+        machine.devices.record_outcomes(silent, 22.0)
     machine.in_force |= {one.device: one.watts for one in lowerings}
 
     assert machine.see(30.0) == ()
@@ -70,12 +70,12 @@ def test_refused_limit_later_set_externally_is_external() -> None:
     machine.write(10.0)
     machine.devices.cap_watts = 700
     lowerings = machine.devices.plan(20.0)
-    machine.devices.asked(lowerings, 20.0)
+    machine.devices.record_request(lowerings, 20.0)
     refused = [
         LimitRefused(device=one.device, asked_watts=one.watts, enforced_watts=600, reason="no")
         for one in lowerings
     ]
-    machine.devices.answered(refused, 20.0)
+    machine.devices.record_outcomes(refused, 20.0)
     machine.in_force["gpu0"] = lowerings[0].watts
 
     assert [type(one) for one in machine.see(30.0)] == [ExternallyLowered]
@@ -87,9 +87,9 @@ def test_unreadable_device_is_not_raised_before_others_settle() -> None:
     machine.devices.cap_watts = 1000
     machine.write(0.0)
     unknown = EnforcedLimit(device="gpu1", enforced_watts=None, requested_watts=None)
-    machine.devices.seen([unknown], 20.0)
+    machine.devices.record_poll([unknown], 20.0)
     machine.see(20.5)
-    machine.devices.loaded({"gpu0": IDLE, "gpu1": BUSY}, 21.0)
+    machine.devices.record_loads({"gpu0": IDLE, "gpu1": BUSY}, 21.0)
 
     assert machine.write(21.0) == {"gpu0": 200}
     assert machine.devices.is_raise_waiting
@@ -101,9 +101,9 @@ def test_unreadable_device_is_not_raised_after_a_reduction_that_timed_out() -> N
     machine.devices.cap_watts = 1000
     machine.write(0.0)
     timed_out = LimitRefused(device="gpu1", asked_watts=300, enforced_watts=None, reason="timeout")
-    machine.devices.answered([timed_out], 10.0)
+    machine.devices.record_outcomes([timed_out], 10.0)
     machine.devices.cap_watts = 800
-    machine.devices.loaded({"gpu0": IDLE, "gpu1": BUSY}, 20.0)
+    machine.devices.record_loads({"gpu0": IDLE, "gpu1": BUSY}, 20.0)
 
     assert machine.write(20.0) == {"gpu0": 200, "gpu1": 300}
 
@@ -113,9 +113,9 @@ def test_unreadable_device_is_set_no_higher_than_its_own_last_limit() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(0.0)
-    machine.devices.loaded({"gpu0": IDLE, "gpu1": BUSY}, 20.0)
+    machine.devices.record_loads({"gpu0": IDLE, "gpu1": BUSY}, 20.0)
     unknown = EnforcedLimit(device="gpu1", enforced_watts=None, requested_watts=None)
-    machine.devices.seen([unknown], 20.0)
+    machine.devices.record_poll([unknown], 20.0)
 
     assert machine.write(20.0) == {"gpu0": 200, "gpu1": 450}
     assert machine.write(22.1) == {"gpu1": 700}

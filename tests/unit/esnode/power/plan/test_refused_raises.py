@@ -20,7 +20,7 @@ def test_device_is_refusing_only_after_repeated_refusals(
     raises = RejectedRaises()
 
     for at in at_seconds:
-        raises.refused("gpu0", at)
+        raises.record_rejection("gpu0", at)
 
     assert raises.is_refusing("gpu0") == expected
     assert not raises.is_refusing("gpu1")
@@ -29,11 +29,11 @@ def test_device_is_refusing_only_after_repeated_refusals(
 def test_refused_raise_is_retried_with_backoff() -> None:
     raises = RejectedRaises()
     for at in (0.0, 3.0, 6.0):
-        raises.refused("gpu0", at)
+        raises.record_rejection("gpu0", at)
     first = 6.0 + PROBE_SECONDS
 
     is_early, is_due = (not raises.is_backing_off("gpu0", at) for at in (first - 1, first))
-    raises.refused("gpu0", first)
+    raises.record_rejection("gpu0", first)
 
     assert (is_early, is_due) == (False, True)
     assert raises.is_backing_off("gpu0", first + PROBE_SECONDS)
@@ -43,9 +43,9 @@ def test_refused_raise_is_retried_with_backoff() -> None:
 def test_accepted_raise_clears_refusing_state() -> None:
     raises = RejectedRaises()
     for at in (0.0, 3.0, 6.0):
-        raises.refused("gpu0", at)
+        raises.record_rejection("gpu0", at)
 
-    raises.took("gpu0")
+    raises.record_acceptance("gpu0")
 
     assert not raises.is_refusing("gpu0")
 
@@ -53,7 +53,7 @@ def test_accepted_raise_clears_refusing_state() -> None:
 def test_postponed_raise_is_retried_without_backoff() -> None:
     raises = RejectedRaises()
     for at in range(100):
-        raises.refused("gpu0", float(at), is_postponed=True)
+        raises.record_rejection("gpu0", float(at), is_postponed=True)
 
     assert raises.is_refusing("gpu0")  # what it cannot have is for others meanwhile
     assert raises.is_backing_off("gpu0", 99.0 + POSTPONED_PROBE_SECONDS / 2)

@@ -40,7 +40,7 @@ class Disk:
         return self.folder / "power" / "ledger-rack:r01.log"
 
     def begin(self, own: NodeId = OWN, *named: PowerDomainId) -> LoadedLedgers:
-        return self.logs.begin(own, RACK, frozenset(named))
+        return self.logs.load(own, RACK, frozenset(named))
 
     def note(self, domain_id: PowerDomainId, number: int) -> None:
         self.kept.append((domain_id, number))
@@ -50,7 +50,7 @@ class Disk:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.logs.run, OWN, self.note)
             for number, entry in enumerate(entries, 1):
-                self.logs.keep(domain_id, number, entry)
+                self.logs.enqueue(domain_id, number, entry)
             await until(lambda: len(self.kept) >= wanted)
             nursery.cancel_scope.cancel()
 
@@ -276,9 +276,9 @@ async def test_failed_write_is_retried_and_reported_once(disk: Disk) -> None:
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(disk.logs.run, OWN, disk.note)
-        disk.logs.keep(RACK, 1, Started(incarnation=1))
+        disk.logs.enqueue(RACK, 1, Started(incarnation=1))
         await until(lambda: disk.logs.error is not None)
-        disk.logs.keep(RACK, 2, OPENED)
+        disk.logs.enqueue(RACK, 2, OPENED)
         await trio.sleep(0.7)  # one more try
         assert disk.kept == []
         disk.path.rmdir()

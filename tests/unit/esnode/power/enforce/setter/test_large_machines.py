@@ -12,7 +12,7 @@ def node(count, highest, *, cpus=0, rest_watts=None):
     devices = PowerDevices(settle_seconds=2, rest_watts=rest_watts)
     ranges = [("gpu", index, 200, highest) for index in range(count)]
     ranges += [("cpu", index, 175, 350) for index in range(cpus)]
-    devices.found(
+    devices.record_discovery(
         LimitRange(device=f"{kind}{index}", kind=kind, minimum_watts=low, maximum_watts=high)
         for kind, index, low, high in ranges
     )

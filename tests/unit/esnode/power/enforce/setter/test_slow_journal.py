@@ -41,17 +41,17 @@ async def test_failed_journal_lowers_limits_only_to_meet_the_cap(tmp_path):
         DeviceLoad(draw_watts=70, is_capped=False),
         DeviceLoad(draw_watts=450, is_capped=True),
     )
-    devices.loaded({"idle": idle, "busy": busy}, now)
+    devices.record_loads({"idle": idle, "busy": busy}, now)
 
-    await writer.arrange("a test")
+    await writer.rebalance("a test")
     assert [one.enforced_watts for one in bench.read().limits] == [450, 450]
     await writer.set_cap(950, "a test", lambda *_: None)
     assert [one.enforced_watts for one in bench.read().limits] == [400, 450]
 
     bench.journal.path.rmdir()
-    devices.loaded({}, now)
+    devices.record_loads({}, now)
     while writer.journal_fault and (now := now + 3) < 3000:
-        await writer.arrange("a test")
+        await writer.rebalance("a test")
     assert writer.journal_fault is None
 
 

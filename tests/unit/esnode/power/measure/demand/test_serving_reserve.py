@@ -20,12 +20,12 @@ class Node:
     def __init__(self, *reserves):
         self.devices, self.now = PowerDevices(settle_seconds=1, rest_watts=0), 0.0
         self.names = [f"g{at}" for at in range(len(reserves))]
-        self.devices.found(
+        self.devices.record_discovery(
             LimitRange(device=name, kind="gpu", minimum_watts=200, maximum_watts=700)
             for name in self.names
         )
         load = DeviceLoad(draw_watts=None, is_capped=None, clock_max_hertz=1980e6)
-        self.devices.loaded(dict.fromkeys(self.names, load), 0.0)
+        self.devices.record_loads(dict.fromkeys(self.names, load), 0.0)
         self.devices.draws.set_reserves(
             {
                 name: ReserveRequest(reason="test", watts=None if size == "on" else size)
@@ -44,7 +44,7 @@ class Node:
                 )
                 for name, (draw, is_throttled, clock) in zip(self.names, loads, strict=True)
             )  # fmt: skip
-            self.devices.draws.seen(polls, self.now)
+            self.devices.draws.record_poll(polls, self.now)
         return self
 
     def limits(self, total_watts):

@@ -51,8 +51,8 @@ class Node:
 
     def start_agent(self):
         self.devices = PowerDevices(settle_seconds=2.0, rest_watts=RESERVE_WATTS)
-        self.devices.found(self._ranges)
-        self.devices.seen(
+        self.devices.record_discovery(self._ranges)
+        self.devices.record_poll(
             [EnforcedLimit(device="gpu", enforced_watts=5600, requested_watts=5600)], self.now
         )
         self.estimator = NodeDemandEstimator()
@@ -68,7 +68,7 @@ class Node:
             shown = self.meter_ratio * self.meter.read(true, self.now)
             if self.average_watts is not None:
                 watts = self.average_watts = watts + (self.average_watts - watts) * exp(-1)
-            self.estimator.take(
+            self.estimator.record_snapshot(
                 snapshot(watts, shown, self.limit_watts),
                 self.devices,
                 is_settled=False,
@@ -164,7 +164,7 @@ def test_constant_meter_is_followed_after_a_job_ends_in_the_first_seconds():
     for gpu_watts, meter_watts in [(4120, 5055), (1820, 2755), *[(IDLE, 2755)] * 8]:
         node.now += 1
         readings = snapshot(gpu_watts, meter_watts)
-        node.estimator.take(readings, node.devices, is_settled=False, now=node.now)
+        node.estimator.record_snapshot(readings, node.devices, is_settled=False, now=node.now)
 
     assert node.estimator.draw.watts == pytest.approx(2755, rel=0.05)
 
@@ -330,7 +330,7 @@ def test_prompt_meter_that_leads_each_step_is_followed_afterwards(seed):
             inlet_watts = (1.15 * watts + node.other_watts) / 0.92
             # GPUs report the mean of the last second.
             readings = snapshot((before + watts) / 2, node.meter.read(inlet_watts, node.now))
-            node.estimator.take(readings, node.devices, is_settled=False, now=node.now)
+            node.estimator.record_snapshot(readings, node.devices, is_settled=False, now=node.now)
 
             assert second < 8 or node.estimator.draw.watts == pytest.approx(inlet_watts, rel=0.05)
 
@@ -348,7 +348,7 @@ def test_steady_meter_wins_after_steps_in_the_first_seconds(levels):
             watts = levels[sum(now > step for step in steps)]
             average, true = watts + (average - watts) * exp(-0.1), (watts + 2400) / 0.94
             if tenth % 10 == 0:
-                node.estimator.take(
+                node.estimator.record_snapshot(
                     snapshot(average, true), node.devices, is_settled=False, now=now
                 )
                 if now > steps[-1] + 12:
@@ -364,7 +364,7 @@ def test_feedback_behind_a_long_mean_is_close_above_the_draw(sensors):
         watts = 560 if second < 8 else 3500
         true = 1450 + 1.25 * watts
         readings = snapshot(watts, node.meter.read(true, second))
-        node.estimator.take(readings, node.devices, is_settled=False, now=second)
+        node.estimator.record_snapshot(readings, node.devices, is_settled=False, now=second)
         ratios.append(node.estimator.tracker.feedback_watts / true)
 
     assert min(ratios[10:]) > 0.99
@@ -376,7 +376,7 @@ def test_rise_right_after_the_start_is_not_underestimated(step_second):
     node = Node("ideal")
     for second in range(30):
         watts = IDLE if second < step_second else BUSY
-        node.estimator.take(
+        node.estimator.record_snapshot(
             snapshot(watts, watts + 1500), node.devices, is_settled=False, now=second
         )
 
