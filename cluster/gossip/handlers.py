@@ -50,7 +50,12 @@ _RECORDS_MAX = 64.0
 
 
 class GossipHandlers:
-    """Dispatches incoming messages and sends replies."""
+    """Dispatches incoming messages and sends replies.
+
+    `answer` passes most messages on: probes to `FailureDetector`, anti-entropy to `Reconciler`, and
+    statements to `StateMerger`. Operator records are opaque here. The caller verifies each new one,
+    and `cache_record` then retains the valid ones for peers that missed them.
+    """
 
     def __init__(
         self,

@@ -51,8 +51,9 @@ def decode_payload(payload: bytes) -> tuple[Message, ...]:
     if len(payload) < 2 or payload[0] != PAYLOAD_FORMAT:
         raise DecodeError("unknown payload format")
     messages: list[Message] = []
+    message_count = payload[1]
     offset = 2
-    for _ in range(payload[1]):
+    for _ in range(message_count):
         begin = offset + 2
         offset = begin + int.from_bytes(payload[offset:begin], "big")
         if offset > len(payload):

@@ -240,7 +240,8 @@ def validate_node(
     """Validate a (node, issuer) chain. The `known` cache must belong to the same CA."""
     rights = None
     if known is not None and len(chain) == 2 and known.authority is authority:
-        rights = known.get(chain[1])
+        _, issuer = chain
+        rights = known.get(issuer)
     is_known = rights is not None
     if refused := check_path(chain, authority.certificate, verifier, is_rest_known=is_known):
         return refused

@@ -136,6 +136,7 @@ def decode_limit_command(statement: OperatorStatement) -> LimitAdded | LimitCanc
                     raise Malformed(
                         f"a limit has 1 to {_RACKS_MAX} racks and 1 to {_PERIODS_MAX} periods"
                     )
+                # Both fields are optional.
                 is_mean = rest[0] if rest else False
                 domains = _read_domains(rest[1] if len(rest) > 1 else ())
                 return LimitAdded(

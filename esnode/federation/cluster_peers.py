@@ -54,7 +54,11 @@ class _PeerCache(NamedTuple):
 
 
 class ClusterPeers:
-    """The peers of this agent's running cluster."""
+    """The peers of this agent's running cluster.
+
+    Controllers use it in place of the cluster's host, which may start, stop or be replaced at any
+    time. Without a host, queries return no peers, and `sign` and `ask` raise `PeerRequestFailed`.
+    """
 
     def __init__(self, cluster_service: ClusterService, state_folder: Path) -> None:
         self._cluster = cluster_service

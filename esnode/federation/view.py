@@ -91,7 +91,11 @@ class _CachedView(NamedTuple):
 
 
 class ClusterView:
-    """Builds cluster, rack and power status documents from gossip and peer RPCs."""
+    """Builds cluster, rack and power status documents from gossip and peer RPCs.
+
+    `_snapshot` collects what this node knows. `_read_cluster` adds the other racks' node states
+    through `RackReader`, and grades the power domains. The module `status` then formats the result.
+    """
 
     def __init__(self, cluster_service: ClusterService) -> None:
         self._cluster = cluster_service

@@ -45,7 +45,11 @@ class _SavedLimits:
 
 
 class JobLimits:
-    """Keeps one claim on each GPU whose only user has asked for a limit."""
+    """Keeps one claim on each GPU whose only user has asked for a limit.
+
+    After each snapshot, `_plan` collects the requests, `_apply` persists and writes the claims, and
+    `_announce` records the outcomes that changed.
+    """
 
     def __init__(
         self,
