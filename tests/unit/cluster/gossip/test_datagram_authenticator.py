@@ -86,3 +86,23 @@ def test_member_statement_with_an_invalid_name_is_a_decode_error():
 
     with pytest.raises(DecodeError):
         read_member(body)
+
+
+def test_familiar_source_has_the_same_quota_of_failed_checks(authenticator):
+    authenticator.open(datagram(), SOURCE, 0.0)
+
+    results = [authenticator.verify(lambda: False, SOURCE, 0.0) for _ in range(1000)]
+
+    assert results.count(DropReason.SIGNATURE) == SETTINGS.failed_checks_per_second
+
+
+@pytest.mark.parametrize("sequence", [0, 1])
+def test_new_incarnation_starts_with_an_empty_replay_window(authenticator, sequence):
+    authenticator.open(datagram(), SOURCE, 0.0)
+    version = Version(epoch=2, sequence=sequence)
+    first = seal(b"payload", cluster_id=CLUSTER, sender=SENDER, version=version, signer=SIGNER)
+
+    authenticator.floor(SENDER, 2)
+
+    assert authenticator.open(datagram(sequence=2), SOURCE, 0.0) is DropReason.REPLAYED
+    assert isinstance(authenticator.open(first, SOURCE, 0.0), Envelope)

@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.rack.actuator import (
+    POLL_AGE_SECONDS_MAX,
     RAISE_WATTS_MIN,
     RETRY_SECONDS,
     TRIES_MAX,
@@ -366,3 +367,44 @@ def test_superseded_write_resets_the_backoff() -> None:
     actuator.handle_write_result(900, now)
 
     assert writes(look(actuator, 900, now + RETRY_SECONDS)) == [400]
+
+
+def test_busy_driver_is_retried_with_a_backoff_while_nothing_must_be_lowered() -> None:
+    actuator = settled(500)
+    actuator.set_driver_busy(is_busy=True)
+    actuator.set_target(900, 10.0)
+
+    effects = actuator.handle_write_result(None, 10.0)
+
+    assert writes(effects) == []
+    assert writes(look(actuator, 500, 10.0 + RETRY_SECONDS)) == [900]
+
+
+def test_failures_under_a_busy_driver_do_not_count_once_it_recovers() -> None:
+    actuator = settled(900)
+    actuator.set_driver_busy(is_busy=True)
+    actuator.set_target(500, 10.0)
+    for _ in range(TRIES_MAX - 1):
+        actuator.handle_write_result(900, 10.0)
+
+    actuator.set_driver_busy(is_busy=False)
+    actuator.handle_write_result(900, 10.0)
+
+    assert not actuator.is_refusing
+
+
+@pytest.mark.parametrize(
+    ("delay_seconds", "extension_seconds"), [(0.1, 0.1), (1e3, POLL_AGE_SECONDS_MAX)]
+)
+def test_planned_poll_delay_extends_the_bound_by_a_limited_time(delay_seconds, extension_seconds):
+    actuator = settled(500)
+
+    actuator.expect_poll_delay(delay_seconds)
+
+    expiry = 10.0 + POLL_AGE_SECONDS_MAX + extension_seconds
+    assert actuator.bound_watts(expiry - 0.01) == 500
+    assert actuator.bound_watts(expiry + 0.01) is None
+
+
+def test_actuator_without_a_target_wants_nothing_lower() -> None:
+    assert not made().is_lower_wanted(500)

@@ -140,3 +140,16 @@ def test_gate_stays_governed_until_the_budget_is_removed() -> None:
 
 def test_gate_file_says_that_its_agent_records_original_limits() -> None:
     assert json.loads(gate_document(PowerGate(), boot_id="b"))["has_originals"] is True
+
+
+async def test_gate_that_closes_again_blocks_new_waiters_without_spinning() -> None:
+    gate = PowerGate()
+    gate.open()
+    gate.close("the cap is not set")
+
+    with trio.fail_after(5):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(gate.wait_open)
+            await trio.testing.wait_all_tasks_blocked()
+            assert nursery.child_tasks
+            gate.open()

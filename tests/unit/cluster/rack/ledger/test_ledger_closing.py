@@ -415,3 +415,34 @@ def test_statement_that_names_no_member_as_a_recipient_closes_no_epoch() -> None
 
     assert first.view.absent == ()
     assert first.written == []
+
+
+def test_frozen_account_ignores_a_late_receipt() -> None:
+    bench = Bench()
+    first, second, _ = bench.begin()
+    first.give(second, TENTH)
+    first.is_low()
+    first.keep_all()
+    second.receive(first, first.messages(Grant)[0])
+    second.keep_all()
+    receipt = second.messages(Receipt)[0]
+    retire_third(bench)
+    first.keep_all()
+
+    first.receive(second, receipt)
+
+    assert first.written == []
+
+
+def test_retired_node_that_receives_every_statement_does_not_switch() -> None:
+    bench = Bench()
+    _, _, third = bench.begin()
+    bench.desk.retire(FIRST_EPOCH, third.id, None)
+    for node in bench.nodes:
+        node.apply_commands()
+        node.keep_all()
+
+    for signer in bench.nodes[:2]:
+        third.receive(signer, signer.messages(ClosingMessage)[0])
+
+    assert Switched not in third.written

@@ -346,3 +346,29 @@ def test_claim_about_an_epoch_that_this_incarnation_began_lowers_no_cap() -> Non
 
     assert node.ledger.allowance_watts == allowance_watts > 0
     assert "impossible in this incarnation" in node.alarms[-1]
+
+
+def test_no_closing_statement_is_signed_before_the_rollback_check_ends() -> None:
+    bench = Bench()
+    node, other, third = bench.begin()
+    begin_again(bench, node)
+    bench.desk.retire(FIRST_EPOCH, third.id, None)
+
+    node.apply_commands()
+    assert Froze not in node.written
+    other.receive(node, node.messages(RollbackQuery)[0])
+    node.receive(other, other.messages(RollbackResponse)[0])
+
+    assert Froze in node.written
+
+
+def test_rollback_query_of_a_non_member_is_not_answered() -> None:
+    bench = Bench(strangers=1)
+    node, other, _ = bench.begin()
+    stranger = bench.strangers[0]
+    begin_again(bench, node)
+    query = node.messages(RollbackQuery)[0]
+
+    other.receive(stranger, replace(query, row=replace(query.row, node_id=stranger.id)))
+
+    assert other.messages(RollbackResponse) == []

@@ -7,6 +7,7 @@ import pytest
 from cluster.base.ids import NodeId
 from cluster.identity.keyring import Ed25519Signer
 from cluster.rack.migration.destination import (
+    RESERVATIONS_MAX,
     TTL_SECONDS,
     JobOwnership,
     MigrationDestination,
@@ -221,3 +222,14 @@ def test_only_the_migration_that_brought_a_job_settles_it(source, epoch, is_reco
     response = arrivals(Node(on_disk=held)).receive(Settle(job=JOB, epoch=epoch), source, 0.0)
 
     assert (response.record is not None) is is_recorded
+
+
+def test_number_of_reservations_is_bounded() -> None:
+    destination = arrivals(Node())
+
+    replies = [
+        destination.receive(Reserve(job=f"j{n}", epoch=1, decision="d", work=b""), OTHER, 0.0).reply
+        for n in range(RESERVATIONS_MAX + 1)
+    ]
+
+    assert [type(reply) for reply in replies] == [Reserved] * RESERVATIONS_MAX + [Refused]

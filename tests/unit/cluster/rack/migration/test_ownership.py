@@ -18,12 +18,12 @@ from cluster.rack.migration.ownership import (
 SIGNER = Ed25519Signer.generate(lambda size: bytes([7]) * size)
 
 
-def signed(*, job="job1", epoch=2, decision="d", data_digest=b""):
+def signed(*, job="job1", epoch=2, decision="d", data_digest=b"", destination=bytes(16)):
     token = OwnershipToken(
         job=job,
         epoch=epoch,
         source=NodeId.of_public_key(SIGNER.public_key),
-        destination=NodeId(b"\x01" * 16),
+        destination=destination,
         decision=decision,
         work_digest=digest_of(b"work"),
         data_digest=data_digest,
@@ -35,6 +35,7 @@ def signed(*, job="job1", epoch=2, decision="d", data_digest=b""):
     "fields",
     [
         {"job": "j" * JOB_CHARACTERS_MAX},
+        {"job": "j"},
         {"epoch": 1},
         {"epoch": EPOCH_MAX},
         {"decision": "d" * DECISION_CHARACTERS_MAX},
@@ -55,6 +56,7 @@ def test_token_at_a_bound_is_read_back(fields):
         {"job": "j" * (JOB_CHARACTERS_MAX + 1)},
         {"job": "../job"},
         {"job": "jöb"},
+        {"destination": bytes(15)},
         {"epoch": 0},
         {"epoch": EPOCH_MAX + 1},
         {"decision": "d" * (DECISION_CHARACTERS_MAX + 1)},

@@ -8,6 +8,7 @@ from cluster.rack.migration.effects import (
     Checkpoint,
     JobStopped,
     MigrationCancelled,
+    MigrationEnded,
     MigrationPlan,
     MigrationStep,
     OutboundRecordKind,
@@ -21,6 +22,7 @@ from cluster.rack.migration.messages import (
     Commit,
     Declined,
     Done,
+    Refused,
     Reserve,
     Reserved,
     Settle,
@@ -31,8 +33,11 @@ from cluster.rack.migration.messages import (
 )
 from cluster.rack.migration.ownership import OwnershipToken, digest_of, sign_ownership_token
 from cluster.rack.migration.source import (
+    RENEW_SECONDS,
+    RESERVE_SECONDS,
     RETRY_SECONDS,
     RETRY_SECONDS_MAX,
+    SETTLE_SECONDS,
     STAGE_SECONDS,
     STALL_SECONDS,
     MigrationSource,
@@ -203,3 +208,61 @@ def test_outcome_is_written_again_until_it_is_durable(reply, record, outcome):
     source.receive(WritePersisted(), 5.0)
 
     assert source.outcome is outcome
+
+
+@pytest.mark.parametrize(
+    ("step", "first_seconds", "second_seconds"),
+    [
+        (MigrationStep.RESERVING, RETRY_SECONDS, RETRY_SECONDS),
+        (MigrationStep.STOPPING, RENEW_SECONDS, RENEW_SECONDS),
+        (MigrationStep.STAGING, STAGE_SECONDS, STAGE_SECONDS),
+        (MigrationStep.SETTLING, RETRY_SECONDS, 2 * RETRY_SECONDS),
+    ],
+)
+def test_each_step_has_its_own_retry_interval(step, first_seconds, second_seconds):
+    source = source_in(step)
+    assert source.deadline() == first_seconds
+
+    source.advance(first_seconds)
+
+    assert source.deadline() == first_seconds + second_seconds
+
+
+def test_backoff_starts_again_in_the_next_step():
+    source = source_in(MigrationStep.COMMITTING)
+    for _ in range(10):
+        source.advance(source.deadline())
+    source.receive(Accepted(**JOB), 1000.0)
+
+    source.advance(1000.0 + RETRY_SECONDS)
+
+    assert source.deadline() == 1000.0 + 3 * RETRY_SECONDS
+
+
+@pytest.mark.parametrize(
+    ("step", "timeout_seconds", "final_step"),
+    [
+        (MigrationStep.RESERVING, RESERVE_SECONDS, MigrationStep.ABORTED),
+        (MigrationStep.STAGING, STALL_SECONDS, MigrationStep.ABORTED),
+        (MigrationStep.SETTLING, SETTLE_SECONDS, MigrationStep.RELEASED),
+    ],
+)
+def test_silent_destination_ends_the_migration_at_the_timeout(step, timeout_seconds, final_step):
+    source = source_in(step)
+
+    source.advance(timeout_seconds - 0.01)
+    assert source.step is step
+    effects = source.advance(timeout_seconds)
+
+    assert effects[-1] == MigrationEnded(step=final_step, reason=source.reason)
+    assert source.deadline() is None
+
+
+@pytest.mark.parametrize(
+    ("step", "messages"), [(MigrationStep.RESERVING, []), (MigrationStep.STOPPING, [Cancel])]
+)
+def test_refusal_is_answered_with_a_cancel_only_if_a_reservation_may_exist(step, messages):
+    source = source_in(step)
+
+    assert requests(source.receive(Refused(**JOB, reason="no room"), 1.0)) == messages
+    assert (source.step, source.reason) == (MigrationStep.ABORTED, "no room")

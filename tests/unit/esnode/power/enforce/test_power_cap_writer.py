@@ -8,10 +8,13 @@ import trio
 from cluster.rack.actuator import HardwareRefused
 from esnode.power.enforce.cap_writer import APPLY_SECONDS_MIN, RECENT_NOTICES_MAX, CapWriter
 from esnode.power.enforce.original_store import OriginalStore
-from esnode.power.enforce.setter import Journal, PowerSetter
+from esnode.power.enforce.setter import Journal, LimitsRead, ListRanges, PowerSetter, RangesListed
 from esnode.power.enforce.setter.remote import SetterUnavailable
 from esnode.power.measure.supply import Efficiency
 from esnode.power.plan.device_limits import PowerDevices
+from esnode.readings.codes import ReasonCode
+from esnode.readings.host import Absence
+from esnode.readings.limits import UNLISTED, LimitRange
 from esnode.runtime.clock import boottime_seconds
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.support.harness.actuator_bench import SETTLE, look, settled, writes
@@ -113,3 +116,54 @@ async def test_limit_that_a_cap_replaces_is_persisted(tmp_path: Path) -> None:
     await writer.set_cap(500, "a test", lambda watts, started_at: None)
 
     assert list(OriginalStore(tmp_path, "boot").originals.records) == ["gpu"]
+
+
+class ScriptedSetter:
+    """Lists two GPUs, and reports what the test has put into `absent` and `unread`."""
+
+    def __init__(self, *absent: Absence) -> None:
+        self.absent = absent
+        self.unread: tuple[Absence, ...] = ()
+        self.is_reachable = True
+
+    def ask(self, request):
+        if not self.is_reachable:
+            raise SetterUnavailable("the helper is not running")
+        if isinstance(request, ListRanges):
+            ranges = tuple(
+                LimitRange(device=name, kind="gpu", minimum_watts=100, maximum_watts=700)
+                for name in ("a", "b")
+            )
+            return RangesListed(ranges=ranges, absent=self.absent)
+        return LimitsRead(limits=(), absent=self.unread)
+
+
+async def test_driver_is_busy_only_while_polls_time_out_on_every_gpu() -> None:
+    setter = ScriptedSetter()
+    writer = writer_of(setter)
+    await writer.discover()
+
+    async def is_busy_after_timeouts(*gpus: str) -> bool:
+        setter.unread = tuple(
+            Absence(what=f"limit:{gpu}", reason="late", code=ReasonCode.TIMED_OUT) for gpu in gpus
+        )
+        await writer.poll()
+        return writer.is_driver_busy
+
+    assert not await is_busy_after_timeouts("a")
+    assert await is_busy_after_timeouts("a", "b")
+    setter.is_reachable = False
+    assert not await is_busy_after_timeouts("a", "b")
+
+
+async def test_gpu_that_cannot_be_capped_without_nvml_is_described_with_the_drivers_error() -> None:
+    unlisted = Absence(what=f"{UNLISTED}0000:01:00.0", reason="no driver lists this GPU")
+    no_nvml = Absence(what="limits:gpu", reason="no library", code=ReasonCode.NVML_MISSING)
+    with_nvml = writer_of(ScriptedSetter(unlisted))
+    without_nvml = writer_of(ScriptedSetter(unlisted, no_nvml))
+
+    await with_nvml.discover()
+    await without_nvml.discover()
+
+    assert with_nvml.nvml_problem == ""
+    assert without_nvml.nvml_problem == "no driver lists this GPU (no library)"

@@ -7,9 +7,11 @@ from esnode.workloads._model.checkpoint_evidence import TrainingProgress
 from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._model.outcome import (
     MACHINE_RESTARTED,
+    NOT_SAVED,
     SHUT_DOWN,
     START_RETRY_SECONDS,
     AttemptEnd,
+    CheckpointOutcome,
     attempt_end_record,
     is_requeued,
     retry_in_seconds,
@@ -26,6 +28,8 @@ TIME_UP = AttemptEnd(reason="time limit", is_own=False, is_time_up=True)
 FENCED = AttemptEnd(reason="fenced", is_own=False, is_fenced=True)
 REFUSED = AttemptEnd(reason="no such program", is_own=False, is_refused=True, has_run=False)
 NEVER_STARTED = AttemptEnd(reason="no memory", is_own=False, has_run=False)
+SAVED = CheckpointOutcome(caused_exit=True, is_saved=True)
+UNSAVED = CheckpointOutcome(caused_exit=True, is_saved=False)
 SHUTDOWN_SECONDS = 100.0
 STARTS_OVER = "progress lost: the job has no checkpoint and starts over"
 SINCE_CHECKPOINT = "progress lost: all work since the last checkpoint"
@@ -100,6 +104,7 @@ def test_only_an_interrupted_job_keeps_its_place_in_the_queue(purpose, end, keep
         (replace(FAILURE, exited_monotonic_seconds=99.0), Result.FAILED, "exit 1"),
         (replace(SUCCESS, exited_monotonic_seconds=101.0), Result.INTERRUPTED, SHUT_DOWN),
         (SUCCESS, Result.INTERRUPTED, SHUT_DOWN),
+        (replace(TERMINATED, exited_monotonic_seconds=99.0), Result.INTERRUPTED, SHUT_DOWN),
         (REBOOTED, Result.INTERRUPTED, MACHINE_RESTARTED),
         (TIME_UP, Result.STOPPED, "time limit"),
         (FENCED, Result.STOPPED, "fenced"),
@@ -123,6 +128,10 @@ def test_shutdown_does_not_undo_a_cancellation():
     [
         (running(StopPurpose.REQUEUE), TERMINATED, STARTS_OVER),
         (running(StopPurpose.END), TERMINATED, ""),
+        (running(checkpoint="app"), FENCED, ""),
+        (running(checkpoint="app"), replace(TIME_UP, has_saved=False), NOT_SAVED),
+        (running(checkpoint="app"), replace(TIME_UP, has_saved=False, checkpoint=SAVED), ""),
+        (running(checkpoint="app"), replace(TIME_UP, checkpoint=UNSAVED), NOT_SAVED),
         (running(checkpoint="app"), TIME_UP, SINCE_CHECKPOINT),
         (running(StopPurpose.REQUEUE, checkpoint="app"), REBOOTED, SINCE_CHECKPOINT),
         (running(StopPurpose.REQUEUE, checkpoint="app"), TERMINATED, ""),
@@ -162,3 +171,22 @@ def test_backward_clock_step_does_not_extend_the_retry_delay(left_seconds, delay
     job = replace(running(), not_before_unix_seconds=NOW + left_seconds)
 
     assert retry_in_seconds(job, NOW) == delay_seconds
+
+
+@pytest.mark.parametrize(("end", "delay"), [(REBOOTED, 0), (NEVER_STARTED, START_RETRY_SECONDS)])
+def test_only_a_failed_start_delays_the_next_attempt(end, delay):
+    assert record_of(running(checkpoint="app"), end).not_before_unix_seconds == NOW + delay
+
+
+@pytest.mark.parametrize(("purpose", "is_refused"), [(None, True), (StopPurpose.CANCEL, False)])
+def test_cancelled_job_is_not_recorded_as_refused(purpose, is_refused):
+    assert record_of(running(purpose), REFUSED).is_start_refused is is_refused
+
+
+def test_failed_save_names_the_lost_steps_and_the_error():
+    training = TrainingProgress(step=12, saved_step=10, failure="the disk is full")
+    end = replace(TIME_UP, training=training, checkpoint=UNSAVED)
+
+    loss = record_of(running(checkpoint="app"), end).progress_lost
+
+    assert loss.endswith("at step 10 (at least 2); the disk is full")

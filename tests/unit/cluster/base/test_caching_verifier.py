@@ -1,0 +1,27 @@
+"""The cache of verified signatures saves work, and stays bounded under untrusted input."""
+
+from cluster.base.signatures import _CACHE_MAX, CachingVerifier
+
+
+class CountingVerifier:
+    count = 0
+
+    def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
+        self.count += 1
+        return False
+
+
+def test_results_are_reused_until_the_cache_overflows():
+    counting = CountingVerifier()
+    cache = CachingVerifier(counting)
+
+    def verify(number: int) -> None:
+        assert not cache.verify(public_key=b"key", signature=b"forged", message=b"%d" % number)
+
+    for number in (*range(_CACHE_MAX), 0):
+        verify(number)
+    assert counting.count == _CACHE_MAX
+    verify(_CACHE_MAX)
+    verify(0)
+
+    assert counting.count == _CACHE_MAX + 2
