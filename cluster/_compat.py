@@ -25,6 +25,7 @@ _names: dict[str, Mapping[str, str]] = {}
 _members: dict[str, _Renames] = {}
 _parameters: dict[str, _Renames] = {}
 _fields: dict[str, _Renames] = {}
+_retired_methods: dict[str, _Renames] = {}
 
 
 class FieldAlias(property, Generic[_T]):
@@ -48,6 +49,7 @@ def register(
     members: Mapping[str, _Renames] | None = None,
     parameters: Mapping[str, _Renames] | None = None,
     fields: Mapping[str, _Renames] | None = None,
+    retired_methods: Mapping[str, _Renames] | None = None,
 ) -> None:
     """Add aliases.
 
@@ -57,6 +59,7 @@ def register(
         members: per new module and class, old method or attribute to new one.
         parameters: per new module and `[Class.]function`, old parameter to new one.
         fields: per new module and dataclass, old field to new one.
+        retired_methods: per new module and class, old method to `module:function`.
     """
     if not _modules:
         sys.meta_path.insert(0, _Finder())
@@ -65,6 +68,7 @@ def register(
     _members.update(members or {})
     _parameters.update(parameters or {})
     _fields.update(fields or {})
+    _retired_methods.update(retired_methods or {})
 
 
 def _released_fields(module: str, class_name: str) -> dict[str, str]:
@@ -79,7 +83,7 @@ class _Finder:
     ) -> ModuleSpec | None:
         if name in _modules:
             return ModuleSpec(name, _MovedModuleLoader(name, _modules[name]))
-        if name not in _names and name not in _members and name not in _parameters:
+        if not any(name in table for table in (_names, _members, _parameters, _retired_methods)):
             return None
         spec = PathFinder.find_spec(name, path)
         if spec is not None and isinstance(spec.loader, SourceFileLoader):
@@ -109,6 +113,9 @@ class _RenamedNamesLoader(SourceFileLoader):
             _wrap_in_place(owner, function_name, renames)
         for class_name, renames in _members.get(self.name, {}).items():
             _alias_members(getattr(module, class_name), renames)
+        for class_name, methods in _retired_methods.get(self.name, {}).items():
+            for name, path in methods.items():
+                setattr(getattr(module, class_name), name, _RetiredMethod(path))
 
 
 def _wrap_in_place(owner: Any, name: str, renames: Mapping[str, str]) -> None:
@@ -153,6 +160,17 @@ def _accept_old_keywords(function: Any, renames: Mapping[str, str]) -> Any:
     ]
     vars(wrapper)["__signature__"] = signature.replace(parameters=released_parameters)
     return wraps(function)(wrapper)
+
+
+class _RetiredMethod:
+    """A method whose code is imported only when a caller asks for it."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        module, _, name = self._path.partition(":")
+        return getattr(importlib.import_module(module), name).__get__(instance, owner)
 
 
 class _OldMember:

@@ -10,5 +10,10 @@ __version__ = "0.7.0"
 
 
 _compat.register(
-    _aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS, _aliases.PARAMETERS, _aliases.FIELDS
+    _aliases.MODULES,
+    _aliases.NAMES,
+    _aliases.MEMBERS,
+    _aliases.PARAMETERS,
+    _aliases.FIELDS,
+    _aliases.RETIRED_METHODS,
 )

@@ -197,7 +197,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Writing": "ClusterStateWriter",
     },
     "cluster.node.sync": {"Exchanges": "SyncRunner"},
-    "cluster.rack._legacy.demand": {
+    "cluster._aliases._retired.demand": {
         "Demand": "DemandTracker",
         "Estimate": "DemandEstimate",
         "Load": "PowerSample",

@@ -5,5 +5,6 @@ from esnode._aliases.members import MEMBERS
 from esnode._aliases.modules import MODULES
 from esnode._aliases.names import NAMES
 from esnode._aliases.parameters import PARAMETERS
+from esnode._aliases.retired_methods import RETIRED_METHODS
 
-__all__ = ("FIELDS", "MEMBERS", "MODULES", "NAMES", "PARAMETERS")
+__all__ = ("FIELDS", "MEMBERS", "MODULES", "NAMES", "PARAMETERS", "RETIRED_METHODS")

@@ -7,6 +7,7 @@ NAMES: dict[str, dict[str, str]] = {
         "door_of": "auth_policy_of",
     },
     "esnode.api.certificate": {"LOOK_SECONDS": "POLL_SECONDS"},
+    "esnode.api.cluster": {"describe_log": "esnode._aliases._retired.status:describe_log"},
     "esnode.api.endpoints": {"AGAIN_SECONDS": "RETRY_SECONDS", "Doors": "Endpoints"},
     "esnode.api.events": {"add_event_orders": "add_event_controls"},
     "esnode.api.gpus": {"add_gpu_orders": "add_gpu_controls"},
@@ -63,15 +64,15 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.cluster.enrolment": {
         "ORDER_SECONDS": "REQUEST_TIMEOUT_SECONDS",
         "approval_hint": "esnode.sdk._enrolment:approval_hint",
-        "check_no_node": "esnode.cli._legacy:check_no_node",
+        "check_no_node": "esnode._aliases._retired.cli:check_no_node",
         "joined_document": "esnode.sdk._enrolment:joined_document",
         "kept_name": "previous_name",
         "order_join": "request_join",
         "order_rejoin": "request_rejoin",
         "previous_name": "esnode.sdk._enrolment:previous_name",
-        "renew_stopped_node": "esnode.cli._legacy:renew_stopped_node",
+        "renew_stopped_node": "esnode._aliases._retired.cli:renew_stopped_node",
         "save_stopped_node": "esnode.sdk._enrolment:save_stopped_node",
-        "save_stopped_return": "esnode.cli._legacy:save_stopped_return",
+        "save_stopped_return": "esnode._aliases._retired.cli:save_stopped_return",
         "waiting_line": "approval_hint",
     },
     "esnode.cli.cluster.issuer": {"ISSUER_DAYS": "esnode.sdk._authority:ISSUER_DAYS"},
@@ -123,12 +124,15 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.cli.job.views": {"SHORT": "esnode.display.jobs:SHORT"},
     "esnode.cli.power.budget": {
-        "budget_progress": "esnode.cli._legacy:budget_progress",
+        "budget_progress": "esnode._aliases._retired.cli:budget_progress",
         "obedience": "budget_progress",
     },
+    "esnode.cli.power.capacity_domains": {
+        "within_domains": "esnode._aliases._retired.cli:within_domains"
+    },
     "esnode.cli.power.changes": {
-        "apply_change": "esnode.cli._legacy:apply_change",
-        "fetch_domain": "esnode.cli._legacy:fetch_domain",
+        "apply_change": "esnode._aliases._retired.cli:apply_change",
+        "fetch_domain": "esnode._aliases._retired.cli:fetch_domain",
     },
     "esnode.cli.power.client": {
         "FOLLOW_SECONDS": "esnode.sdk._progress:POLL_SECONDS",
@@ -140,10 +144,11 @@ NAMES: dict[str, dict[str, str]] = {
         "REPORT_SECONDS": "esnode.sdk._context:REPORT_SECONDS",
         "SCHEMA": "esnode.cli.shared.slot_advice:SCHEMA",
         "TOLD_SECONDS": "PROGRESS_DELAY_SECONDS",
-        "exits_on_rejection": "esnode.cli._legacy:exits_on_rejection",
-        "follow": "esnode.cli._legacy:follow",
-        "look_around": "fetch_power_context",
-        "poll_power_context": "esnode.cli._legacy:poll_power_context",
+        "exits_on_rejection": "esnode._aliases._retired.cli:exits_on_rejection",
+        "fetch_power_context": "esnode._aliases._retired.cli:fetch_power_context",
+        "follow": "esnode._aliases._retired.cli:follow",
+        "look_around": "esnode._aliases._retired.cli:fetch_power_context",
+        "poll_power_context": "esnode._aliases._retired.cli:poll_power_context",
         "tells_refusals": "exits_on_rejection",
     },
     "esnode.cli.power.gate": {
@@ -154,23 +159,26 @@ NAMES: dict[str, dict[str, str]] = {
         "judge": "evaluate_gate",
         "look": "query_gate",
     },
-    "esnode.cli.power.genesis": {"enforcement": "esnode.cli._legacy:enforcement"},
+    "esnode.cli.power.genesis": {"enforcement": "esnode._aliases._retired.cli:enforcement"},
     "esnode.cli.power.limit_preview": {"shortfalls": "esnode.sdk._limit_warnings:shortfalls"},
     "esnode.cli.power.limit_report": {
         "fetch_limits": "esnode.sdk._limit_status:fetch_limits",
-        "find_limit": "esnode.cli._legacy:find_limit",
+        "find_limit": "esnode._aliases._retired.cli:find_limit",
     },
     "esnode.cli.power.members": {
         "closing": "retire_progress",
         "entry": "join_progress",
-        "join_progress": "esnode.cli._legacy:join_progress",
-        "retire_progress": "esnode.cli._legacy:retire_progress",
+        "join_progress": "esnode._aliases._retired.cli:join_progress",
+        "retire_progress": "esnode._aliases._retired.cli:retire_progress",
     },
     "esnode.cli.power.rack_reader": {
         "layout_of": "esnode.sdk._capacity:layout_of",
         "read_domain": "esnode.sdk._capacity:read_domain",
     },
     "esnode.cli.power.shadow": {"predict_period": "esnode.sdk._predictions:predict_period"},
+    "esnode.cli.power.slowdown": {
+        "present_slowdowns": "esnode._aliases._retired.cli:present_slowdowns"
+    },
     "esnode.cli.power.wizard": {"ask_all": "prompt_rack_spec", "ask_wish": "run_wizard"},
     "esnode.cli.release": {"others_than": "other_gpu_holders"},
     "esnode.cli.shared.completion": {
@@ -187,6 +195,9 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.cli.shared.forwarding": {"STATUS_SECONDS": "esnode.sdk._session:STATUS_SECONDS"},
     "esnode.cli.shared.interrupts": {"saying_what_goes_on": "message_on_interrupt"},
+    "esnode.cli.shared.kubectl": {
+        "kubectl_endpoint": "esnode._aliases._retired.cli:kubectl_endpoint"
+    },
     "esnode.cli.shared.options": {
         "ask_first": "confirm",
         "control_door": "control_endpoint",
@@ -323,6 +334,9 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.drivers.ethtool": {"ROOM_BYTES": "BUFFER_BYTES"},
     "esnode.drivers.hwmon": {"KeptChips": "ChipCache"},
+    "esnode.drivers.ipmi_supplies": {
+        "parse_supplies": "esnode._aliases._retired.telemetry:parse_supplies"
+    },
     "esnode.drivers.nvme": {"NEEDS_RIGHT": "NEEDS_PRIVILEGE"},
     "esnode.drivers.nvml.detail": {"DetailMemory": "DetailCache"},
     "esnode.drivers.nvml.events": {"AT_ONCE": "BATCH_MAX"},
@@ -370,11 +384,17 @@ NAMES: dict[str, dict[str, str]] = {
         "KEEP_SECONDS": "PERSIST_TIMEOUT_SECONDS",
         "Peering": "ClusterService",
     },
-    "esnode.federation.stats": {"count_cluster": "cluster_stats"},
+    "esnode.federation.stats": {
+        "count_cluster": "cluster_stats",
+        "state_ages": "esnode._aliases._retired.status:state_ages",
+    },
     "esnode.federation.status": {
         "ClusterKnown": "ClusterSnapshot",
         "OtherView": "RemoteView",
         "Told": "ReportedNodeState",
+        "describe_cluster": "esnode._aliases._retired.status:describe_cluster",
+        "describe_one_rack": "esnode._aliases._retired.status:describe_one_rack",
+        "node_rows": "esnode._aliases._retired.status:node_rows",
     },
     "esnode.federation.status_rows": {
         "GONE": "DEPARTED_STATES",
@@ -655,7 +675,7 @@ NAMES: dict[str, dict[str, str]] = {
         "TOLD_READINGS": "ALARM_READINGS",
     },
     "esnode.power.measure.demand.serving_reserve": {
-        "ServingReserve": "esnode.power.measure.demand._legacy.serving_reserve:ServingReserve"
+        "ServingReserve": "esnode._aliases._retired.serving_reserve:ServingReserve"
     },
     "esnode.power.measure.device_draws": {
         "Draws": "DrawTracker",
@@ -668,11 +688,11 @@ NAMES: dict[str, dict[str, str]] = {
         "has_come_down_unheard": "was_lowered_unconfirmed",
     },
     "esnode.power.measure.snapshot_loads": {
-        "Learning": "esnode.power._legacy:UncappedLoadSampler",
-        "STILL_RATIO": "esnode.power._legacy:STILL_RATIO",
-        "UncappedLoadSampler": "esnode.power._legacy:UncappedLoadSampler",
+        "Learning": "esnode._aliases._retired.power:UncappedLoadSampler",
+        "STILL_RATIO": "esnode._aliases._retired.power:STILL_RATIO",
+        "UncappedLoadSampler": "esnode._aliases._retired.power:UncappedLoadSampler",
         "gpus_that_forget": "gpus_without_persistence",
-        "held_back_watts": "esnode.power._legacy:held_back_watts",
+        "held_back_watts": "esnode._aliases._retired.power:held_back_watts",
     },
     "esnode.power.measure.uncapped_bound": {"Besides": "UncappedLoadBound"},
     "esnode.power.measure.uncapped_estimate": {"Rest": "UncappedLoadEstimator"},
@@ -701,7 +721,7 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.power.plan.split": {
         "Chassis": "esnode.power.measure.supply:Chassis",
-        "limit_at_value": "esnode.power._legacy:limit_at_value",
+        "limit_at_value": "esnode._aliases._retired.power:limit_at_value",
     },
     "esnode.power.rack.ledger_store": {
         "Kept": "OnPersisted",
@@ -750,6 +770,13 @@ NAMES: dict[str, dict[str, str]] = {
         "look_of": "thermal_sample",
         "scale_below": "thresholds_below",
     },
+    "esnode.recordings.csv_cells": {"read_rows": "esnode._aliases._retired.recordings:read_rows"},
+    "esnode.recordings.csv_files": {
+        "read_csv_files": "esnode._aliases._retired.recordings:read_csv_files"
+    },
+    "esnode.recordings.prometheus": {
+        "read_prometheus": "esnode._aliases._retired.recordings:read_prometheus"
+    },
     "esnode.runtime.log": {"tell_change": "esnode.daemon.node:log_state_change"},
     "esnode.runtime.signals": {
         "HEARD": "HANDLED_SIGNALS",
@@ -772,7 +799,11 @@ NAMES: dict[str, dict[str, str]] = {
         "saying_where": "explain_if_migrated",
         "there": "location_hint",
     },
-    "esnode.sdk._log": {"SaidSoFar": "VerifiedLog", "read_said": "verify_log"},
+    "esnode.sdk._log": {
+        "SaidSoFar": "VerifiedLog",
+        "fetch_log": "esnode._aliases._retired.status:fetch_log",
+        "read_said": "verify_log",
+    },
     "esnode.telemetry.collectors.app_dialects": {"Sample": "ScrapedSample"},
     "esnode.telemetry.collectors.cgroups": {"WorkCollector": "CgroupCollector"},
     "esnode.telemetry.collectors.clock": {
@@ -800,7 +831,11 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.telemetry.derive.gpu": {"GpuFold": "GpuDeriver"},
     "esnode.telemetry.derive.gpu_detail": {"DetailMemory": "GpuDetailDeriver"},
     "esnode.telemetry.derive.host": {"HostFold": "HostDeriver"},
-    "esnode.telemetry.derive.power": {"PowerFold": "PowerDeriver"},
+    "esnode.telemetry.derive.power": {
+        "PowerFold": "PowerDeriver",
+        "choose_node_power": "esnode._aliases._retired.telemetry:choose_node_power",
+        "supply_input_watts": "esnode._aliases._retired.telemetry:supply_input_watts",
+    },
     "esnode.telemetry.derive.work": {
         "KEEP_FACTOR": "HYSTERESIS_FACTOR",
         "WorkFold": "CgroupDeriver",
@@ -895,6 +930,9 @@ NAMES: dict[str, dict[str, str]] = {
         "fold_end": "attempt_end_record",
         "may_go_on": "may_restart_after_interruption",
     },
+    "esnode.workloads._model.plain_yaml": {
+        "read_yaml": "esnode._aliases._retired.workloads:read_yaml"
+    },
     "esnode.workloads._model.records": {
         "Forgotten": "JobExpired",
         "Handed": "HandedOver",
@@ -956,7 +994,8 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.workloads._process.processes": {
         "Looked": "ProcessScan",
         "Named": "TaggedProcess",
-        "find_named": "find_tagged",
+        "find_named": "esnode._aliases._retired.workloads:find_tagged",
+        "find_tagged": "esnode._aliases._retired.workloads:find_tagged",
         "look_for_named": "scan_tagged",
     },
     "esnode.workloads._process.protected_processes": {

@@ -1,12 +1,15 @@
 """Per module and function: released parameters, and their names today."""
 
 PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
+    "esnode._aliases._retired.status": {
+        "describe_log": {"peering": "cluster_service"},
+        "fetch_log": {"door": "endpoint"},
+    },
     "esnode.api.auth": {
         "AuthMiddleware.__init__": {"door": "policy"},
     },
     "esnode.api.cluster": {
         "add_cluster_routes": {"peering": "cluster_service"},
-        "describe_log": {"peering": "cluster_service"},
     },
     "esnode.api.control": {
         "make_control_app": {"peering": "cluster_service"},
@@ -341,7 +344,6 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
         "fetch_trace": {"door": "endpoint"},
     },
     "esnode.sdk._log": {
-        "fetch_log": {"door": "endpoint"},
         "post_records": {"door": "endpoint"},
     },
     "esnode.telemetry.degradation": {

@@ -17,7 +17,7 @@ from esnode.federation.operator_text import record_line
 from esnode.federation.service import ClusterService, NotInCluster
 from esnode.federation.view import ClusterView
 from esnode.inputs.names import fold_name
-from esnode.runtime._steps import Steps, at_once, mapped
+from esnode.runtime._steps import Steps, mapped
 from esnode.runtime._turns import in_turns
 from esnode.runtime.documents import Document
 
@@ -79,17 +79,6 @@ def add_cluster_routes(app: App, cluster_service: ClusterService, view: ClusterV
         return Response(msgspec.json.encode(document) + b"\n", media_type="application/json")
 
     app.explain(NotInCluster, lambda error: error_response(str(error), 409, error.code))
-
-
-def describe_log(cluster_service: ClusterService, after: str | None = None) -> Document:
-    """Return this node's copy of the operator log.
-
-    With `after`, records have no description, and those up to that `log_position` are skipped.
-
-    Raises:
-        NotInCluster: the node has not joined a cluster.
-    """
-    return dict(msgspec.to_builtins(at_once(_log_steps(cluster_service, after))))
 
 
 def _log_steps(cluster_service: ClusterService, after: str | None) -> Steps[Document]:

@@ -31,14 +31,6 @@ _EMPTY = frozenset({"no reading", "device absent", "absent"})
 _FILLED = frozenset({_PRESENT, "device present", "present"})
 
 
-def parse_supplies(text: str) -> tuple[SupplyReading, ...]:
-    """Parse lines like ``PS1 Status | C8h | ok | 10.1 | Presence detected``.
-
-    Supplies without a state, such as empty bays, are omitted.
-    """
-    return tuple(state for state in parse_supply_states(text) if isinstance(state, SupplyReading))
-
-
 def parse_supply_states(text: str) -> Iterator[SupplyReading | Absence]:
     """Yield each supply's health, or an absence that quotes a state of unknown meaning."""
     names: set[str] = set()

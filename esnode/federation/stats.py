@@ -4,9 +4,8 @@ import statistics
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from cluster.base.ids import RackId
 from cluster.gossip.effects import MemberStatus
-from cluster.gossip.view import GossipView, MemberView
+from cluster.gossip.view import MemberView
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack.conditions import ConditionKind
@@ -80,11 +79,6 @@ def _members(counts: Counter[str]) -> tuple[Sample, ...]:
     counts["alive"] += 1  # this node
     states = ("alive", "degraded", "suspect", "failed", "left", "removed")
     return tuple(((state,), counts[state]) for state in states)
-
-
-def state_ages(gossip: GossipView, rack: RackId) -> tuple[Sample, ...]:
-    """Return each rack peer's state age; the newest wins if keys share a name (reimaged node)."""
-    return _state_ages(member for member in gossip.members if member.rack == rack)
 
 
 def _state_ages(members: Iterable[MemberView]) -> tuple[Sample, ...]:

@@ -137,13 +137,6 @@ def disagreements(
     return tuple(itertools.islice(differing, DISAGREEMENTS_MAX))
 
 
-def describe_cluster(
-    known: ClusterSnapshot, views: Sequence[RemoteView] | None = None
-) -> ClusterStatus:
-    """Build the cluster status document, including other members' `views` if given."""
-    return at_once(_cluster_steps(known, views))
-
-
 def _cluster_steps(
     snapshot: ClusterSnapshot, views: Sequence[RemoteView] | None
 ) -> Steps[ClusterStatus]:
@@ -270,11 +263,6 @@ def _cluster_power(
     )
 
 
-def describe_one_rack(known: ClusterSnapshot, rack: RackId) -> Document | None:
-    """Build one rack's status document; None if the rack is unknown."""
-    return at_once(_rack_steps(known, rack))
-
-
 def _rack_steps(snapshot: ClusterSnapshot, rack: RackId) -> Steps[Document | None]:
     rows = yield from _node_row_steps(snapshot)
     rack_nodes = [row for row in rows if row.rack == rack]
@@ -308,11 +296,6 @@ def cluster_state(
         return "isolated"
     has_warnings = any(warning["severity"] != "info" for warning in warnings)
     return "degraded" if has_warnings else "healthy"
-
-
-def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
-    """Return a row for every node, including this one, sorted by rack and name."""
-    return at_once(_node_row_steps(known))
 
 
 def _node_row_steps(snapshot: ClusterSnapshot) -> Steps[list[NodeRow]]:

@@ -1,10 +1,8 @@
 """Reads the cells of CSV files from nvidia-smi, Grafana and spreadsheets."""
 
 import csv
-import io
 import math
 import re
-from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import lru_cache, partial
 
@@ -26,29 +24,6 @@ _reader = partial(csv.reader, skipinitialspace=True)
 
 class _AmbiguousDate(BadValue):
     """A date can be read with the day or the month first."""
-
-
-def read_rows(text: str, header_pattern: re.Pattern[str]) -> Iterator[tuple[int, list[str]]]:
-    """Yield line numbers and trimmed cells, from the first line that has a header cell.
-
-    Raises `csv.Error`. Yields nothing if there is no such line near the start.
-    """
-    stream = io.StringIO(text)
-    for skipped in range(20):
-        start, line = stream.tell(), stream.readline()
-        splits = {one: next(_reader([line], delimiter=one), list[str]()) for one in _DELIMITERS}
-        headers = [
-            delimiter
-            for delimiter, cells in splits.items()
-            if len(cells) > 1 and any(header_pattern.fullmatch(cell.strip()) for cell in cells)
-        ]
-        if headers:
-            stream.seek(start)
-            reader = _reader(stream, delimiter=max(headers, key=lambda one: len(splits[one])))
-            for row in reader:
-                if any(cells := [cell.replace("\xa0", " ").strip() for cell in row]):
-                    yield skipped + reader.line_num, cells
-            return
 
 
 def parse_cell_watts(text: str) -> float:

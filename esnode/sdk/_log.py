@@ -70,11 +70,6 @@ class VerifiedLog:
     limit_log: LimitLog = field(default_factory=LimitLog)
 
 
-def fetch_log(endpoint: AgentEndpoint) -> dict[str, Any]:
-    """Fetch the operator log. Raises as `esnode.client.ask` does."""
-    return request_document(endpoint, LOG_PATH, schema="esnode.operator_log/")
-
-
 def refresh_log(
     endpoint: AgentEndpoint, authority: "TrustedAuthority", known: VerifiedLog | None
 ) -> VerifiedLog:

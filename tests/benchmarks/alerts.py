@@ -14,9 +14,10 @@ from pathlib import Path
 
 from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.rack.conditions import Condition
+from esnode._aliases._retired.status import describe_cluster
 from esnode.cli.cluster.alerts import _render
 from esnode.display.cluster_text import plain
-from esnode.federation.status import ReportedNodeState, describe_cluster
+from esnode.federation.status import ReportedNodeState
 from esnode.sdk._alerts import list_alerts
 from tests.benchmarks.rack_cpu import compare
 from tests.support.builders.cluster_known import STATE, known, member

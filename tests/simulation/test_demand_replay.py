@@ -7,15 +7,15 @@ import sys
 import pytest
 
 from cluster.base.structs import replace
+from esnode._aliases._retired.forecast import DemandCurve, RecentLoad
+from esnode._aliases._retired.power import GangDemand
 from esnode.drivers.base import PowerLimitRefused
 from esnode.drivers.simulated.demand_traces import (
     read_demand_trace,
     write_demand_trace,
 )
 from esnode.drivers.simulated.sensors import REALISTIC
-from esnode.power._legacy import GangDemand
 from esnode.power.measure.demand._hold import START_SECONDS
-from esnode.power.measure.demand._legacy.forecast import DemandCurve, RecentLoad
 from esnode.power.plan.split import NodePart
 from esnode.readings.limits import LimitRange
 from simulations import replay

@@ -79,12 +79,6 @@ read_rack_power = exiting(_context.read_rack_power)
 
 
 @exiting
-def fetch_power_context(speaks: Session) -> PowerContext:
-    """Fetch a snapshot."""
-    return PowerContext._of(_context.fetch_context(speaks))
-
-
-@exiting
 def sign(speaks: Session, look: _context.PowerContext, command: "PowerCommand") -> list[str]:
     """Sign and submit a command; exit if the log has changed since the snapshot."""
     from esnode.sdk._errors import LOG_CHANGED, LogChanged

@@ -1,8 +1,7 @@
 """The part of a preview that shows GPU watts and the expected slowdown."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
-from cluster.base.ids import NodeId
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX
@@ -26,7 +25,7 @@ from esnode.power.capacity.rack import (
     predict_rack_caps,
 )
 from esnode.power.site.changes import occupied_layout
-from esnode.sdk._demand import NodeReading, known_demands, power_documents, read_demand
+from esnode.sdk._demand import known_demands, power_documents, read_demand
 from esnode.sdk._slowdown import (
     floor_lines,
     is_idle,
@@ -34,7 +33,7 @@ from esnode.sdk._slowdown import (
     read_slots,
     setting_of,
 )
-from esnode.sdk._unmet import blocks_work, planned_conditions, preview_lines, slot_floors
+from esnode.sdk._unmet import planned_conditions, preview_lines, slot_floors
 
 _PRESENT_LOAD = "present load"
 _IDLE = ("idle", UNKNOWN)
@@ -126,26 +125,6 @@ def _fallback_effect(
         span = " to ".join(f"{one:,}" for one in sorted({min(caps), max(caps)}))
         rows.append([label, f"{span} W", *_compared(setting, setting, demands, is_full=False)])
     return table(["WITH A FEED LOST", "NODE CAPS", "WATTS PER GPU", "SLOWDOWN"], rows)
-
-
-def present_slowdowns(
-    readings: Mapping[NodeId, NodeReading],
-    layout: Layout,
-    budgets: Sequence[tuple[int, int | None] | None],
-) -> list[float | None]:
-    """Return the slowdown of the present load under each budget and peak; None if unknown."""
-    nodes = (slot.node_id for slot in node_slots(layout))
-    own = {one: readings[one] for one in nodes if one and one in readings}
-    present = known_demands(own)
-    is_blocked = blocks_work(layout, power_documents(own))
-    is_known = not is_blocked and any(node.gpus for node in present.values())
-    speeds = (
-        predict_setting(Setting(layout, *budget), present, is_full=False).speed_ratio
-        if budget and is_known and budget[0] >= layout.lowest_budget_watts
-        else None
-        for budget in budgets
-    )
-    return [None if speed is None else round(1 - speed, 3) for speed in speeds]
 
 
 def _compared(before: Setting, after: Setting, demands: Demands, *, is_full: bool) -> list[str]:

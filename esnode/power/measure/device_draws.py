@@ -6,20 +6,17 @@ snapshots, which sample meter and devices together.
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.compliance import ComplianceMonitor
 from esnode.power.measure.demand._gang_balance import GangBalance
 from esnode.power.measure.demand._gpu_uses import GpuUse
-from esnode.power.measure.demand._hold import HEADROOM_RATIO, HOLD_SECONDS, STEP_WATTS, DemandHold
+from esnode.power.measure.demand._hold import HOLD_SECONDS, STEP_WATTS, DemandHold
 from esnode.power.measure.demand.serving_reserve import ReserveRequest, ReserveView
 from esnode.power.measure.settling import SettleTimeTracker
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.totals import sum_if_complete
-
-if TYPE_CHECKING:
-    from esnode.power.measure.demand._legacy.forecast import DemandCurve, RecentLoad
 
 POLL_AGE_SECONDS_MAX = 2.0
 """Fall back to the snapshot when the last poll is older than this."""
@@ -176,30 +173,6 @@ class DrawTracker:
         for hold in self._holds.values():
             if hold.range.kind != "gpu":
                 hold.set_use(cpu_use)
-
-    def curve(self, device: str) -> "DemandCurve | None":
-        """Return `demand_watts` in its released form. The agent does not use it."""
-        from esnode.power.measure.demand._legacy.forecast import DemandCurve
-
-        if (watts := self.demand_watts(device)) is None:
-            return None
-        limits = self._holds[device].range
-        steps = limits.minimum_watts, watts, watts, limits.maximum_watts
-        return DemandCurve.of(steps, (1.0, 1.0, 0.0, 0.0))
-
-    def recent_gpu_loads(self) -> "dict[str, RecentLoad]":
-        """Return the GPUs' `loads` in their released form. The agent does not use it."""
-        from esnode.power.measure.demand._legacy.forecast import RecentLoad
-
-        return {
-            device: RecentLoad(
-                demand_watts=None if load.is_capped else HEADROOM_RATIO * load.draw_watts,
-                throttled_at_watts=load.draw_watts if load.is_capped else None,
-                range=self._holds[device].range,
-            )
-            for device, load in self.loads(self._holds).items()
-            if self._holds[device].range.kind == "gpu" and load.draw_watts is not None
-        }
 
     def _record_demand(self, device: str, load: DeviceLoad, now: float) -> None:
         hold = self._holds.get(device)

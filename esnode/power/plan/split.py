@@ -10,14 +10,11 @@ Changes below `DEADBAND_RATIO` of the range are skipped unless the cap needs the
 
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import Any
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.supply import Chassis, round_up
 from esnode.readings.limits import Limit, LimitRange
-
-if TYPE_CHECKING:
-    from esnode.power.measure.demand._legacy.forecast import DemandCurve
 
 DEADBAND_RATIO = 0.03
 """Fraction of a device's range: 15 W for 200 to 700 W. Demand jitters every second, and writing
@@ -43,7 +40,7 @@ class NodePart:
     """None if unknown."""
     weight: int = 1
     """Relative share under contention."""
-    curve: "DemandCurve | None" = None
+    curve: Any = None
     """Unused; kept for compatibility."""
     requested_watts: int | None = None
     """A lower limit that the device has accepted but does not enforce yet."""

@@ -7,7 +7,6 @@ from esnode.readings.power import (
     ACPI_METER_CHIPS,
     PROCESSOR_CHIPS,
     PowerReading,
-    PowerSensorReading,
     RaplZoneReading,
 )
 from esnode.readings.sample import Reading, Sample
@@ -18,7 +17,6 @@ from esnode.telemetry.derive.node_meters import (
     lagging_meter,
     select_meter,
     socket_watts,
-    supply_watts,
 )
 
 ZONE_CEILING_WATTS = 5000.0
@@ -146,17 +144,6 @@ def _at_inlet(meter: NodePower | None, efficiency: float) -> NodePower | None:
 def _gap(reading: Reading) -> float:
     samples = (reading.ipmi, reading.power, reading.chassis, reading.node_meter, reading.cpu)
     return max((sample.stale_after_seconds for sample in samples if sample), default=10.0)
-
-
-def choose_node_power(reading: Reading, *, now: float) -> NodePower | None:
-    """Return the draw from the best meter with a fresh reading, or ``None``."""
-    return select_meter(reading, now=now)[0]
-
-
-def supply_input_watts(sensors: tuple[PowerSensorReading, ...]) -> float | None:
-    """Sum the power supply input sensors; ``None`` if there are none."""
-    inputs = supply_watts(sensors, "input")
-    return sum(inputs) if inputs else None
 
 
 def model_node_power(

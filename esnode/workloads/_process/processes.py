@@ -111,11 +111,6 @@ class ProcessScan:
     """Start ticks, by pid, of hung processes whose environment could not be read."""
 
 
-def find_tagged(proc: Path = PROC) -> tuple[TaggedProcess, ...]:
-    """Return the readable processes tagged with a job id; see `scan_tagged`."""
-    return scan_tagged(EnvironmentReader(), proc).named
-
-
 def scan_tagged(environments: EnvironmentReader, proc: Path = PROC) -> ProcessScan:
     """Scan for processes with a valid job id in their (untrusted) environment.
 

@@ -11,9 +11,9 @@ from itertools import pairwise
 import psutil
 import pytest
 
+from esnode._aliases._retired.workloads import find_tagged
 from esnode.workloads._process.adapters import AdapterFailed
 from esnode.workloads._process.local import SUPERVISOR
-from esnode.workloads._process.processes import find_tagged
 from tests.support.harness.agents import wait_until
 from tests.support.harness.job_processes import GIVEN, bench, is_alive
 

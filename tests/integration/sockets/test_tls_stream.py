@@ -6,7 +6,7 @@ import pytest
 import trio
 import trustme
 
-from cluster.transport._legacy import TlsStream
+from cluster._aliases._retired.transport import TlsStream
 
 
 class Spoiled:

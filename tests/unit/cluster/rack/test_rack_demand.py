@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack._legacy.demand import (
+from cluster._aliases._retired.demand import (
     FOLLOW_SECONDS,
     HOLD_SECONDS,
     DemandEstimate,

@@ -5,7 +5,7 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as some
 
-from cluster.rack._legacy.demand import DemandTracker, PowerSample
+from cluster._aliases._retired.demand import DemandTracker, PowerSample
 from cluster.rack.emergency import (
     HOLD_SECONDS_MIN,
     MILLION,

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
+from cluster._aliases._retired.throughput import Curve, throughput_target
 from cluster.base.ids import NodeId
-from cluster.rack._legacy.throughput import Curve, throughput_target
 from cluster.rack.fair_share import ShareClaim, parked, split, target, water_fill
 from cluster.rack.rebalancing import pair
 from cluster.rack.rows import PowerDemand

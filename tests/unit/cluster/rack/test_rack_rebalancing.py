@@ -6,8 +6,8 @@ from functools import partial
 
 import pytest
 
+from cluster._aliases._retired.throughput import Curve, throughput_target
 from cluster.base.ids import NodeId
-from cluster.rack._legacy.throughput import Curve, throughput_target
 from cluster.rack.rebalancing import (
     GRACE_SECONDS,
     ROW_ALIVE_SECONDS,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.rack._legacy.throughput import Curve, throughput_target
+from cluster._aliases._retired.throughput import Curve, throughput_target
 from cluster.rack.rows import PowerDemand
 from tests.support.builders.rack_rows import BUDGET, SHARES_PER_WATT, node, wants
 

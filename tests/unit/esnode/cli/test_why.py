@@ -8,13 +8,13 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cluster.base.structs import replace
+from esnode._aliases._retired.status import describe_cluster
 from esnode.cli import cli
 from esnode.control.audit import AuditJournal
 from esnode.control.audit.entries import entry_dry_run
 from esnode.control.guardrails.types import DryRun, Evidence, Mode, Proposal
 from esnode.control.status import describe_control
 from esnode.display.gpu_names import named_gpus
-from esnode.federation.status import describe_cluster
 from esnode.workloads._inventory.pace import Training
 from tests.support.builders.acting_cases import rules
 from tests.support.builders.cluster_known import known, member

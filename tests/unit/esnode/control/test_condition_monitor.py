@@ -8,11 +8,12 @@ from cluster.base.structs import replace
 from cluster.gossip.effects import MemberStatus
 from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
 from cluster.rack.wire import decode_node_state, encode_node_state
+from esnode._aliases._retired.status import describe_cluster
 from esnode.cli.cluster.health import WARNING_CODES, exit_code
 from esnode.control import conditions
 from esnode.control.conditions import ConditionMonitor
 from esnode.federation.condition_flags import conditions_of, flags_of
-from esnode.federation.status import ReportedNodeState, describe_cluster
+from esnode.federation.status import ReportedNodeState
 from esnode.power.gate import PowerGate
 from esnode.readings.older_agents import decode_event
 from tests.support.builders.cluster_known import STATE, codes, known, member

@@ -9,12 +9,13 @@ import pytest
 from cluster.base.structs import replace
 from cluster.rack.conditions import Condition
 from cluster.rack.migration.policy import NodeConditions
+from esnode._aliases._retired.telemetry import parse_supplies
 from esnode.api.events import _why_unusable
 from esnode.cli.status import _problem_lines
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.status_conditions import telemetry_conditions
 from esnode.daemon._assembly.migration import _excluded_gpus
-from esnode.drivers.ipmi_supplies import _missing_supplies, parse_supplies
+from esnode.drivers.ipmi_supplies import _missing_supplies
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.faults import explain_unavailable
 from esnode.federation.node_state import digest

@@ -6,6 +6,7 @@ import pytest
 
 from cluster.gossip.effects import MemberStatus
 from cluster.rack.model import RackBudgetSummary
+from esnode._aliases._retired.status import describe_cluster
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import summary
 from esnode.control.cooling.monitor import ThermalMonitor
@@ -13,7 +14,7 @@ from esnode.control.guardrails.rules import Guardrails
 from esnode.control.guardrails.types import FEATURES, Evidence, Mode, Proposal
 from esnode.control.status_conditions import controller_conditions, gpu_conditions
 from esnode.display.table import TableStyle
-from esnode.federation.status import ReportedNodeState, describe_cluster
+from esnode.federation.status import ReportedNodeState
 from esnode.readings.snapshot import RatesState
 from esnode.telemetry.degradation import Thresholds, diagnose
 from tests.support.builders.cluster_known import R02, STATE, codes, known, member

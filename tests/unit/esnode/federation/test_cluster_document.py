@@ -7,13 +7,8 @@ import pytest
 from cluster.base.ids import NodeName, RackId
 from cluster.gossip.effects import MemberStatus
 from cluster.rack.model import NodeState, RackBudgetSummary, RackState, Total
-from esnode.federation.status import (
-    RemoteView,
-    ReportedNodeState,
-    describe_cluster,
-    describe_one_rack,
-    disagreements,
-)
+from esnode._aliases._retired.status import describe_cluster, describe_one_rack
+from esnode.federation.status import RemoteView, ReportedNodeState, disagreements
 from esnode.federation.status_rows import rack_state
 from esnode.federation.status_warnings import ClusterFaults
 from esnode.power.report.status import BudgetConsumers

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 from cluster.gossip.effects import MemberStatus
 from cluster.rack.model import JobCounts, RackBudgetSummary, RackState, Total
-from esnode.federation.status import ReportedNodeState, describe_cluster
+from esnode._aliases._retired.status import describe_cluster
+from esnode.federation.status import ReportedNodeState
 from tests.support.builders.cluster_known import R02, STATE, codes, known, member, node_id
 
 

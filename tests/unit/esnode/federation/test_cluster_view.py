@@ -9,7 +9,7 @@ import trio.testing
 from cluster.base.ids import NodeName, RackId
 from cluster.gossip.effects import MemberStatus
 from cluster.rack.report import NodeReport, encode_report
-from esnode.federation.stats import state_ages
+from esnode._aliases._retired.status import state_ages
 from esnode.federation.view import DETAIL_SECONDS, VIEWS_SECONDS, ClusterView
 from tests.support.builders.asked_host import AskedHost, place, report
 from tests.support.builders.cluster_known import R01, R02, known, member, node_id

@@ -13,12 +13,13 @@ from hypothesis import strategies as st
 
 from cluster.gossip.effects import MemberStatus
 from cluster.rack._work import NamedJob, WorkDigest
+from esnode._aliases._retired.status import describe_cluster
 from esnode._web.address import Address
 from esnode._web.trends import Stored, Trends
 from esnode.accounting.report import build_report
 from esnode.accounting.usage import Consumer, Usage, UsagePage, UsageQuery, UsageRow
 from esnode.api.negotiate import _wants_html
-from esnode.federation.status import ReportedNodeState, describe_cluster
+from esnode.federation.status import ReportedNodeState
 from esnode.power._wiring.domains import rack_tag
 from esnode.runtime.clock import unix_seconds
 from tests.support.builders.cluster_known import STATE, known, member

@@ -10,8 +10,9 @@ import pytest
 from cluster.identity.credentials import load_operator
 from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand
 from cluster.rack.units import FIRST_EPOCH
+from esnode._aliases._retired.cli import fetch_power_context
 from esnode.cli.cluster.admission import OperatorSession
-from esnode.cli.power.client import fetch_power_context, sign
+from esnode.cli.power.client import sign
 from esnode.client import socket_endpoint
 from tests.support.builders.cluster_documents import node, rack, status_document
 from tests.support.builders.power_documents import (

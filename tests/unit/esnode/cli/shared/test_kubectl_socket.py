@@ -5,7 +5,7 @@ import os
 import click
 import pytest
 
-from esnode.cli.shared.kubectl import kubectl_endpoint
+from esnode._aliases._retired.cli import kubectl_endpoint
 from esnode.client import AgentForbids, AgentUnreachable, request_document
 from tests.support.harness.programs import write_program
 

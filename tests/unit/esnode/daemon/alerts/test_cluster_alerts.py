@@ -11,6 +11,7 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.gossip.effects import MemberStatus
 from cluster.transport.stream_frames import BODY_BYTES_MAX
+from esnode._aliases._retired.status import describe_cluster
 from esnode.api.metrics import answer_metrics
 from esnode.api.snapshot_cache import SnapshotCache
 from esnode.config import Config
@@ -25,7 +26,6 @@ from esnode.daemon._alerts.tracker import (
 )
 from esnode.daemon.insights import _make_cluster_alerts
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.federation.status import describe_cluster
 from tests.support.builders.cluster_known import R02, known, member
 
 URL = "https://hooks.example.com/secret"

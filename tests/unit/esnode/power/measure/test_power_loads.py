@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from esnode._aliases._retired.power import UncappedLoadSampler, held_back_watts
 from esnode.drivers.drm import Amd, DrmDriver
-from esnode.power._legacy import UncappedLoadSampler, held_back_watts
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.snapshot_loads import (
     _gpu_load,

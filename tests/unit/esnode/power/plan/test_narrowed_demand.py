@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
-from esnode.power.measure.demand._legacy.forecast import DemandCurve
+from esnode._aliases._retired.forecast import DemandCurve
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.power.plan.split import NodePart

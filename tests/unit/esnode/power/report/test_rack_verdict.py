@@ -7,10 +7,11 @@ import pytest
 from cluster.gossip.effects import MemberStatus
 from cluster.rack._work import NamedJob, WorkDigest
 from cluster.rack.model import RackBudgetSummary, RackState, Total
+from esnode._aliases._retired.status import describe_cluster
 from esnode.cli.cluster.screen import StatusOptions, render
 from esnode.display._verdict import power_text, verdict_lines, work_lines
 from esnode.display.table import TableStyle
-from esnode.federation.status import ReportedNodeState, describe_cluster
+from esnode.federation.status import ReportedNodeState
 from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
 from tests.support.builders.cluster_known import R02, STATE, known, member, node_id
 from tests.support.builders.power_documents import (

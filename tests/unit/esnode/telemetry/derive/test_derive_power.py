@@ -4,18 +4,14 @@ from dataclasses import replace
 
 import pytest
 
+from esnode._aliases._retired.telemetry import choose_node_power, supply_input_watts
 from esnode.readings.power import (
     ChassisPowerReading,
     IpmiReading,
     PowerReading,
 )
 from esnode.readings.sample import Reading
-from esnode.telemetry.derive.power import (
-    EnergyPrice,
-    PowerDeriver,
-    choose_node_power,
-    supply_input_watts,
-)
+from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
 from tests.support.builders.power_readings import METER, dcmi, fold_once, sensor
 from tests.support.builders.samples import cpu_at, sample, zone, zones_at
 

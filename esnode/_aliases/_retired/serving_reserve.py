@@ -10,7 +10,7 @@ server's token counters tell them apart, and the forecast is scaled towards the 
 from collections import deque
 from math import ceil, inf, sqrt
 
-from esnode.power.measure.demand._legacy.forecast import DemandCurve
+from esnode._aliases._retired.forecast import DemandCurve
 from esnode.power.measure.demand.serving_reserve import ReserveRequest, ReserveView
 from esnode.readings.limits import LimitRange
 

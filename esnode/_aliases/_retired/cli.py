@@ -1,29 +1,40 @@
-"""Released functions whose logic is in `esnode.sdk`. As before, they print and exit on error."""
+"""Released functions of the CLI that no command uses. They print, and exit on error."""
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ParamSpec, TypeVar
 
+import click
+
+from cluster.base.ids import NodeId
 from cluster.rack.ledger.commands import ChangePrepared
+from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.power.client import PowerContext
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_locator, fail
 from esnode.cli.shared.exits import exiting
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import note
 from esnode.cli.shared.plans import STILL_APPLIES, ProgressPrinter
 from esnode.client import AgentEndpoint
+from esnode.connection import InvalidTarget
 from esnode.power.admin.errors import PowerCommandError
+from esnode.power.capacity._domain_part import Setting
+from esnode.power.capacity.rack import node_slots
 from esnode.power.curtailment.plan import RackTarget
-from esnode.sdk import _enrolment, _limit_status, _recovery_power, _slots
+from esnode.sdk import _context, _enrolment, _limit_status, _recovery_power, _slots
+from esnode.sdk._capacity import part_of_domains
 from esnode.sdk._context import poll_context, read_power
+from esnode.sdk._demand import NodeReading, known_demands, power_documents
 from esnode.sdk._limit_status import Compliance
 from esnode.sdk._plan import Run
 from esnode.sdk._progress import Check, poll
 from esnode.sdk._recovery_power import PowerRecovery as PowerRecovery
 from esnode.sdk._rollout import BudgetGoal, Goal, MemberGoal, RetirementGoal, rollout
 from esnode.sdk._session import Session
+from esnode.sdk._slowdown import predict_setting
+from esnode.sdk._unmet import blocks_work
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -131,3 +142,47 @@ def join_progress(
 def retire_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
     """Return whether epoch `before` has ended, and a progress line."""
     return _progress(RetirementGoal(PowerDomainId(currency), before), power)
+
+
+def within_domains(
+    rack: str, budget_watts: int, peak_watts: int | None, layout: Layout, cluster: Mapping[str, Any]
+) -> tuple[int, int | None]:
+    """Lower a rack's budget and peak to its part of each domain above it, and say so."""
+    watts, peak_watts, text = part_of_domains(rack, budget_watts, peak_watts, layout, cluster)
+    if text:
+        note(f"note: {text}")
+    return watts, peak_watts
+
+
+@exiting
+def fetch_power_context(speaks: Session) -> PowerContext:
+    """Fetch a snapshot."""
+    return PowerContext._of(_context.fetch_context(speaks))
+
+
+def present_slowdowns(
+    readings: Mapping[NodeId, NodeReading],
+    layout: Layout,
+    budgets: Sequence[tuple[int, int | None] | None],
+) -> list[float | None]:
+    """Return the slowdown of the present load under each budget and peak; None if unknown."""
+    nodes = (slot.node_id for slot in node_slots(layout))
+    own = {one: readings[one] for one in nodes if one and one in readings}
+    present = known_demands(own)
+    is_blocked = blocks_work(layout, power_documents(own))
+    is_known = not is_blocked and any(node.gpus for node in present.values())
+    speeds = (
+        predict_setting(Setting(layout, *budget), present, is_full=False).speed_ratio
+        if budget and is_known and budget[0] >= layout.lowest_budget_watts
+        else None
+        for budget in budgets
+    )
+    return [None if speed is None else round(1 - speed, 3) for speed in speeds]
+
+
+def kubectl_endpoint(ctx: click.Context, url: str) -> AgentEndpoint:
+    """Connect to `kubernetes://NAMESPACE[/NODE]`. Raises `AgentUnreachable`."""
+    try:
+        return agent_locator(ctx).control(url)
+    except InvalidTarget as error:
+        fail(str(error), code=EXIT_USAGE)

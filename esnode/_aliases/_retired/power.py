@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 
 from cluster.base.structs import replace
-from esnode.power.measure.demand._legacy.forecast import DemandCurve, RecentLoad
+from esnode._aliases._retired.forecast import DemandCurve, RecentLoad
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.snapshot_loads import FRESH_SECONDS
 from esnode.power.measure.supply import Efficiency

@@ -1,0 +1,27 @@
+"""Released methods of `DrawTracker` that the agent no longer uses."""
+
+from esnode._aliases._retired.forecast import DemandCurve, RecentLoad
+from esnode.power.measure.demand._hold import HEADROOM_RATIO
+from esnode.power.measure.device_draws import DrawTracker
+
+
+def curve(tracker: DrawTracker, device: str) -> DemandCurve | None:
+    """Return `demand_watts` in its released form."""
+    if (watts := tracker.demand_watts(device)) is None:
+        return None
+    limits = tracker._holds[device].range
+    steps = limits.minimum_watts, watts, watts, limits.maximum_watts
+    return DemandCurve.of(steps, (1.0, 1.0, 0.0, 0.0))
+
+
+def recent_gpu_loads(tracker: DrawTracker) -> dict[str, RecentLoad]:
+    """Return the GPUs' `loads` in their released form."""
+    return {
+        device: RecentLoad(
+            demand_watts=None if load.is_capped else HEADROOM_RATIO * load.draw_watts,
+            throttled_at_watts=load.draw_watts if load.is_capped else None,
+            range=tracker._holds[device].range,
+        )
+        for device, load in tracker.loads(tracker._holds).items()
+        if tracker._holds[device].range.kind == "gpu" and load.draw_watts is not None
+    }

@@ -1,1 +1,0 @@
-"""Released demand models that the agent no longer uses."""
