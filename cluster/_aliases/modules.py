@@ -49,6 +49,8 @@ MODULES = {
     "cluster.keeping": "cluster.node.state_store",
     "cluster.keyring": "cluster.identity.keyring",
     "cluster.learned": "cluster.membership.roster_delta",
+    "cluster.identity._legacy": "cluster._aliases._retired.identity",
+    "cluster.transport._legacy": "cluster._aliases._retired.transport",
     "cluster.likeness": "cluster._aliases._retired.identity",
     "cluster.log_records": "cluster.base.log_records",
     "cluster.papers": "cluster.membership.records",

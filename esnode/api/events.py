@@ -62,7 +62,7 @@ def add_event_controls(
     """Add the control route that clears a GPU fault."""
 
     @app.post("/v1/control/events/resolve")
-    async def resolve_trouble(request: Request) -> Response:
+    async def resolve_fault(request: Request) -> Response:
         gpu = required_string(await json_body(request), "gpu")
         if reason := _why_unusable(latest(), gpu):
             raise BadRequest(

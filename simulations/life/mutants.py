@@ -51,7 +51,7 @@ def _grade_without_caps() -> None:
     )
 
 
-def _judge_until_the_last_sample() -> None:
+def _check_until_the_last_sample() -> None:
     def check(
         report: Callable[..., object], rack: str, record: Any, *given: object, **_: object
     ) -> object:
@@ -62,7 +62,7 @@ def _judge_until_the_last_sample() -> None:
     _wrap("esnode.power.curtailment.occurrence:report_rack", check)
 
 
-def _judge_by_reported_caps() -> None:
+def _grade_by_reported_caps() -> None:
     _wrap(
         "esnode.power.report.status_limits:check_caps_within_limit",
         lambda check, watts, config, domain, _: check(watts, config, domain, None),
@@ -233,11 +233,11 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "gap-counts-as-met": Mutant(
         summary="a limit's record that stops early counts as complete",
-        inject=_judge_until_the_last_sample,
+        inject=_check_until_the_last_sample,
     ),
     "low-caps-count-as-met": Mutant(
         summary="a limit counts as met while a node that has not confirmed it still has a low cap",
-        inject=_judge_by_reported_caps,
+        inject=_grade_by_reported_caps,
     ),
     "backup-in-same-rack": Mutant(
         summary="a job's backup goes to its own rack", inject=_back_up_in_the_same_rack

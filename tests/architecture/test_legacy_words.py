@@ -1,16 +1,11 @@
-"""New functions, classes, parameters, fields and constants avoid the glossary's legacy words."""
+"""Outside the alias tables, no identifier uses a legacy word of docs/compatibility.md."""
 
 import ast
-import importlib
 import re
-from collections import defaultdict
-from pathlib import Path
 
 import pytest
 
 from tests.architecture.source_files import PACKAGES, ROOT, files, tree_of
-from tests.compat.interfaces import read_frozen
-from tests.compat.release import COMMITS
 
 LEGACY = re.compile(
     "(acting|besides|book|charter|currency|currencies|decree|door|doubt|giver|hear|heard|judge"
@@ -18,53 +13,69 @@ LEGACY = re.compile(
     "|wishes)s?"
 )
 """Words with an ordinary technical meaning, such as `board` and `means`, are left to review."""
-EXISTING = Path(__file__).with_name("legacy_definitions.txt")
-"""Private definitions that are older than this test. Never add to them."""
+EXCEPTIONS = {
+    # The word has its ordinary meaning: money, a nearby GPU or host, or an entry of an ARP table.
+    r"\w*currenc(y|ies)": r"accounting|metrics|derive|registry|config|snapshot|meters|usage"
+    r"|changing_node",
+    r"fold_currency": "",
+    r"\w*neighbour\w*": r"drivers|readings|metrics|telemetry|topology|gpu_detail|probe_targets"
+    r"|builders|simulation|aiops|local_scheduler",
+    # Parameters, methods and attributes of released protocols.
+    "book": r"preemption|_placement/(decisions|local_scheduler)",
+    "decrees": r"migration|federation|components",
+    "giver": r"migration|rebalancing|fair_share",  # also a field of the named tuple `Transfer`
+    "trouble_code": r"federation|policy/engine|joiner|cluster_membership|test_cut_off",
+    "wish": r"eviction|evacuation",
+    # Keys of JSON documents and logs, and a flag.
+    "currency": r"schemas|power/governor|cli/power/members",
+    "currencies": r"schemas|tests/unit/esnode/cli",
+    "last_heard_seconds": "",
+    "trouble": r"sdk/documents",
+    # Hypothesis reads the released signatures.
+    "book|currency|giver": r"test_ledger_bytes_properties",
+    # Test helpers that the unedited tests in tests/compat call.
+    "charter|judge": r"^tests/",
+}
+"""A pattern for the whole name, and a pattern for the paths in which that name may stay."""
 
 
-def definitions(tree):
+def identifiers(tree):
     for node in ast.walk(tree):
         match node:
-            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.arg(arg=name):
+            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
+                if not name.startswith("test_"):  # a sentence, in which words have their own sense
+                    yield name
+            case ast.ClassDef(name=name) | ast.Name(id=name) | ast.Attribute(attr=name):
                 yield name
-            case ast.Attribute(value=ast.Name(id="self"), attr=name, ctx=ast.Store()):
+            case ast.arg(arg=name) | ast.keyword(arg=str(name)):
                 yield name
-            case ast.ClassDef() | ast.Module():
-                yield getattr(node, "name", "")
-                for line in node.body:
-                    targets = getattr(line, "targets", [getattr(line, "target", None)])
-                    yield from (one.id for one in targets if isinstance(one, ast.Name))
 
 
 def legacy_names(tree):
     return {
         name
-        for name in set(definitions(tree))
+        for name in set(identifiers(tree))
         if any(LEGACY.fullmatch(word.lower()) for word in re.findall("[A-Z]?[a-z]+|[A-Z]+", name))
     }
 
 
-def unreleased_legacy_definitions():
-    tables = [importlib.import_module(f"{package}._aliases") for package in PACKAGES]
-    moved = {old: new for table in tables for old, new in table.MODULES.items()}
-    released = defaultdict(set)
-    for version in COMMITS:
-        for title, entries in read_frozen(version).items():
-            module = title.removeprefix("python ")
-            released[moved.get(module, module)].update(re.findall(r"\w+", " ".join(entries)))
-    for file in files(*PACKAGES):
-        module = ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
-        if not module.endswith("._legacy"):
-            yield from (
-                f"{module}:{name}" for name in legacy_names(tree_of(file)) - released[module]
-            )
+def is_exception(name, path):
+    return any(
+        re.fullmatch(names, name, re.IGNORECASE) and re.search(paths, path)
+        for names, paths in EXCEPTIONS.items()
+    )
 
 
 @pytest.mark.costly
-def test_new_definitions_use_no_legacy_word():
-    new = set(unreleased_legacy_definitions()) - set(EXISTING.read_text().split())
+def test_source_and_tests_use_no_legacy_word():
+    found = []
+    for file in files(*PACKAGES, "tests"):
+        path = file.relative_to(ROOT).as_posix()
+        if "/_aliases/" not in path and not path.startswith("tests/compat/"):
+            names = legacy_names(tree_of(file))
+            found += [f"{path}: {name}" for name in names if not is_exception(name, path)]
 
-    assert not new, "use the plain term from the glossary in docs/architecture.md"
+    assert found == [], "use the plain term from the table in docs/compatibility.md"
 
 
 @pytest.mark.parametrize(
@@ -73,8 +84,9 @@ def test_new_definitions_use_no_legacy_word():
         ("def _read_charters(giver): ...", {"_read_charters", "giver"}),
         ("class RackMate:\n    is_told: bool", {"RackMate", "is_told"}),
         ("DOOR_SECONDS = self.wishes = 1", {"DOOR_SECONDS", "wishes"}),
-        ("estimate = released(currency=status.charters)", set()),
+        ("estimate = released(currency=status.charters)", {"currency", "charters"}),
+        ("def test_agent_tells_its_peers(): estimate = document['currency']", set()),
     ],
 )
-def test_legacy_word_check_finds_definitions_but_not_uses(source, expected):
+def test_legacy_word_check_finds_definitions_and_uses(source, expected):
     assert legacy_names(ast.parse(source)) == expected

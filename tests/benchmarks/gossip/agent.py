@@ -88,7 +88,7 @@ class Agent:
         self.seen.append({"at": time.perf_counter(), **what})
         self.has_seen.set()
 
-    async def tell(self) -> None:
+    async def send(self) -> None:
         """Say what was seen, until cancelled."""
         while True:
             await self.has_seen.wait()
@@ -177,7 +177,7 @@ async def main(folder: Path, host: str) -> None:
     agent = Agent(folder, host)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(agent.obey, nursery)
-        nursery.start_soon(agent.tell)
+        nursery.start_soon(agent.send)
         say({"ready": True})
 
 

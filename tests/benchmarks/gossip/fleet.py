@@ -128,7 +128,7 @@ class Fleet(ABC):
     def pid(self, number: int) -> int:
         return self._processes[number].pid
 
-    def tell(self, number: int, line: str) -> None:
+    def send(self, number: int, line: str) -> None:
         pipe = self._processes[number].stdin
         assert pipe is not None
         with suppress(OSError):  # it has just died

@@ -116,23 +116,23 @@ class OurFleet(Fleet):
 
     def go(self, numbers: Iterable[int]) -> None:
         for number in numbers:
-            self.tell(number, "go")
+            self.send(number, "go")
 
     def publish(self, size_bytes: int) -> None:
         for number in self.live:
-            self.tell(number, f"publish {size_bytes}")
+            self.send(number, f"publish {size_bytes}")
 
     def sample(self, interval_seconds: float) -> None:
         """Every node looks how old its newest states are."""
         for number in self.live:
-            self.tell(number, f"sample {interval_seconds}")
+            self.send(number, f"sample {interval_seconds}")
 
     def reports(self) -> list[Report]:
         """What every node has counted since it was asked before."""
         self._reports.clear()
         live = self.live
         for number in live:
-            self.tell(number, "report")
+            self.send(number, "report")
         if not self.wait(lambda: len(self._reports) == len(live), 20):
             raise SystemExit("an agent does not report")
         return [self._reports[number] for number in live]

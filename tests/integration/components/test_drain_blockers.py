@@ -23,10 +23,10 @@ def staying(node: NodeId, answer: Any = None) -> BlockedJobs:
         return answer(body)
 
     own = PeerNode(node_id=node, name="n", rack="r")
-    neighbours: Any = SimpleNamespace(own=lambda: own, ask=ask)
+    peers: Any = SimpleNamespace(own=lambda: own, ask=ask)
     work: Any = SimpleNamespace(job_table=JobTable([submitted()]))
     held = BlockedMigration(job=JOB, cause=MigrationCause.DRAIN, reason=STAY.reason)
-    return BlockedJobs(work=work, held=lambda: (held,), peers=neighbours)
+    return BlockedJobs(work=work, held=lambda: (held,), peers=peers)
 
 
 async def test_drain_blockers_are_served_locally_and_fetched_from_peers() -> None:

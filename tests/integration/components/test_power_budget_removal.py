@@ -103,7 +103,7 @@ async def test_gate_of_a_node_without_power_control_follows_the_budget(rack):
 async def test_other_domain_keeps_its_cap(rack):
     async with rack.first.running() as node:
         await cap_at_350_watts(rack, node)
-        rack.sign(replace(rack.genesis(300, node), currency=PowerDomainId("feed-a:r01")))
+        rack.sign(replace(rack.genesis(300, node), domain_id=PowerDomainId("feed-a:r01")))
         await until(lambda: len(node.controller.deps.rack_state.domain_configs) == 2)
 
         rack.sign(REMOVAL)

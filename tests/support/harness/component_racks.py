@@ -204,14 +204,14 @@ class Rack:
             host = node.host
             await until(lambda host=host: "alive" in sees(host).values())  # type: ignore[misc]  # bound here
 
-    def sign(self, decree: PowerCommand) -> None:
+    def sign(self, command: PowerCommand) -> None:
         assert self.first.host is not None
         if not self.cluster.records:
             assert self.first.host.submit_operator_record(self.cluster.introduce_operator()) is None
-        if not isinstance(decree, OpaqueCommand):
-            kind, body = encode_power_command(decree)
-            decree = OpaqueCommand(kind=kind, body=body)
-        record = self.cluster.say(decree)
+        if not isinstance(command, OpaqueCommand):
+            kind, body = encode_power_command(command)
+            command = OpaqueCommand(kind=kind, body=body)
+        record = self.cluster.say(command)
         assert self.first.host.submit_operator_record(record) is None
 
     def genesis(self, shared_watts: int, *nodes: Node) -> GenesisCommand:

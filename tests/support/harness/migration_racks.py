@@ -67,15 +67,15 @@ class MovingRack(PowerRack):
         )
         return str(json.loads(self.run("job", "submit", "--json", str(spec), on=name))["id"])
 
-    def migrate_until_death(self, giver: str, taker: str, victim: str) -> None:
+    def migrate_until_death(self, source: str, destination: str, victim: str) -> None:
         """Send the job away until an agent dies of it: one that is just back is refused first."""
         dead = self.agents[victim]
         output = ""
         ends = time.perf_counter() + 60.0
         while dead.process.poll() is None:
             assert time.perf_counter() < ends, f"{victim} lives: {output}"
-            words = ("migrate", "counter", "--no-wait", "--to", taker)
-            done = run_esnode(self.folder, "--state-dir", str(self.state_dir(giver)), *words)
+            words = ("migrate", "counter", "--no-wait", "--to", destination)
+            done = run_esnode(self.folder, "--state-dir", str(self.state_dir(source)), *words)
             output = done.stdout + done.stderr
             assert "Traceback" not in output
             time.sleep(0.5)

@@ -112,8 +112,3 @@ def _cuda_devices(command: ContainerCommand, gpus: list[str], variables: dict[st
     mounts = command.values("-v", "--volume", "--device")
     has_others = any(re.match(r"/dev/?(:|$)|/dev/nvidia\d", mount) for mount in mounts)
     return from_zero(uuids) if command.requests_gpus and not has_others else uuids
-
-
-def wants_gpus(command: ContainerCommand) -> bool:
-    """Whether the command asks the engine for GPUs."""
-    return command.requests_gpus

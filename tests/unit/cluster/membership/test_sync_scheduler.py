@@ -34,8 +34,8 @@ def test_unknown_peer_sync_waits_for_a_running_sync_with_timeout() -> None:
     stranger = StartSync(address=other, node_ids=(SOMEBODY,))
     running = {ASK: EVERYTHING}
 
-    def take(wish: StartSync, *, is_patient: bool) -> StartSync | None:
-        return pop_next_sync({other: wish}, running, lambda one: one, prefers_full_sync=is_patient)
+    def take(sync: StartSync, *, is_patient: bool) -> StartSync | None:
+        return pop_next_sync({other: sync}, running, lambda one: one, prefers_full_sync=is_patient)
 
     assert take(stranger, is_patient=True) is None
     assert take(stranger, is_patient=False) == stranger

@@ -49,7 +49,7 @@ def test_heat_is_reported_apart_from_power_capping(margin, reasons, flags, score
 def propose(rules, feature):
     fact = Evidence(what="x", value=1.0, age_seconds=0.0, interval_seconds=1.0, source="test")
     for now in range(20):
-        rules.judge(
+        rules.evaluate(
             Proposal(feature=feature, rule="r", target="t", action="a", evidence=(fact,)), now
         )
 

@@ -38,16 +38,16 @@ def begin_again(bench: Bench, node: BenchNode) -> None:
     node.keep_all()
 
 
-def set_back(bench: Bench, giver: BenchNode, taker: BenchNode) -> None:
-    """The giver has given, and begins again with the log from before that."""
-    old = list(giver.log)
-    assert giver.give(taker, 2 * TENTH)
+def set_back(bench: Bench, donor: BenchNode, recipient: BenchNode) -> None:
+    """The donor has given, and begins again with the log from before that."""
+    old = list(donor.log)
+    assert donor.give(recipient, 2 * TENTH)
     bench.settle()
     for node in bench.nodes:
         node.wait(60.0)
         node.said.clear()
-    giver.log = old
-    begin_again(bench, giver)
+    donor.log = old
+    begin_again(bench, donor)
 
 
 def allowed_watts(bench: Bench) -> int:

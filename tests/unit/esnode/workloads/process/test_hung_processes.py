@@ -132,7 +132,7 @@ def keep_state(folder, begun_at_ticks):
 
 
 @pytest.mark.parametrize(
-    ("kind", "begun_at_ticks", "is_in_doubt"),
+    ("kind", "begun_at_ticks", "is_uncertain"),
     [
         pytest.param("none", 400, True, id="begun after the job, and nothing else tells"),
         pytest.param("none", 600, False, id="older than the job"),
@@ -141,7 +141,7 @@ def keep_state(folder, begun_at_ticks):
     ],
 )
 def test_unrelated_hung_process_does_not_block_a_job(
-    proc, tmp_path, monkeypatch, kind, begun_at_ticks, is_in_doubt
+    proc, tmp_path, monkeypatch, kind, begun_at_ticks, is_uncertain
 ):
     only_who_hangs(proc, monkeypatch)
     keep_state(tmp_path / "jobs" / JOB, begun_at_ticks)
@@ -152,7 +152,7 @@ def test_unrelated_hung_process_does_not_block_a_job(
     )
 
     wanted = "process 8 may belong to the job, but hangs and cannot be inspected"
-    assert line == (wanted if is_in_doubt else "")
+    assert line == (wanted if is_uncertain else "")
 
 
 def test_process_answering_after_the_scan_is_still_uncertain(proc, tmp_path, monkeypatch):
