@@ -31,6 +31,7 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
             "lines": "details",
             "look": "sample",
             "must_leave": "must_evict",
+            "word": "state_name",
         },
         "ThermalSettings": {"insistence_seconds": "confirm_seconds", "look_count": "sample_count"},
     },
@@ -46,14 +47,22 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.drivers.release": {
         "GpuReleaseStatus": {"trouble": "error"},
     },
+    "esnode.federation.member_versions": {
+        "MemberVersion": {"is_here": "is_live"},
+    },
+    "esnode.federation.peers": {
+        "PeerNode": {"is_fine": "is_healthy", "is_here": "is_live"},
+    },
     "esnode.federation.status": {
         "ClusterSnapshot": {"told": "reported", "troubles": "faults"},
+        "RemoteView": {"sees": "status_counts"},
     },
     "esnode.federation.status_rows": {
         "NodeRow": {"heard_age_seconds": "contact_age_seconds"},
     },
     "esnode.metrics.model": {
         "JobStats": {"has_trouble": "has_error"},
+        "MeterStats": {"currency": "domain_id"},
         "RackPowerStats": {"has_disk_trouble": "has_disk_error"},
     },
     "esnode.migration._placement.blocked": {
@@ -151,6 +160,11 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
             "terms": "settings",
             "wishes": "demand_estimator",
         },
+    },
+    "esnode.power.plan.external_writers": {
+        "ExternallyLowered": {"ours_watts": "written_watts"},
+        "LimitContested": {"ours_watts": "written_watts"},
+        "LimitReset": {"ours_watts": "written_watts"},
     },
     "esnode.power.rack.ledger_store": {
         "LoadedLedgers": {"books": "ledgers"},

@@ -65,6 +65,7 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "lend": "start_lease",
             "look": "reload_pauses",
             "more": "status_sections",
+            "note": "audit_event",
             "renew": "renew_lease",
             "rules": "guardrails",
             "rules_line": "why_cannot_act",
@@ -144,7 +145,9 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.power.controller": {
         "PowerController": {
+            "begin": "attach_host",
             "dress": "with_power_state",
+            "end": "detach_host",
             "governed": "governor",
             "hear": "handle_effect",
             "host_trouble": "host_error",
@@ -202,13 +205,13 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         "DeviceStates": {
             "answered": "record_outcomes",
             "asked": "record_request",
+            "foreign": "external_writers",
             "found": "record_discovery",
             "loaded": "record_loads",
+            "may_show": "upper_bound_watts",
             "saw_gpus": "record_gpus",
             "saw_unknown_limits": "record_unknown_limits",
             "seen": "record_poll",
-            "foreign": "external_writers",
-            "may_show": "upper_bound_watts",
         },
     },
     "esnode.power.plan.external_writers": {
@@ -251,6 +254,7 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.power.rack.rack_state": {
         "RackStateCache": {
             "charters": "domain_configs",
+            "forget": "clear",
             "hear_own": "record_local_state",
             "hear_row": "handle_report",
             "hear_states": "record_peer_states",

@@ -366,6 +366,7 @@ NAMES: dict[str, dict[str, str]] = {
         "ClusterNeighbours": "ClusterPeers",
     },
     "esnode.federation.events": {"KEPT_EVENTS": "RETAINED_EVENTS"},
+    "esnode.federation.fanout": {"AT_ONCE": "CONCURRENT_REQUESTS_MAX"},
     "esnode.federation.operator_text": {"Naming": "NodeNameLookup"},
     "esnode.federation.peers": {
         "AskFailed": "PeerRequestFailed",
@@ -738,6 +739,7 @@ NAMES: dict[str, dict[str, str]] = {
         "open_alone": "open_offline_host",
     },
     "esnode.power.rack.rack_state": {"Heard": "RackStateCache"},
+    "esnode.power.rack.truncation": {"cut_row": "truncate_row"},
     "esnode.power.report.audit": {"keep_gate_file": "sync_gate_file"},
     "esnode.power.report.status": {
         "MateFact": "PeerPowerReport",

@@ -124,8 +124,8 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.control.executor": {
         "ActionExecutor.__init__": {"tell": "notify"},
+        "ActionExecutor.audit_event": {"line": "message"},
         "ActionExecutor.end_lease": {"why": "reason"},
-        "ActionExecutor.note": {"line": "message"},
     },
     "esnode.control.preemption": {
         "PreemptionAuthorizer.__init__": {"acting": "executor"},
@@ -168,8 +168,19 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.federation.cluster_peers": {
         "ClusterPeers.__init__": {"peering": "cluster_service"},
     },
+    "esnode.federation.discovery": {
+        "ScrapeTargets.describe": {"known": "snapshot"},
+    },
+    "esnode.federation.renewal": {
+        "CertificateRenewer.__init__": {"part": "membership"},
+        "CertificateRenewer.answer": {"asker": "requester"},
+    },
     "esnode.federation.stats": {
         "cluster_stats": {"peering": "cluster_service"},
+    },
+    "esnode.federation.status": {
+        "disagreements": {"here": "local", "there": "remote"},
+        "rack_rows": {"known": "snapshot"},
     },
     "esnode.federation.status_warnings": {
         "find_warnings": {"troubles": "faults"},
@@ -256,7 +267,7 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.power.controller": {
         "PowerController.__init__": {"means": "deps"},
-        "PowerController.end": {"trouble": "error"},
+        "PowerController.detach_host": {"trouble": "error"},
     },
     "esnode.power.dependencies": {
         "PowerDependencies.alarm": {"line": "message"},

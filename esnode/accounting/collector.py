@@ -10,7 +10,7 @@ from cluster.base.ids import NodeId
 from esnode.accounting.report import Report, build_report
 from esnode.accounting.usage import HOUR_SECONDS, UsagePage, UsageQuery
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import AT_ONCE, ask_all, unique_name
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_all, unique_name
 from esnode.federation.peers import PeerNode
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
@@ -49,7 +49,7 @@ async def collect_report(
     members = [peer for peer in known.values() if not (peer.is_replaced or peer.node_id in removed)]
     own, answers, row_count = peers.own(), [], 0
     unreachable: dict[str, str] = {}
-    limiter = trio.CapacityLimiter(AT_ONCE)
+    limiter = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
 
     async def read_local(wanted: UsageQuery) -> UsagePage:
         with trio.move_on_after(_LOCAL_SECONDS):

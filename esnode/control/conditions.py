@@ -242,7 +242,11 @@ class ConditionMonitor:
             # The thermal state of a removed or replaced GPU never changes again.
             if (state.must_drain or state.must_evict) and (snapshot is None or state.gpu in names):
                 name = names.get(state.gpu, state.gpu)
-                level = f"cooling down, was {state.word}" if state.is_cooling else state.word
+                level = (
+                    f"cooling down, was {state.state_name}"
+                    if state.is_cooling
+                    else state.state_name
+                )
                 message = f"GPU {name} is {level}: {'; '.join(state.details[:1])}"
                 yield Condition.of(ConditionKind.GPU_TOO_HOT, message, state.gpu)
         shortfall = self.power_shortfall()

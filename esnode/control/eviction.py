@@ -42,7 +42,7 @@ class EvictionAuthorizer:
         """Request a permit to migrate the job to node `to`."""
         if wish.cause is MigrationCause.DRAIN:
             line = f"job {job.id} ({job.name}) is migrating to {to}: {wish.evidence}"
-            await self._executor.note(line, target=f"job {job.id}")
+            await self._executor.audit_event(line, target=f"job {job.id}")
             return JobActionPermit()
         verdict = await self._executor.authorize(self._proposal(wish, job, to))
         if isinstance(verdict, Execute):

@@ -207,7 +207,9 @@ class ActionExecutor:
             self._alarm(reason)
         for ticket, target in self.guardrails.interrupted:
             message = f"{ticket} was in progress when the agent stopped; its result is unknown"
-            await self.note(message, id=ticket, target=target, result=ActionResult.UNKNOWN.value)
+            await self.audit_event(
+                message, id=ticket, target=target, result=ActionResult.UNKNOWN.value
+            )
         await self._persist()
         log.info(
             "control_modes",
@@ -251,7 +253,9 @@ class ActionExecutor:
                 for offset, previous in zip(offsets, previous_offsets, strict=True)
             ):
                 self.guardrails.restart_settling(self.now)
-                await self.note("clock step or system suspend detected: new actions are delayed")
+                await self.audit_event(
+                    "clock step or system suspend detected: new actions are delayed"
+                )
             previous_offsets = offsets
             await self.reload_pauses()
             for lease in self.leases.expired(self.now):
@@ -284,9 +288,11 @@ class ActionExecutor:
         self.guardrails.state.pauses = pauses
         for name in pauses.keys() - before.keys():
             pause = pauses[name]
-            await self.note(f"paused: {name or 'everything'}", by=pause.by, reason=pause.reason)
+            await self.audit_event(
+                f"paused: {name or 'everything'}", by=pause.by, reason=pause.reason
+            )
         for name in before.keys() - pauses.keys():
-            await self.note(f"resumed: {name or 'everything'}")
+            await self.audit_event(f"resumed: {name or 'everything'}")
 
     async def pause(self, feature: str, *, reason: str, by: str) -> str:
         """Pause a controller or `EVERYTHING`. Return an error message, or "" on success."""
@@ -307,7 +313,7 @@ class ActionExecutor:
         await self.reload_pauses()
         if not error:
             self.guardrails.resume(feature)
-            await self.note(f"an operator resumed {feature or 'everything'}", by=by)
+            await self.audit_event(f"an operator resumed {feature or 'everything'}", by=by)
             await self._persist()
         return error
 
@@ -315,7 +321,9 @@ class ActionExecutor:
         """Revert one lease, or all if None. Return those that could not be reverted."""
         ended = self.leases.end(lease_id, self.now)
         for lease in ended:
-            await self.note(f"an operator is reverting {lease.description}", id=lease.id, by=by)
+            await self.audit_event(
+                f"an operator is reverting {lease.description}", id=lease.id, by=by
+            )
             await self._revert(lease)
         ended_ids = {lease.id for lease in ended}
         return tuple(lease for lease in self.leases.all if lease.id in ended_ids)
@@ -330,7 +338,7 @@ class ActionExecutor:
         match verdict:
             case Skip(alarm=alarm) if alarm:
                 self._alarm(alarm)
-                await self.note(alarm, feature=proposal.feature)
+                await self.audit_event(alarm, feature=proposal.feature)
                 await self._persist()
             case DryRun():
                 with self._ignoring_audit_failure():
@@ -350,7 +358,7 @@ class ActionExecutor:
             return Skip(reason="no-audit", line=f"action skipped: {error}")
         if not await self._persist():
             self.guardrails.cancel(ticket)
-            await self.note(
+            await self.audit_event(
                 f"{ticket.id} was skipped: {STATE_FILE} cannot be written", id=ticket.id
             )
             return Skip(
@@ -405,7 +413,7 @@ class ActionExecutor:
             await self._write_audit_entry(fields)
         if alarm:
             self._alarm(alarm)
-            await self.note(alarm, feature=ticket.proposal.feature)
+            await self.audit_event(alarm, feature=ticket.proposal.feature)
         await self._persist()
 
     async def start_lease(self, lease: Lease) -> bool:
@@ -424,7 +432,7 @@ class ActionExecutor:
     async def end_lease(self, lease_id: str, reason: str) -> None:
         """Revert a lease now. It stays active until the revert succeeds."""
         for lease in self.leases.end(lease_id, self.now):
-            await self.note(f"{lease.id} ends: {reason}", id=lease.id, target=lease.target)
+            await self.audit_event(f"{lease.id} ends: {reason}", id=lease.id, target=lease.target)
             await self._revert(lease)
 
     async def _revert(self, lease: Lease) -> None:
@@ -435,7 +443,9 @@ class ActionExecutor:
             return
         self._retry_at.pop(lease.id, None)
         self.leases.remove(lease.id)
-        await self.note(f"reverted {lease.revert_description}", id=lease.id, target=lease.target)
+        await self.audit_event(
+            f"reverted {lease.revert_description}", id=lease.id, target=lease.target
+        )
         await self._persist()
 
     async def _persist(self) -> bool:
@@ -452,7 +462,7 @@ class ActionExecutor:
             return False
         return True
 
-    async def note(self, message: str, **fields: object) -> None:
+    async def audit_event(self, message: str, **fields: object) -> None:
         """Audit an event that is not an action."""
         log.info("control", line=message)
         with self._ignoring_audit_failure():

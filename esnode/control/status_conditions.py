@@ -89,7 +89,11 @@ def gpu_conditions(
             readings.insert(0, f"{sample.core_celsius:g} C")
         if sample.is_slowed_by_heat:
             readings.append("thermal slowdown active")
-        tense = "was overheating when last read" if decision.word == "unknown" else "is overheating"
+        tense = (
+            "was overheating when last read"
+            if decision.state_name == "unknown"
+            else "is overheating"
+        )
         kind = ConditionKind.OVERHEATING
         if sample.is_slowed_by_heat:
             kind = ConditionKind.THERMAL_SLOWDOWN

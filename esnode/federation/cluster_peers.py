@@ -150,7 +150,7 @@ class ClusterPeers:
             if node_id == host.keys.identity.node_id:
                 continue
             peer = seen.get(node_id) or PeerNode(
-                node_id=node_id, name=identity.name, rack=identity.rack, is_here=False
+                node_id=node_id, name=identity.name, rack=identity.rack, is_live=False
             )
             peers.append(replace(peer, serial=identity.serial))
         return tuple(peers)
@@ -279,8 +279,8 @@ def _peer_node(
         node_id=identity.node_id,
         name=identity.name,
         rack=identity.rack,
-        is_here=is_live,
-        is_fine=status is MemberStatus.ALIVE,
+        is_live=is_live,
+        is_healthy=status is MemberStatus.ALIVE,
         free_gpus_of_rack=free_gpus.get(identity.rack),
         has_left=status in (MemberStatus.LEFT, MemberStatus.REMOVED),
         is_replaced=not is_live and (identity.name, identity.node_id) in roster.log.forgotten,

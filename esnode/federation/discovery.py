@@ -41,23 +41,25 @@ class ScrapeTargets:
     def __init__(self) -> None:
         self._endpoints: dict[NodeId, MetricsEndpoint] = {}
 
-    def describe(self, known: ClusterSnapshot) -> list[Document]:
+    def describe(self, snapshot: ClusterSnapshot) -> list[Document]:
         """Return one target group per member. Failed members stay, so that `up` becomes 0."""
-        own = known.own_state.metrics_endpoint or _DEFAULT
+        own = snapshot.own_state.metrics_endpoint or _DEFAULT
         # For older agents, and for members that failed before this agent started.
         assumed = MetricsEndpoint(port=own.port, is_tls=own.is_tls)
-        targets = [_Target(known.own.rack, known.own.name, MemberStatus.ALIVE, known.address, own)]
+        targets = [
+            _Target(snapshot.own.rack, snapshot.own.name, MemberStatus.ALIVE, snapshot.address, own)
+        ]
         previous = self._endpoints
         self._endpoints = {}
-        for member in known.view.gossip.members:
+        for member in snapshot.view.gossip.members:
             if not member.address or not (member.is_live or member.status is MemberStatus.FAILED):
                 continue
-            report = known.reported.get(member.node_id)
+            report = snapshot.reported.get(member.node_id)
             reported = None if report is None else report.state.metrics_endpoint
             endpoint = reported or previous.get(member.node_id)
             if endpoint is not None:
                 self._endpoints[member.node_id] = endpoint
-            elif _targets(member.address, assumed) == _targets(known.address, own):
+            elif _targets(member.address, assumed) == _targets(snapshot.address, own):
                 continue  # it shares this machine, so the assumed port is this agent's
             targets.append(
                 _Target(
@@ -72,7 +74,7 @@ class ScrapeTargets:
                     "instance": target.name,
                     "rack": target.rack,
                     "__scheme__": "https" if target.endpoint.is_tls else "http",
-                    "__meta_esnode_cluster": known.cluster_name,
+                    "__meta_esnode_cluster": snapshot.cluster_name,
                     "__meta_esnode_state": str(target.status),
                 },
             }

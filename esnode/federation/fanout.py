@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 NODE_SECONDS = 4.0
 ALL_SECONDS = 15.0
-AT_ONCE = 16
+CONCURRENT_REQUESTS_MAX = 16
 UNSUPPORTED = "needs an upgrade"
 """The error for a peer that is up and does not serve the request."""
 _DECODE_ERRORS = (Malformed, msgspec.DecodeError, ValueError, ArithmeticError, RecursionError)
@@ -31,7 +31,7 @@ async def ask_peers(
     *,
     node_seconds: float = NODE_SECONDS,
     all_seconds: float = ALL_SECONDS,
-    concurrency: int = AT_ONCE,
+    concurrency: int = CONCURRENT_REQUESTS_MAX,
 ) -> dict[NodeId, T | PeerRequestFailed]:
     """Return each peer's decoded reply or failure, in order. Peers that are down are not asked."""
     not_asked = PeerRequestFailed("not queried before the timeout", code="timed out")
@@ -41,9 +41,9 @@ async def ask_peers(
     )
     # Each entry holds what to report if a deadline expires at that point.
     results: dict[NodeId, T | PeerRequestFailed] = {
-        peer.node_id: not_asked if peer.is_here else down for peer in peers
+        peer.node_id: not_asked if peer.is_live else down for peer in peers
     }
-    waiting = [peer.node_id for peer in reversed(peers) if peer.is_here]
+    waiting = [peer.node_id for peer in reversed(peers) if peer.is_live]
 
     async def ask_waiting() -> None:
         while waiting:

@@ -37,7 +37,7 @@ class MemberVersion:
     identity: NodeIdentity
     release: Release | None
     """None if this node has never seen it."""
-    is_here: bool
+    is_live: bool
 
     def is_older(self, release: Release) -> bool:
         """Whether the member is known to be older than a release."""
@@ -102,7 +102,7 @@ class MemberVersions:
             MemberVersion(
                 identity=identity,
                 release=self._releases.get(node_id.hex()),
-                is_here=node_id in seen and seen[node_id].is_live,
+                is_live=node_id in seen and seen[node_id].is_live,
             )
             for node_id, identity in identities.items()
             if node_id != view.node_id and not (node_id in seen and seen[node_id].status in _GONE)

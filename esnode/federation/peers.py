@@ -27,9 +27,9 @@ class PeerNode:
     node_id: NodeId
     name: str
     rack: str
-    is_here: bool = True
+    is_live: bool = True
     """Whether the node is currently an active member."""
-    is_fine: bool = True
+    is_healthy: bool = True
     """Neither suspected nor hard to reach."""
     state: NodeState | None = None
     """The last gossiped state; None for nodes in other racks."""

@@ -65,8 +65,8 @@ def is_due(identity: NodeIdentity, now_unix_seconds: float) -> bool:
 class CertificateRenewer:
     """Renews this node's certificate and, if it is an issuer, those of other members."""
 
-    def __init__(self, part: RenewableMembership, folder: Path) -> None:
-        self._membership = part
+    def __init__(self, membership: RenewableMembership, folder: Path) -> None:
+        self._membership = membership
         self._folder = folder
         self._rng = random.Random(secrets.randbits(64))
         self._refused: dict[int, None] = {}
@@ -153,7 +153,7 @@ class CertificateRenewer:
             self._refused[adopted.identity.rights.serial] = None
             raise
 
-    async def answer(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def answer(self, requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         """Issue a new certificate to the requesting member.
 
         Raises:
@@ -167,7 +167,7 @@ class CertificateRenewer:
             _check_issuer(issuer, host, unix_seconds())
             certificate = renew_by_issuer(
                 issuer,
-                asker,
+                requester,
                 host.keys.authority,
                 now_unix_seconds=int(unix_seconds()),
                 random_bytes=secrets.token_bytes,
@@ -175,7 +175,7 @@ class CertificateRenewer:
         except CredentialsError as error:
             log.warning("issuer_unusable", detail=str(error))
             raise PeerFault("the issuer credentials are unusable") from None
-        log.info("member_renewed", member=asker.name, rack=asker.rack)
+        log.info("member_renewed", member=requester.name, rack=requester.rack)
         return (encode_document((certificate.der, issuer.certificate.der)),)
 
     async def install(self, text: str) -> IssuerKeys:

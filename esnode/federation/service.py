@@ -150,7 +150,7 @@ class ClusterService:
             is_removed = self.host is not None and self.host.withdrawn is not None
             self.host, self.removed_host = None, self.host if is_removed else None
             if self._power is not None:
-                self._power.end(self.error if self.trouble_code == UNAVAILABLE else "")
+                self._power.detach_host(self.error if self.trouble_code == UNAVAILABLE else "")
         # The task that stopped the host may have been cancelled before signalling: check again.
         return float("inf") if self.trouble_code == "withdrawn" else 0.0
 
@@ -202,7 +202,7 @@ class ClusterService:
     def _begin(self, host: ClusterHost) -> None:
         self.host = host
         if self._power is not None:
-            self._power.begin(host)
+            self._power.attach_host(host)
         self.error, self.trouble_code = "", ""
         identity = host.keys.identity
         log.info(

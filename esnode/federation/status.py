@@ -117,7 +117,7 @@ class RemoteView:
     """None if the member did not respond."""
     is_same: bool = False
     """Whether both nodes had the same membership records."""
-    sees: Mapping[str, int] = field(default_factory=dict)
+    status_counts: Mapping[str, int] = field(default_factory=dict)
     """Member counts by status."""
     disagreements: tuple[tuple[NodeId, str, str], ...] = ()
     """(node, remote status, local status), at most `DISAGREEMENTS_MAX`."""
@@ -126,13 +126,13 @@ class RemoteView:
 
 
 def disagreements(
-    there: Mapping[NodeId, str], here: Mapping[NodeId, str]
+    remote: Mapping[NodeId, str], local: Mapping[NodeId, str]
 ) -> tuple[tuple[NodeId, str, str], ...]:
     """Return the nodes whose status differs between two views."""
     differing = (
-        (node_id, status, here[node_id])
-        for node_id, status in sorted(there.items())
-        if here.get(node_id, status) != status
+        (node_id, status, local[node_id])
+        for node_id, status in sorted(remote.items())
+        if local.get(node_id, status) != status
     )
     return tuple(itertools.islice(differing, DISAGREEMENTS_MAX))
 
@@ -350,9 +350,9 @@ def _node_row_steps(snapshot: ClusterSnapshot) -> Steps[list[NodeRow]]:
     return sorted(rows, key=lambda row: (row.rack, row.name, row.node_id))
 
 
-def rack_rows(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> list[RackRow]:
+def rack_rows(snapshot: ClusterSnapshot, rows: Sequence[NodeRow]) -> list[RackRow]:
     """Return a row for every rack with a known node."""
-    return at_once(_rack_row_steps(known, rows))
+    return at_once(_rack_row_steps(snapshot, rows))
 
 
 def _rack_row_steps(snapshot: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[list[RackRow]]:
@@ -479,7 +479,7 @@ def _describe_remote_view(view: RemoteView, names: Mapping[NodeId, str]) -> Docu
         "agrees": view.is_same,
         "age_seconds": None if view.age_seconds is None else round(view.age_seconds, 1),
         "digest": None if view.digest is None else f"{view.digest:016x}",
-        "sees": dict(sorted(view.sees.items())),
+        "sees": dict(sorted(view.status_counts.items())),
         "disagreements": [
             {"subject": names.get(node_id, node_id.short), "state": there, "here": here}
             for node_id, there, here in view.disagreements

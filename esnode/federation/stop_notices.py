@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from cluster.identity.chains import NodeIdentity
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.events import ClusterEvents
-from esnode.federation.fanout import AT_ONCE, ask_peers
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 
 STOP_NOTICE_RPC = "agent-stopping/1"
 _SECONDS_MAX = 0.5
@@ -30,8 +30,8 @@ class StopNotices:
             return
         if self._publish_stop is not None:
             self._publish_stop()
-        live = [peer for peer in self._peers.members() if peer.is_here]
-        nearest = sorted(live, key=lambda peer: peer.rack != own.rack)[:AT_ONCE]
+        live = [peer for peer in self._peers.members() if peer.is_live]
+        nearest = sorted(live, key=lambda peer: peer.rack != own.rack)[:CONCURRENT_REQUESTS_MAX]
         await ask_peers(self._peers, nearest, STOP_NOTICE_RPC, b"", bytes, all_seconds=_SECONDS_MAX)
 
     async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:

@@ -105,14 +105,14 @@ def _check_mean_limit(host: ClusterHost, signed: SignedRecord, versions: MemberV
 
 def _check_roles(members: list[MemberVersion]) -> None:
     if older := _lacking(Feature.ROLES, members):
-        down = [member for member in older if not member.is_here]
+        down = [member for member in older if not member.is_live]
         racks = ", ".join(sorted({member.identity.rack for member in older}))
         absent = f" ({_names(down)}: down)" if down else ""
         raise PeerFault(
             f"rack {racks} has agents older than 0.3.0{absent}, which would reject this record "
             "and all later ones; upgrade them, or sign with an admin key"
         )
-    if unknown := [member for member in members if not (member.release or member.is_here)]:
+    if unknown := [member for member in members if not (member.release or member.is_live)]:
         raise PeerFault(
             f"this node has never seen the version of {_names(unknown)}, which may be older than "
             "0.3.0 and would then reject this record and all later ones; start or remove the "

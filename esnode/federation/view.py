@@ -330,7 +330,7 @@ class ClusterView:
                 name=member.name,
                 digest=digest,
                 is_same=digest == host.local_status().digest,
-                sees=Counter(peer_statuses.values()),
+                status_counts=Counter(peer_statuses.values()),
                 disagreements=disagreements(peer_statuses, statuses),
             )
             self._views[member.node_id] = _CachedView(host.now, view)

@@ -16,7 +16,7 @@ def _meter(get: Callable[[MeterStatus], Value]) -> Read:
 
 def _rack(get: Callable[[MeterStats], Value]) -> Read:
     return lambda view: [
-        ((one.currency,), get(one))
+        ((one.domain_id,), get(one))
         for one in ((view.meters, *view.meters.domains) if view.meters else ())
     ]
 

@@ -31,7 +31,7 @@ class MeterStats:
 
     meters: tuple[MeterStatus, ...] = ()
     pue: Pue | None = None
-    currency: str = ""
+    domain_id: str = ""
     is_rack_up: bool | None = None
     rack_watts: float | None = None
     unaccounted_watts: float | None = None

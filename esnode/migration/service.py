@@ -182,7 +182,7 @@ class MigrationService:
             raise JobRefused(f"node {text!r} is unknown or accepts no jobs; candidates: {names}")
         if len(matches) > 1:
             raise JobRefused(f"{text!r} matches more than one node; use the node id")
-        if not matches[0].is_here:
+        if not matches[0].is_live:
             raise JobRefused(f"{matches[0].name} is down or has left the cluster")
         return matches[0]
 

@@ -64,7 +64,7 @@ async def drift_document(engine: PolicyEngine) -> Document:
     if host is not None and any(item.source is Source.CLUSTER for item in engine.store.revisions):
         peers = [
             PeerNode(
-                node_id=member.node_id, name=member.name, rack=member.rack, is_here=member.is_live
+                node_id=member.node_id, name=member.name, rack=member.rack, is_live=member.is_live
             )
             for member in host.view().gossip.members
             if member.status is not MemberStatus.LEFT
@@ -79,7 +79,7 @@ async def drift_document(engine: PolicyEngine) -> Document:
             all_seconds=TIMEOUT_SECONDS,
             concurrency=CONCURRENT_REQUESTS,
         )
-        for peer in sorted(peers, key=lambda peer: peer.is_here):  # a live node's name wins
+        for peer in sorted(peers, key=lambda peer: peer.is_live):  # a live node's name wins
             result = results[peer.node_id]
             rows[peer.name] = _failed(result) if isinstance(result, PeerRequestFailed) else result
         rows[host.keys.identity.name] = _compare(own, desired)

@@ -82,7 +82,7 @@ class Enforcer:
         for profile, policy, uuid in self._flapping() - were_flapping:
             line = f"{profile}/{policy} is flapping on {uuid}; add a duration or more hysteresis"
             self._deps.emit(line)
-            await self._deps.executor.note(line, target=uuid)
+            await self._deps.executor.audit_event(line, target=uuid)
         for binding in self.table.bindings.values():
             if not binding.trigger.is_active:
                 binding.detail = ""

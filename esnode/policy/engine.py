@@ -176,7 +176,7 @@ class PolicyEngine:
         ]
         for line in changes:
             self.deps.emit(line)
-            await self.deps.executor.note(line, feature=POLICY.name)
+            await self.deps.executor.audit_event(line, feature=POLICY.name)
         reported_before = self._reported_errors
         self._reported_errors = self.errors
         for error in self._reported_errors:

@@ -161,7 +161,7 @@ class JobLimits:
         for gpu, outcome in await claims.write():
             _, job = self._owners[gpu]
             line = f"own power limit of job {job} lifted from GPU {gpu}: {outcome}"
-            await self._executor.note(printable(line), target=f"job {job} {gpu}")
+            await self._executor.audit_event(printable(line), target=f"job {job} {gpu}")
         if await self._save():
             self._owners = {gpu: self._owners[gpu] for gpu in claims.claims}
 
@@ -197,7 +197,7 @@ class JobLimits:
             _, job_id = key
             job = f"job {job_id}"
             watts = request.watts if any(map(self._is_applied, request.gpus)) else None
-            await self._executor.note(
+            await self._executor.audit_event(
                 printable(f"{job}: {line}"), target=job, own_limit_watts=watts
             )
             if self._scheduler and request.workload.tracked and self._problems(request):

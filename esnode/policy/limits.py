@@ -80,7 +80,7 @@ class PolicyLimits:
 
     async def _announce(self, gpu: str, change: str) -> None:
         self._deps.emit(f"{gpu} {change}")
-        await self._deps.executor.note(f"GPU {gpu} {change}", target=gpu)
+        await self._deps.executor.audit_event(f"GPU {gpu} {change}", target=gpu)
 
     async def read_back(self, gpu: str, watts: int) -> tuple[bool, str]:
         """Wait for a power limit to take effect; return whether it did, and a description."""

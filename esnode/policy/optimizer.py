@@ -146,7 +146,7 @@ class PowerOptimizer:
             self._deps.emit(line)
             if workload.job and (curve := tuner.curve()):
                 self._deps.curves.learn(workload.job, curve)
-            await self._deps.executor.note(line, target=f"job {workload.id}")
+            await self._deps.executor.audit_event(line, target=f"job {workload.id}")
 
     def _add_saving(self, workload: Workload, joules_per_gpu: float) -> None:
         joules = joules_per_gpu * len(workload.gpus)

@@ -118,7 +118,9 @@ class ServingReserves:
             for (_, error), job in errors.items():
                 if error and (job.id, error) not in reported:
                     line = printable(f"serving reserve left at its default: {error}")
-                    await self._executor.note(f"job {job.id}: {line}", target=f"job {job.id}")
+                    await self._executor.audit_event(
+                        f"job {job.id}: {line}", target=f"job {job.id}"
+                    )
                     with suppress(SchedulerError):
                         await scheduler.backend.warn(job, "PowerReserveInvalid", line)
             reported = set(errors)

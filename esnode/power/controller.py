@@ -85,9 +85,9 @@ OFFLINE_DELAY_SECONDS = 3.0
 class PowerController:
     """Runs this node's power governor and restarts it as cluster state changes.
 
-    The daemon attaches and detaches the cluster *host* with `begin` and `end`, and calls `tick`
-    every second. `run` is the main loop. For each host, or for the files on disk while there is
-    none, `_run_governors` loads the ledgers and enters one of these states:
+    The daemon attaches and detaches the cluster *host* with `attach_host` and `detach_host`, and
+    calls `tick` every second. `run` is the main loop. For each host, or for the files on disk while
+    there is none, `_run_governors` loads the ledgers and enters one of these states:
 
     - `_govern`: the rack has a budget, and a `PowerGovernor` enforces the node's share.
     - `_wait_for_budget`: there is no budget. The gate is open, unless a budget is required.
@@ -201,19 +201,19 @@ class PowerController:
         """Set each GPU's share of the node's cap under contention, from the next tick on."""
         self._weights = weights
 
-    def begin(self, host: ClusterHost) -> None:
+    def attach_host(self, host: ClusterHost) -> None:
         """Attach a newly started cluster host, whose state is still that on disk."""
         self.host = host
         self.host_error = ""
         self._removed_host = None
         self._governor_scope.cancel()  # stop the offline governor
         self.deps.record(is_connected=True)
-        self.deps.rack_state.forget()
+        self.deps.rack_state.clear()
         self.deps.rack_state.read_domain_configs(host, rack_domain(host))
         self._ledgers.expect_founded(host)
         self._host_changed.set()
 
-    def end(self, error: str = "") -> None:
+    def detach_host(self, error: str = "") -> None:
         """Detach the host, recording any error. Hardware limits stay in place."""
         self.host_error = error
         if self.host is None:

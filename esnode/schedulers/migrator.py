@@ -130,7 +130,7 @@ class Migrator:
     async def _report(self, migration: Migration) -> None:
         executor, target = self._deps.executor, f"job {migration.job}"
         line = f"{target}: {migration.summary}"
-        await executor.note(line, feature=SCHEDULER.name, target=target)
+        await executor.audit_event(line, feature=SCHEDULER.name, target=target)
         if migration.step is Step.PREPARING or not migration.is_active:
             self._deps.emit(line)
         if not migration.is_active and (ticket := self._tickets.pop(migration.job, None)):

@@ -109,6 +109,6 @@ class NodeStatePublisher:
         if executor.guardrails.is_settling(executor.now):
             raise SchedulerError("waiting for control_settle after an agent start or clock step")
         await write()
-        await executor.note(f"{target}: {outcome}", feature=SCHEDULER.name, target=target)
+        await executor.audit_event(f"{target}: {outcome}", feature=SCHEDULER.name, target=target)
         self._deps.emit(f"{target}: {outcome}")
         await self.refresh()

@@ -70,7 +70,7 @@ class RackCoordinator:
         peers = [
             p
             for p in self._peers.others()
-            if p.is_here and local_node and p.rack != local_node.rack
+            if p.is_live and local_node and p.rack != local_node.rack
         ]
         random.Random().shuffle(peers)
         peers.sort(key=lambda peer: peer.free_gpus_of_rack == 0)

@@ -31,7 +31,7 @@ def _wrap(target: str, wrapper: Callable[..., object]) -> None:
 def _check_only_live_members() -> None:
     _wrap(
         "esnode.federation.member_versions:MemberVersions.update",
-        lambda update, *given: [member for member in update(*given) if member.is_here],
+        lambda update, *given: [member for member in update(*given) if member.is_live],
     )
 
 

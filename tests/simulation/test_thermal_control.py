@@ -171,7 +171,7 @@ def test_lost_sensor_holds_the_current_limit(loss: str) -> None:
     bench.run(4 * 3600.0)
 
     assert ceilings(bench) == [held]
-    assert bench.latest[uuid].word == "unknown"
+    assert bench.latest[uuid].state_name == "unknown"
     assert not bench.latest[uuid].accepts_jobs
 
     getattr(bench, loss).clear()

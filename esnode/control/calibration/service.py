@@ -164,7 +164,7 @@ class Calibrator:
 
     async def _calibrate(self, run: Run) -> None:
         """Measure until there is a result, the lease expires, or a reason to stop appears."""
-        await self._executor.note(f"power calibration started by {run.user}")
+        await self._executor.audit_event(f"power calibration started by {run.user}")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._measure, run)
             while run.result is None and not run.error:
@@ -173,7 +173,7 @@ class Calibrator:
                 run.error = next(self._stop_reasons(), expired)
                 await trio.sleep(POLL_SECONDS)
             nursery.cancel_scope.cancel()
-        await self._executor.note(f"power calibration ended: {run.error or 'complete'}")
+        await self._executor.audit_event(f"power calibration ended: {run.error or 'complete'}")
 
     async def _measure(self, run: Run) -> None:
         from esnode.control.calibration.analysis import analyze, lowest_limits

@@ -127,7 +127,7 @@ class CoolingController:
             {
                 "gpu": gpu,
                 "index": indices.get(gpu),
-                "word": decisions[gpu].word if gpu in decisions else "unknown",
+                "word": decisions[gpu].state_name if gpu in decisions else "unknown",
                 "watts": hold.watts,
                 "before_watts": hold.original_watts,
                 "in_force_watts": self.limits.in_force_watts(gpu),
@@ -159,7 +159,7 @@ class CoolingController:
                 # Persist first, or after a restart the reduction would look like an external write.
                 await self._persist()
                 for gpu, outcome in await self.limits.write():
-                    await self._executor.note(
+                    await self._executor.audit_event(
                         f"GPU {gpu} thermal limit lifted: {outcome}", target=gpu
                     )
                 completed = self.next_poll
@@ -220,7 +220,7 @@ class CoolingController:
         if decision.accepts_jobs:
             if is_excluded:
                 episode.active_rules.remove(proposals.NO_NEW_WORK)
-                await self._executor.note(
+                await self._executor.audit_event(
                     f"GPU {decision.gpu} accepts new jobs again", target=decision.gpu
                 )
             episode.warnings.clear()
@@ -253,7 +253,7 @@ class CoolingController:
     def _is_gpu_down(self, decision: ThermalDecision) -> bool:
         """Whether the temperature is missing because of a GPU fault, which is no thermal matter."""
         snapshot = self._workloads.snapshot
-        if decision.word != "unknown" or snapshot is None:
+        if decision.state_name != "unknown" or snapshot is None:
             return False
         return not any(gpu.uuid == decision.gpu and gpu.is_up for gpu in snapshot.gpus)
 
@@ -447,7 +447,7 @@ class CoolingController:
         hot_job = self._hot_job(job)
         if reason := await self._why_unstoppable(job):
             message = (
-                f"GPU {decision.gpu} is {decision.word} but "
+                f"GPU {decision.gpu} is {decision.state_name} but "
                 f"{hot_job.label} is not stopped: {reason}; "
                 f"`esnode why {hot_job.name}` shows whether it can move instead; if not, check the "
                 "GPU"
@@ -460,7 +460,7 @@ class CoolingController:
 
     async def _stop(self, decision: ThermalDecision, job: Job, ticket: Ticket) -> None:
         first_detail = "; ".join(decision.details[:1])
-        reason = f"GPU {decision.gpu} is {decision.word}: {first_detail} ({ticket.id})"
+        reason = f"GPU {decision.gpu} is {decision.state_name}: {first_detail} ({ticket.id})"
         try:
             await self._workloads.stop(
                 job.id,

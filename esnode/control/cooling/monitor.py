@@ -81,17 +81,21 @@ class ThermalMonitor:
         reason = self._why_cannot_act("thermal")
         for decision in self.decisions:
             before = self._reported_states.get(decision.gpu, "ok")
-            self._reported_states[decision.gpu] = decision.word
+            self._reported_states[decision.gpu] = decision.state_name
             # A healthy GPU that loses or regains its reading is no thermal event.
-            if decision.word != before and {decision.word, before} != {"ok", "unknown"}:
+            if decision.state_name != before and {decision.state_name, before} != {"ok", "unknown"}:
                 suffix = f" (no action taken: {reason})" if reason else ""
                 details = "; ".join(decision.details)
                 log.warning(
-                    "gpu_heat", gpu=decision.gpu, word=decision.word, before=before, detail=details
+                    "gpu_heat",
+                    gpu=decision.gpu,
+                    word=decision.state_name,
+                    before=before,
+                    detail=details,
                 )
-                state = "cooling down" if decision.is_cooling else decision.word
+                state = "cooling down" if decision.is_cooling else decision.state_name
                 text = f"GPU {decision.gpu} is {state}, was {before}: {details}{suffix}"
-                is_ok = decision.word == "ok"
+                is_ok = decision.state_name == "ok"
                 code = EventCode.THERMAL_RECOVERED if is_ok else EventCode.THERMAL_CHANGED
                 self._notify(EventMessage(text, code))
 

@@ -61,7 +61,7 @@ class ThermalDecision:
     """The thermal policy's decision for one GPU."""
 
     gpu: str
-    word: str
+    state_name: str
     """``ok``, ``warm``, ``hot``, ``critical``, or ``unknown`` without a fresh reading."""
     accepts_jobs: bool
     exclusion_reason: str
@@ -355,7 +355,7 @@ class ThermalPolicy:
         is_taking_work = is_recovered and (is_known or not (was_ever_known or self._was_state_lost))
         return ThermalDecision(
             gpu=uuid,
-            word=gpu.level.word if is_known else "unknown",
+            state_name=gpu.level.word if is_known else "unknown",
             accepts_jobs=is_taking_work,
             exclusion_reason=""
             if is_taking_work

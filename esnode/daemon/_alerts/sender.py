@@ -26,7 +26,7 @@ from esnode.daemon._alerts.tracker import (
     Observation,
 )
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import AT_ONCE, ask_peers
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.policy.alerts import RESEND_SECONDS, Notification, Receiver
 from esnode.runtime.clock import unix_seconds
@@ -136,10 +136,10 @@ class AlertSender:
         below = [
             peer
             for peer in reversed(self._peers.members())
-            if peer.node_id < own.node_id and peer.is_here and not self._lacks_url(peer.node_id)
+            if peer.node_id < own.node_id and peer.is_live and not self._lacks_url(peer.node_id)
         ]
-        for start in range(0, len(below), AT_ONCE):
-            if await self._ask(below[start : start + AT_ONCE]):
+        for start in range(0, len(below), CONCURRENT_REQUESTS_MAX):
+            if await self._ask(below[start : start + CONCURRENT_REQUESTS_MAX]):
                 return True
         return False
 

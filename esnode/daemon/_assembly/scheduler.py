@@ -50,7 +50,7 @@ def make_scheduler(
             config,
             folder,
             agent_count=lambda: 1 + len(peers.others()),
-            audit=partial(executor.note, feature=SCHEDULER.name),
+            audit=partial(executor.audit_event, feature=SCHEDULER.name),
         )
     else:
         backend = _kubernetes_backend(pods)

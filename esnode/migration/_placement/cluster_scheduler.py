@@ -113,7 +113,7 @@ class PlacementSearch:
 
 def _why_skipped(peer: PeerNode) -> str:
     """Return why a search may skip a live peer that is not full."""
-    if not peer.is_fine:
+    if not peer.is_healthy:
         return "degraded or suspect (recent restarts or missed probes)"
     state = peer.state
     if state and state.gpu_healthy_count not in (None, state.gpu_count):
@@ -210,7 +210,7 @@ class ClusterScheduler:
         skipped = {
             peer.name: reason
             for peer in self.peers.others()
-            if peer.is_here
+            if peer.is_live
             and (reason := _why_skipped(peer))
             and peer.name not in reasons
             and (not job.spec or is_selected(job.spec, peer.node_id.hex(), peer.name, peer.rack))
@@ -301,7 +301,7 @@ class ClusterScheduler:
         reporting_nodes = [node.node for node in machines]
         spec = job.spec
         eligible = sum(
-            peer.is_here
+            peer.is_live
             and (not spec or is_selected(spec, peer.node_id.hex(), peer.name, peer.rack))
             for peer in others
         )
@@ -317,7 +317,7 @@ class ClusterScheduler:
         local_node = self.peers.own()
         if local_node is None or self.peers.why_not_now() or self.work.error:
             return []
-        if not any(peer.is_here for peer in self.peers.others()):
+        if not any(peer.is_live for peer in self.peers.others()):
             return []
         now = self.clock()
         return [
@@ -484,7 +484,7 @@ class ClusterScheduler:
         if not is_patient(request, now):
             return NodeSpeed()
         speed = fastest_of(request, others, now)
-        here = [peer.node_id.hex() for peer in self.peers.others() if peer.is_here]
+        here = [peer.node_id.hex() for peer in self.peers.others() if peer.is_live]
         is_silent = before.node in here and before.node not in [node.node for node in others]
         return before if is_silent and before.work > speed.work else speed
 

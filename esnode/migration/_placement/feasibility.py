@@ -10,7 +10,7 @@ import trio
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import AT_ONCE, UNSUPPORTED, ask_peers, json_parts
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, UNSUPPORTED, ask_peers, json_parts
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.inputs.errors import shortened_list
 from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
@@ -128,8 +128,8 @@ class FeasibilityChecker:
             request = await encode_for_check(spec, owner)
             while request and (batch or (waiting and not result.able)):
                 await self._query(result, batch, request, spec, is_fresh=is_fresh)
-                batch = [] if result.able else waiting[:AT_ONCE]
-                waiting = waiting[AT_ONCE:]
+                batch = [] if result.able else waiting[:CONCURRENT_REQUESTS_MAX]
+                waiting = waiting[CONCURRENT_REQUESTS_MAX:]
         if not result.able:
             result.unknown |= {peer.name: "not queried" for peer in (*batch, *waiting)}
         return result

@@ -52,8 +52,8 @@ def candidates(
     queryable = [
         peer
         for peer in others
-        if peer.is_here
-        and peer.is_fine
+        if peer.is_live
+        and peer.is_healthy
         and (not need.nodes or peer.name in need.nodes or peer.node_id.hex() in need.nodes)
         and (not need.racks or peer.rack in need.racks)
     ]

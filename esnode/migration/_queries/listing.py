@@ -11,7 +11,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.rack._work import WorkDigest
 from cluster.rack.migration.messages import printable
-from esnode.federation.fanout import AT_ONCE, ask_peers
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration._queries.job_speed import estimate_speed
 from esnode.migration._queries.listing_wire import (
@@ -224,7 +224,7 @@ class JobLister:
             decode_job_list,
             node_seconds=NODE_SECONDS,
             all_seconds=ALL_SECONDS,
-            concurrency=AT_ONCE,
+            concurrency=CONCURRENT_REQUESTS_MAX,
         )
         for peer in others:
             if isinstance(result := results[peer.node_id], PeerRequestFailed):
@@ -245,7 +245,7 @@ class JobLister:
                 continue
             if rack and node_id not in jobs_by_node:  # a removed node belongs to no rack
                 continue
-            removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_here=False)
+            removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_live=False)
             node = jobs_by_node.get(node_id) or NodeJobs(node=removed, error=_REMOVED)
             if held.has_spec or is_all or node.error != _REMOVED:
                 jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, _held_job(held)))
@@ -265,7 +265,7 @@ class JobLister:
     ) -> dict[NodeId, NodeJobs]:
         """List the jobs of the failed peers that answer on TCP. Those jobs need no recovery."""
         failed = [
-            replace(peer, is_here=True) for peer in peers if not (peer.is_here or peer.has_left)
+            replace(peer, is_live=True) for peer in peers if not (peer.is_live or peer.has_left)
         ]
         results = await ask_peers(
             self.peers,

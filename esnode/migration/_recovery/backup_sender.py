@@ -264,9 +264,9 @@ class BackupSender:
         if own is None:
             return []
         return sorted(
-            (peer for peer in self.peers.others() if peer.is_here),
+            (peer for peer in self.peers.others() if peer.is_live),
             key=lambda peer: (
-                not peer.is_fine,
+                not peer.is_healthy,
                 peer.rack == own.rack,
                 hashlib.sha256(own.node_id + peer.node_id).digest(),
             ),

@@ -162,7 +162,7 @@ class BackupStore:
     async def _reconcile_appeared(self) -> None:
         """Ask the owners that were out of reach at once, because they may fail before a poll."""
         if backups := [backup for backup in self if not backup.is_closed]:
-            present = {peer.node_id.hex() for peer in self.ownership.peers.others() if peer.is_here}
+            present = {peer.node_id.hex() for peer in self.ownership.peers.others() if peer.is_live}
             self._reconciled &= present
             appeared = present - self._reconciled
             if due := [
@@ -177,12 +177,12 @@ class BackupStore:
         if all(backup.is_closed for backup in held):
             return set()
         peers = {peer.node_id.hex(): peer for peer in self.roster()}
-        present = [peer for peer in peers.values() if peer.is_here]
+        present = [peer for peer in peers.values() if peer.is_live]
         by_node: dict[str, list[JobBackup]] = {}
         for backup in held:
             if not backup.is_closed:
                 peer = peers.get(backup.node)
-                is_current = peer is not None and peer.is_here and not self._is_reclaimed(backup)
+                is_current = peer is not None and peer.is_live and not self._is_reclaimed(backup)
                 by_node.setdefault(backup.node if is_current else "", []).append(backup)
         orphans: set[tuple[str, str]] = set()
         for node, backups in by_node.items():

@@ -222,7 +222,7 @@ class OwnershipMonitor:
     async def whereabouts(self, job: JobId) -> dict[NodeId, PeerJobRecord | str]:
         """Return each peer's record of a job, or its RPC error."""
         # A reclaim relies on silence, so ask every peer, even one declared failed, without haste.
-        peers = [replace(peer, is_here=True) for peer in self.peers.others()]
+        peers = [replace(peer, is_live=True) for peer in self.peers.others()]
         unknown = PeerJobRecord(job=job, epoch=0, phase="", reclaimed_epoch=0)
         results = await ask_peers(
             self.peers, peers, OWNERSHIP_RPC, encode_document((_FORMAT, (job,))),
@@ -256,7 +256,7 @@ class OwnershipMonitor:
         """Return whether a peer confirmed ownership; always True in a single-node cluster."""
         if not self.peers.has_others():
             return True
-        here = [peer for peer in self.peers.others() if peer.is_here]
+        here = [peer for peer in self.peers.others() if peer.is_live]
         has_answer = False
         for peer in here:
             try:

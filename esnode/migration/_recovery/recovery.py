@@ -151,7 +151,7 @@ class RecoveryPlanner:
     async def held_jobs(self, down: Collection[NodeId]) -> list[HeldBackup]:
         """Return the latest backup of each unfinished job on these nodes or on removed nodes."""
         roster = self.store.roster()
-        up = [peer for peer in roster if peer.is_here and peer.node_id not in down]
+        up = [peer for peer in roster if peer.is_live and peer.node_id not in down]
         local_node = self.store.ownership.peers.own()
         skipped = {peer.node_id.hex() for peer in (*up, local_node) if peer}
         by_job, _ = await self._collect(up, _Query(nodes=[node.hex() for node in down][:1000]))
@@ -201,7 +201,7 @@ class RecoveryPlanner:
         roster = self.store.roster()
         powered_off = [node.hex() for node in nodes]
         # A recovery relies on silence, so ask every member, even one declared failed.
-        asked = [replace(peer, is_here=True) for peer in roster if not peer.has_left]
+        asked = [replace(peer, is_live=True) for peer in roster if not peer.has_left]
         by_job, errors = await self._collect(
             asked, _Query(nodes=powered_off, is_checked=bool(powered_off))
         )
@@ -267,7 +267,7 @@ class RecoveryPlanner:
         with trio.move_on_after(FILES_SECONDS):
             await self.store.loaded.wait()
         ownership = self.store.ownership
-        up = {peer.node_id.hex() for peer in self.store.roster() if peer.is_here} - {*query.nodes}
+        up = {peer.node_id.hex() for peer in self.store.roster() if peer.is_live} - {*query.nodes}
         backups = [(backup, True) for backup in self.store if backup.node not in up]
         for job in ownership.work.job_table.held(Phase.HANDED, Phase.GONE):
             stored = self.store.latest(job.id)

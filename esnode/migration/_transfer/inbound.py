@@ -65,7 +65,7 @@ class InboundMigrations:
             await trio.sleep(EXPIRE_SECONDS)
             self.arrivals.advance(self.clock())
             if self.arrivals.reservations:
-                gone = [peer.node_id for peer in self.peers.others() if not peer.is_here]
+                gone = [peer.node_id for peer in self.peers.others() if not peer.is_live]
                 self.arrivals.release_reservations_of(gone)
 
     async def answer_job(self, asker: NodeId, body: bytes) -> bytes:

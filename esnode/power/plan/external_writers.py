@@ -34,7 +34,7 @@ class ExternallyLowered:
     """Finding: an external writer set a lower limit, which stays in place."""
 
     device: str
-    ours_watts: int
+    written_watts: int
     found_watts: int
     is_out_of_band: bool
     """The driver still reports our request, so the limit comes from outside the driver."""
@@ -45,7 +45,7 @@ class ExternallyLowered:
         how = "out-of-band" if self.is_out_of_band else "by an unknown writer"
         return (
             f"limited to {self.found_watts} W {how}, below the requested "
-            f"{self.ours_watts} W; keeping the lower limit"
+            f"{self.written_watts} W; keeping the lower limit"
         )
 
 
@@ -75,14 +75,14 @@ class LimitReset:
     """Finding: the device reappeared with a different limit, so ours must be rewritten."""
 
     device: str
-    ours_watts: int
+    written_watts: int
     found_watts: int
 
     @property
     def reason(self) -> str:
         """Message for the audit log."""
         return (
-            f"reappeared with a limit of {self.found_watts} W instead of {self.ours_watts} W, "
+            f"reappeared with a limit of {self.found_watts} W instead of {self.written_watts} W, "
             "probably after a driver reload; restoring the limit"
         )
 
@@ -96,14 +96,15 @@ class LimitContested:
     """
 
     device: str
-    ours_watts: int
+    written_watts: int
     found_watts: int
 
     @property
     def reason(self) -> str:
         """Alarm message."""
         return (
-            f"an unknown writer raised the limit from {self.ours_watts} W to {self.found_watts} W "
+            f"an unknown writer raised the limit from {self.written_watts} W "
+            f"to {self.found_watts} W "
             f"again after {CORRECTIONS_MAX} corrections: find and stop it; the device is "
             "counted at "
             f"{self.found_watts} W and lowered every {CONTESTED_RETRY_SECONDS:g} s"
@@ -263,7 +264,7 @@ class ExternalWriters:
         """Request a rewrite. The flags clear only on success, so failures are retried."""
         state.quiet_until_seconds = now + self._settle_seconds
         state.is_to_lower = True
-        return LimitReset(device=device, ours_watts=state.ours_watts, found_watts=found_watts)
+        return LimitReset(device=device, written_watts=state.ours_watts, found_watts=found_watts)
 
     def _classify_higher(
         self, state: _DeviceState, device: str, found_watts: int, now: float
@@ -275,7 +276,7 @@ class ExternalWriters:
         if state.attempt_count >= CORRECTIONS_MAX and not state.is_given_up:
             state.is_given_up = True
             return LimitContested(
-                device=device, ours_watts=state.ours_watts, found_watts=found_watts
+                device=device, written_watts=state.ours_watts, found_watts=found_watts
             )
         if state.is_given_up:
             if now - state.lowered_seconds < CONTESTED_RETRY_SECONDS:
@@ -324,7 +325,7 @@ def _classify_lower(
         return None
     return ExternallyLowered(
         device=limit.device,
-        ours_watts=state.ours_watts,
+        written_watts=state.ours_watts,
         found_watts=found_watts,
         is_out_of_band=is_out_of_band,
     )

@@ -248,7 +248,7 @@ def _unknown(total: RackTotal) -> RackTotal:
 
 def _total_stats(domain_id: str, total: RackTotal) -> MeterStats:
     return MeterStats(
-        currency=domain_id,
+        domain_id=domain_id,
         is_rack_up=total.state.is_up,
         rack_watts=total.watts,
         unaccounted_watts=None if total.nodes_missing_count else total.unaccounted_watts,

@@ -412,7 +412,7 @@ class RackStateCache:
             if node_id not in self._departed
         }
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Clear the cache when cluster membership restarts."""
         self.domain_configs = {}
         self.rack_config = None

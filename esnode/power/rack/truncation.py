@@ -26,7 +26,7 @@ def fit_message(domain_id: PowerDomainId, message: Message) -> bytes | None:
     """Encode a message to fit a datagram, or return None if impossible."""
     for count in _ENTRY_COUNTS:
         if isinstance(message, AccountUpdate | Grant | Receipt):
-            message = replace(message, row=cut_row(message.row, count))
+            message = replace(message, row=truncate_row(message.row, count))
         data = encode_message(domain_id, message)
         if len(data) <= MESSAGE_BYTES_MAX:
             return data
@@ -36,7 +36,7 @@ def fit_message(domain_id: PowerDomainId, message: Message) -> bytes | None:
 def fit_state(state: NodeState, rows: tuple[tuple[PowerDomainId, AccountReport], ...]) -> NodeState:
     """Add the rows to the state, truncated to fit."""
     for count in _ENTRY_COUNTS:
-        cut = tuple((domain_id, cut_row(row, count)) for domain_id, row in rows)
+        cut = tuple((domain_id, truncate_row(row, count)) for domain_id, row in rows)
         reported = replace(state, power_rows=cut)
         if len(encode_node_state(reported)) <= STATE_BYTES_MAX:
             return reported
@@ -47,7 +47,7 @@ def fit_state(state: NodeState, rows: tuple[tuple[PowerDomainId, AccountReport],
     return state
 
 
-def cut_row(row: AccountReport, count: int) -> AccountReport:
+def truncate_row(row: AccountReport, count: int) -> AccountReport:
     """Return the row with at most `count` promises and `count` credits."""
     if len(row.promises) <= count and len(row.credits) <= count:
         return row

@@ -8,7 +8,7 @@ import trio
 from trio.testing import MockClock
 
 from cluster.base.ids import NodeId
-from esnode.federation.fanout import AT_ONCE
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._queries.listing import ALL_SECONDS, NODE_SECONDS, JobLister
 from esnode.migration._recovery.recovery import HeldBackup
@@ -95,7 +95,7 @@ async def test_many_silent_nodes_cost_one_timeout(autojump_clock: MockClock) -> 
     found = await listing(JOB, members).list_jobs(is_all=False)
 
     assert trio.current_time() - began == pytest.approx(ALL_SECONDS)
-    assert members.asked_at_once == AT_ONCE
+    assert members.asked_at_once == CONCURRENT_REQUESTS_MAX
     assert [one.node.name for one in found.nodes if not one.error] == ["n000"]
 
 

@@ -86,7 +86,7 @@ async def test_share_holder_keeps_its_cap_without_its_cluster(rack: Rack) -> Non
         gate = controller.deps.gate
         await until(lambda: gate.is_governed)
         assert not gate.is_open
-        controller.end()  # a host tried to begin, and could not bind
+        controller.detach_host()  # a host tried to begin, and could not bind
         await until(lambda: gate.is_open)
         assert node.device.enforced_watts == 350
         known = power_status_of(controller)
@@ -94,13 +94,13 @@ async def test_share_holder_keeps_its_cap_without_its_cluster(rack: Rack) -> Non
         assert "the cluster service is not running" in known.detail
 
         async with node.machine.running() as host:
-            controller.begin(host)
+            controller.attach_host(host)
             await until(lambda: controller.governor is not None and controller.host is host)
             await until(
                 lambda: power_status_of(controller).detail == "its part of the budget of rack:r01"
             )
             assert node.device.enforced_watts == 350
-            controller.end()
+            controller.detach_host()
 
 
 async def test_lost_ledger_gives_no_shares(rack: Rack) -> None:

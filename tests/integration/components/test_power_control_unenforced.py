@@ -115,7 +115,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
         controller = controller_of(second)
         second.device.is_lost = True
         hardware = controller.hardware
-        controller.end()
+        controller.detach_host()
         host = second.host
         assert host is not None
         await until(lambda: controller.governor is None)
@@ -123,7 +123,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
         second.device.enforced_watts = second.device.requested_watts = 700  # a reboot
         second.machine.received.controller = again  # type: ignore[attr-defined]  # the ears of this test
         async with trio.open_nursery() as nursery:
-            again.begin(host)
+            again.attach_host(host)
             nursery.start_soon(again.run)
             await until(lambda: second.state == "static")
             gate = again.deps.gate
@@ -136,7 +136,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
             await until(lambda: slot_of(first, "gpu-02")["grade"] == "A")
             await until(lambda: gate.is_open)
             after = second.device.enforced_watts
-            again.end()
+            again.detach_host()
             nursery.cancel_scope.cancel()
 
     assert hardware is not again.hardware

@@ -34,7 +34,7 @@ def meter_stats(facility_watts, it_watts):
     return MeterStats(
         meters=meters,
         pue=compute_pue(meters, lambda: it_watts),
-        currency="rack:r01",
+        domain_id="rack:r01",
         is_rack_up=True,
         rack_watts=it_watts,
         unaccounted_watts=40,

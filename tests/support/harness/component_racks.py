@@ -162,12 +162,12 @@ class Node:
         router.controller = self.controller
         async with self.machine.running() as host, trio.open_nursery() as nursery:
             self.host = host
-            self.controller.begin(host)
+            self.controller.attach_host(host)
             nursery.start_soon(self.controller.run)
             nursery.start_soon(self.tick_for_ever)
             yield self
             nursery.cancel_scope.cancel()
-        self.controller.end()
+        self.controller.detach_host()
         self.host = None
 
     @asynccontextmanager

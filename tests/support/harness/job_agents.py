@@ -4,6 +4,7 @@ import json
 import signal
 from pathlib import Path
 
+from esnode._aliases._retired.workloads import find_tagged
 from esnode.workloads._process import processes
 from tests.support.harness.agents import AgentProcess, run_esnode, wait_until
 
@@ -96,6 +97,4 @@ def end_all(agent_state_dir: Path) -> None:
     )
     # One that was started at the very end may not have written down who it is.
     jobs = {path.name for path in (agent_state_dir / "jobs").glob("*")}
-    processes.kill_all(
-        (one.pid, one.start_ticks) for one in processes.find_tagged() if one.job in jobs
-    )
+    processes.kill_all((one.pid, one.start_ticks) for one in find_tagged() if one.job in jobs)

@@ -145,7 +145,7 @@ class ThermalBench:
 
     def _obey(self, care: ThermalDecision) -> None:
         seen = self.seen[care.gpu]
-        seen.word(self.now, care.word)
+        seen.word(self.now, care.state_name)
         seen.drained |= care.must_drain
         seen.stopped |= care.must_stop
         if not self._is_enforcing:

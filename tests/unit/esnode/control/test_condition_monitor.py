@@ -200,7 +200,7 @@ def test_failing_source_emits_no_recovery(monitor):
 )
 def test_held_thermal_level_is_not_reported_as_current(monitor, is_cooling, level):
     decision = SimpleNamespace(
-        gpu="0", word="critical", must_drain=True, is_cooling=is_cooling, lines=("54 C",)
+        gpu="0", state_name="critical", must_drain=True, is_cooling=is_cooling, details=("54 C",)
     )
     monitor.heat.decisions = (decision,)
     assert [found.message for found in monitor._triggers()] == [f"GPU 0 is {level}: 54 C"]

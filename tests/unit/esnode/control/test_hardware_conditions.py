@@ -167,7 +167,7 @@ def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cau
     monkeypatch.setattr("esnode.schedulers.health.drain_reason_of", lambda _: "")
     monitor = ConditionMonitor(
         peers=None,
-        heat=SimpleNamespace(decisions=(), refusals=dict),
+        heat=SimpleNamespace(decisions=(), excluded_gpus=dict),
         power=SimpleNamespace(host=None),
         work=SimpleNamespace(snapshot=snapshot),
         clock=float,

@@ -244,7 +244,7 @@ def test_differing_member_views_are_reported() -> None:
             name="n2",
             digest=0xABCDEF,
             is_same=True,
-            sees={"suspect": 1, "alive": 1},
+            status_counts={"suspect": 1, "alive": 1},
             disagreements=disagreements(
                 {node_id(3): "suspect", OWN.node_id: "alive", node_id(9): "failed"},
                 {node_id(3): "alive", OWN.node_id: "alive"},

@@ -6,7 +6,7 @@ from esnode.federation.fanout import ask_all, ask_peers
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 
 NAMES = ("fine", "garbled", "old", "silent", "down")
-PEERS = [PeerNode(node_id=name, name=name, rack="r", is_here=name != "down") for name in NAMES]
+PEERS = [PeerNode(node_id=name, name=name, rack="r", is_live=name != "down") for name in NAMES]
 
 
 class Cluster:

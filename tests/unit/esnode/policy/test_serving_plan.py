@@ -223,7 +223,7 @@ async def test_invalid_request_is_reported_once(autojump_clock):
         jobs=SimpleNamespace(running={"7": TrackedJob(job=job)}),
         backend=SimpleNamespace(warn=record),
     )
-    executor = SimpleNamespace(note=record)
+    executor = SimpleNamespace(audit_event=record)
     reserves = ServingReserves(str, power=None, jobs=None, scheduler=scheduler, executor=executor)
 
     with trio.move_on_after(60):

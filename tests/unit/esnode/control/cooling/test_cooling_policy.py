@@ -87,7 +87,7 @@ def test_single_hot_reading_changes_nothing() -> None:
 
     care = life.feel(1.0)
 
-    assert care.word == "ok"
+    assert care.state_name == "ok"
     assert care.ceiling_watts is None
     assert care.accepts_jobs
 
@@ -100,7 +100,7 @@ def test_three_of_four_hot_readings_trigger_the_level() -> None:
 
     care = life.feel(7.0)
 
-    assert care.word == "warm"
+    assert care.state_name == "warm"
     assert not care.accepts_jobs
     assert care.ceiling_watts is None
 
@@ -111,7 +111,7 @@ def test_sparse_readings_trigger_the_level_after_ten_seconds() -> None:
 
     (after,) = care.update([look(10.0, 3.0)], 10.0)
 
-    assert after.word == "hot"
+    assert after.state_name == "hot"
 
 
 def test_repeated_sample_does_not_count_twice() -> None:
@@ -119,7 +119,7 @@ def test_repeated_sample_does_not_count_twice() -> None:
     for now in (0.0, 1.0, 2.0, 3.0):
         (after,) = care.update([look(0.0, 1.0)], now)
 
-    assert after.word == "ok"
+    assert after.state_name == "ok"
 
 
 def test_hot_gpu_is_stepped_down_from_its_draw_to_the_minimum_limit() -> None:
@@ -140,7 +140,7 @@ def test_severe_cuts_a_fifth_at_once_and_drains() -> None:
 
     care = life.feel(1.0, 3.0)
 
-    assert care.word == "hot"
+    assert care.state_name == "hot"
     assert care.ceiling_watts == 700 - 140
     assert care.must_drain
     assert not care.must_stop
@@ -152,7 +152,7 @@ def test_critical_level_stops_preemptible_jobs_only_while_critical() -> None:
     at_worst = life.feel(-1.0, 3.0)
     cooler = life.feel(10.0)
 
-    assert at_worst.word == "critical"
+    assert at_worst.state_name == "critical"
     assert at_worst.must_stop
     assert not cooler.must_stop
     assert cooler.must_drain
@@ -175,7 +175,7 @@ def test_hardware_throttling_counts_without_a_temperature() -> None:
 
     care = life.feel(None, is_slowed_by_heat=True)
 
-    assert care.word == "unknown"
+    assert care.state_name == "unknown"
     assert care.ceiling_watts == 560
     assert care.is_degraded
 
@@ -188,9 +188,9 @@ def test_level_clears_after_two_minutes_five_degrees_below_threshold() -> None:
     not_yet = life.feel(13.5, 119.0)
     after = life.feel(13.5, 3.0)
 
-    assert near.word == "warm"
-    assert not_yet.word == "warm"
-    assert after.word == "ok"
+    assert near.state_name == "warm"
+    assert not_yet.state_name == "warm"
+    assert after.state_name == "ok"
     assert not after.accepts_jobs, "on trial"
     assert life.feel(13.5, 60.0).accepts_jobs
 
@@ -237,7 +237,7 @@ def test_stale_readings_freeze_the_thermal_state() -> None:
 
     care = life.wait(3600.0)
 
-    assert care.word == "unknown"
+    assert care.state_name == "unknown"
     assert care.ceiling_watts == held.ceiling_watts
     assert not care.accepts_jobs
     assert "no temperature reading for 3600 s" in care.details[0]
@@ -251,7 +251,7 @@ def test_unobserved_time_does_not_count_as_cool() -> None:
 
     care = life.feel(20.0, 2.0)
 
-    assert care.word == "warm"
+    assert care.state_name == "warm"
 
 
 def test_gpu_without_temperature_is_unknown_and_not_limited() -> None:
@@ -259,7 +259,7 @@ def test_gpu_without_temperature_is_unknown_and_not_limited() -> None:
 
     care = life.feel(None, 30.0)
 
-    assert care.word == "unknown"
+    assert care.state_name == "unknown"
     assert care.accepts_jobs
     assert care.ceiling_watts is None
 
@@ -294,7 +294,7 @@ def test_idle_gpu_keeps_its_limit_while_cooling() -> None:
 
     idle = life.feel(2.0, 120.0, draw_watts=69.0)
 
-    assert (idle.word, idle.ceiling_watts) == ("hot", None)
+    assert (idle.state_name, idle.ceiling_watts) == ("hot", None)
 
 
 def test_hot_job_drawing_below_the_minimum_limit_must_migrate() -> None:

@@ -96,7 +96,7 @@ class Peers:
         is_reachable = (number in self._site.cut_off) == (self._number in self._site.cut_off)
         is_here = number in self._site.running and is_reachable
         return PeerNode(
-            node_id=NodeId(bytes([number]) * 16), name=f"n{number}", rack="r01", is_here=is_here
+            node_id=NodeId(bytes([number]) * 16), name=f"n{number}", rack="r01", is_live=is_here
         )
 
     def own(self):
@@ -110,7 +110,7 @@ class Peers:
         self._site.requests += 1
         assert len(body) <= BODY_BYTES_MAX
         assert b"secret" not in body
-        if not self._peer(node_id[0]).is_here:
+        if not self._peer(node_id[0]).is_live:
             raise PeerRequestFailed("connection refused")
         if (sender := self._site.running[node_id[0]]) is None:
             raise PeerRequestFailed("unknown request", is_refused=True)

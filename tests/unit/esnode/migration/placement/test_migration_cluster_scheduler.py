@@ -360,7 +360,7 @@ async def test_wait_reason_names_a_skipped_node(is_fine, healthy, reason) -> Non
     bench = Bench(spec=replace(SPEC, gpu_count=1, nodes=("other",)), there=SLOW, here=SLOW)
     state = NodeState(agent_version="1", gpu_count=2, gpu_healthy_count=healthy, gpu_busy_count=0)
     scheduler = bench.scheduler()
-    scheduler.peers.others = lambda: [replace(bench.others()[0], is_fine=is_fine, state=state)]
+    scheduler.peers.others = lambda: [replace(bench.others()[0], is_healthy=is_fine, state=state)]
     scheduler.local_scheduler.node = lambda: SimpleNamespace(id="01", name="own", rack="r1")
     await scheduler._seek(JOB, trio.CapacityLimiter(1))
     scheduler._sought[JOB].feasibility = SimpleNamespace(able=["other"], unable={})

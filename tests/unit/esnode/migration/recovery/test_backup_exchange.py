@@ -82,7 +82,7 @@ class Node:
 
     async def ask(self, node_id, kind, body):
         server = self.nodes[node_id]
-        if not server.peer.is_here:
+        if not server.peer.is_live:
             raise PeerRequestFailed("down")
         if kind == BACKUPS_RPC:
             return b"".join(await server.recovery.answer(body))
@@ -189,7 +189,7 @@ async def test_recovered_job_is_not_held_before_its_backup_closes(tmp_path, auto
     async with cluster(tmp_path) as (owner, holder, other):
         owner.put(job())
         await trio.sleep(10)
-        owner.peer = replace(owner.peer, is_here=False)
+        owner.peer = replace(owner.peer, is_live=False)
         holder.reclaimed = other.reclaimed = reclaim(HOLDER)
         assert len(await other.recovery.held_jobs([OWNER])) == 1
 
@@ -205,13 +205,13 @@ async def test_backup_is_replaced_when_its_holder_fails(tmp_path, autojump_clock
         owner.put(job())
         await trio.sleep(10)
 
-        holder.peer = replace(holder.peer, is_here=False)
+        holder.peer = replace(holder.peer, is_live=False)
         await trio.sleep(10)
 
         assert owner.sender.status(job()) == ("n3", "")
         assert other.store.latest(JOB).work
 
-        holder.peer = replace(holder.peer, is_here=True)
+        holder.peer = replace(holder.peer, is_live=True)
         await trio.sleep(6)
 
         assert owner.sender.status(job()) == ("n2", ""), "the backup leaves the rack again"
@@ -223,7 +223,7 @@ async def test_backup_stays_in_the_rack_if_other_racks_refuse_it(tmp_path, autoj
         for number in range(10, 30):
             node_id = NodeId(bytes([number]) * 16)
             peer = owner.nodes[node_id] = Node(owner.nodes, tmp_path, node_id, f"n{number}", "r2")
-            peer.peer = replace(peer.peer, is_fine=False)
+            peer.peer = replace(peer.peer, is_healthy=False)
         owner.put(job())
 
         await trio.sleep(5.5)
@@ -245,14 +245,14 @@ async def test_end_is_recorded_while_the_holder_is_down_and_repeated_when_it_ret
     async with cluster(tmp_path) as (owner, holder, other):
         owner.put(job())
         await trio.sleep(10)
-        holder.peer = replace(holder.peer, is_here=False)
+        holder.peer = replace(holder.peer, is_live=False)
         owner.put(job(**end))
         owner.sender.wake()
 
         await trio.sleep(1)
         assert other.store.latest(JOB).is_closed
         await trio.sleep(5)
-        holder.peer = replace(holder.peer, is_here=True)
+        holder.peer = replace(holder.peer, is_live=True)
         await trio.sleep(5)
         assert holder.store.latest(JOB).is_closed
 
@@ -264,10 +264,10 @@ async def test_end_is_recorded_while_the_holder_is_down_and_repeated_when_it_ret
 async def test_holder_asks_an_owner_as_soon_as_it_appears(tmp_path, autojump_clock):
     async with cluster(tmp_path) as (owner, holder, _):
         await holder.store.answer(OWNER, encode_backup(backup()))
-        owner.peer = replace(owner.peer, is_here=False)
+        owner.peer = replace(owner.peer, is_live=False)
         await trio.sleep(5)
         owner.put(job(phase=Phase.ENDED))
-        owner.peer = replace(owner.peer, is_here=True)
+        owner.peer = replace(owner.peer, is_live=True)
 
         await trio.sleep(2.1)
 
@@ -291,7 +291,7 @@ async def test_spec_is_dropped_after_the_job_ends(tmp_path, autojump_clock, is_h
     async with cluster(tmp_path) as (owner, holder, _):
         owner.put(job())
         await trio.sleep(10)
-        holder.peer = replace(holder.peer, is_here=is_holder_up)
+        holder.peer = replace(holder.peer, is_live=is_holder_up)
         owner.put(job(phase=Phase.ENDED))
 
         await trio.sleep(10)

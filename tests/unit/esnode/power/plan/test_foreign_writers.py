@@ -60,7 +60,7 @@ def test_lower_external_limit_is_respected_and_reported_once() -> None:
     second = foreign.detect(found(300, 300), 11.0)
 
     assert first == (
-        ExternallyLowered(device="a", ours_watts=400, found_watts=300, is_out_of_band=False),
+        ExternallyLowered(device="a", written_watts=400, found_watts=300, is_out_of_band=False),
     )
     assert (
         first[0].reason == "limited to 300 W by an unknown writer, below the requested 400 W; "
@@ -135,7 +135,7 @@ def test_external_raise_is_reverted_three_times_then_given_up() -> None:
         ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=1),
         ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=2),
         ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=3),
-        LimitContested(device="a", ours_watts=400, found_watts=700),
+        LimitContested(device="a", written_watts=400, found_watts=700),
     ]
     assert foreign.is_contested("a")
     assert findings[-1].reason.endswith("the device is counted at 700 W and lowered every 60 s")
@@ -212,7 +212,7 @@ def test_higher_limit_after_a_read_gap_is_not_blamed_on_a_writer() -> None:
         foreign.detect([EnforcedLimit(device="a", enforced_watts=None, requested_watts=None)], now)
 
         assert foreign.detect(found(700, 700), now + 5.0) == (
-            LimitReset(device="a", ours_watts=400, found_watts=700),
+            LimitReset(device="a", written_watts=400, found_watts=700),
         )
         foreign.record_write("a", 400, now + 5.0)
 
@@ -237,7 +237,7 @@ def test_operator_release_overrides_a_lower_external_limit() -> None:
     foreign.release("a")
 
     assert foreign.detect(found(300, 300), 20.0) == (
-        LimitReset(device="a", ours_watts=400, found_watts=300),
+        LimitReset(device="a", written_watts=400, found_watts=300),
     )
     assert foreign.ceiling_watts("a") is None
 

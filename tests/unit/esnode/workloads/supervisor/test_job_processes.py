@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from esnode._aliases._retired.workloads import find_tagged
 from esnode.workloads._process import processes
 from esnode.workloads.supervisor import processes as seen_by_supervisor
 from esnode.workloads.supervisor.processes import EnvironmentReader
@@ -56,7 +57,7 @@ def test_process_scan_raises_when_file_descriptors_run_out(sleeper, monkeypatch)
     monkeypatch.setattr(type(processes.PROC), "iterdir", lambda folder: listed)
 
     with nothing_can_be_opened(), pytest.raises(OSError, match="Too many open files"):
-        processes.find_tagged()
+        find_tagged()
 
 
 def stat_line(state, threads, ticks):
@@ -158,7 +159,7 @@ def test_processes_are_found_by_job_id_in_their_environment(tmp_path, environmen
     (tmp_path / "self").mkdir()
     (tmp_path / "9").mkdir()  # went away between two looks
 
-    named = processes.find_tagged(tmp_path)
+    named = find_tagged(tmp_path)
 
     assert [(one.job, one.epoch) for one in named] == found
     assert all((one.pid, one.start_ticks, one.uid) == (7, 500, os.getuid()) for one in named)
@@ -173,7 +174,7 @@ def test_repeatedly_execing_process_is_found_in_every_scan(tmp_path):
     with subprocess.Popen(["/bin/sh", script], env=names) as process:
         try:
             for _ in range(300):
-                assert process.pid in [one.pid for one in processes.find_tagged()]
+                assert process.pid in [one.pid for one in find_tagged()]
                 assert process.pid in seen_by_supervisor.tagged_processes(
                     JOB, 1, os.getuid(), environments
                 )
@@ -207,7 +208,7 @@ def test_job_id_is_found_in_a_very_large_environment(bytes_before: int) -> None:
     names = {**rest, "ESNODE_JOB_ID": JOB, "ESNODE_JOB_EPOCH": "7"}
     with subprocess.Popen(["sleep", "600"], env=names) as process:
         try:
-            found = {one.pid: one.epoch for one in processes.find_tagged()}
+            found = {one.pid: one.epoch for one in find_tagged()}
             assert found[process.pid] == 7
         finally:
             process.kill()
