@@ -43,6 +43,7 @@ from esnode.telemetry.scheduler import CollectionPlan, ScheduledCollector
 
 if TYPE_CHECKING:
     from esnode.drivers.simulated.driver import SimulatedGpus
+    from esnode.readings.gpu import GpuIdentity
 
 APP_DEADLINE_SECONDS = 2.0
 POWER_INTERVAL_SECONDS_MAX = 60.0
@@ -74,6 +75,8 @@ class Hardware:
         self._environment = environment
         self._driver: GpuDriver | None = None
         self._reuse_seconds = 0.0
+        self._seen_gpus: dict[str, GpuIdentity] = {}
+        """A lost GPU no longer reports its UUID, so each new collector needs the earlier ones."""
         self.access = GpuAccess()
         self.access.is_wanted = config.enable_gpu
         self.programs = ProcessRunner()
@@ -349,6 +352,7 @@ def _gpu_collector(config: Config, hardware: Hardware) -> object:
         hardware.driver(),
         visible_devices=config.gpu_visible_devices,
         process_count_max=config.gpu_process_count,
+        seen=hardware._seen_gpus,
         procfs=config.procfs_path,
         sysfs=None if hardware.is_simulated or not system.IS_LINUX else Path(config.sysfs_path),
     )

@@ -84,15 +84,19 @@ class GpuCollector:
         process_count_max: int = PROCESS_COUNT_MAX,
         procfs: str | os.PathLike[str] = "/proc",
         sysfs: Path | None = None,
+        seen: dict[str, GpuIdentity] | None = None,
     ) -> None:
-        """With `sysfs`, accelerators that the driver does not list are reported as absent."""
+        """With `sysfs`, accelerators that the driver does not list are reported as absent.
+
+        `seen` holds the GPUs that earlier collectors have listed, and is updated in place.
+        """
         self._scanner = AcceleratorScanner(sysfs) if sysfs else None
         self._driver = driver
         self._visible_devices = visible_devices
         self._process_count_max = process_count_max
         self._procfs = Path(procfs)
         self._own_keeper = read_process_owner(self._procfs, os.getpid())
-        self._seen: dict[str, GpuIdentity] = {}
+        self._seen = {} if seen is None else seen
         self._watched: tuple[GpuIdentity, ...] = ()
         self._has_looked = threading.Event()
 

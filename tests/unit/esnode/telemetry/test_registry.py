@@ -5,6 +5,7 @@ import pytest
 from esnode.config import Config
 from esnode.telemetry.registry import Hardware, make_plan
 from esnode.telemetry.scheduler import CollectionPlan
+from tests.support.harness.agents import run_esnode
 
 
 def plan_of(**settings: object) -> CollectionPlan:
@@ -80,3 +81,21 @@ def test_simulated_meter_keeps_its_lag_when_a_budget_restarts_the_collectors(tmp
 
     assert shown_watts(800, is_capping=False) == 800
     assert shown_watts(2100, is_capping=True) == 800
+
+
+def test_lost_gpu_stays_a_target_when_the_plan_changes(tmp_path) -> None:
+    config = Config(hardware="simulated:h100x2", state_dir=str(tmp_path))
+    hardware = Hardware(config, {})
+
+    def discover(*, is_quick):
+        plan = make_plan(config, hardware, is_quick=is_quick)
+        [gpus] = (one.collector for one in plan.collectors if one.collector.name == "gpu")
+        return gpus.discover()
+
+    before = discover(is_quick=False)
+    lost = run_esnode(tmp_path, "--state-dir", str(tmp_path), "simulated", "fault", "1", "lost")
+    after = discover(is_quick=True)
+
+    assert lost.returncode == 0, lost.stderr
+    assert len(after.part.lost) == 1
+    assert after.targets == before.targets
