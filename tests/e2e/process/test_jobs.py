@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.agents import run_esnode, running_agent, wait_until
 from tests.support.harness.job_agents import (
     ENDED,
     end_all,
@@ -42,12 +42,15 @@ def test_job_runs_on_its_gpus_and_exit_and_output_are_recorded(place):
 
         ended = jobs(agent)[job]
         printed = order(agent, "logs", job)
+        listing = run_esnode(place, "--state-dir", str(agent.state_dir), "gpus", "--json")
 
     assert (ended["exit_code"], ended["reason"]) == (3, "ended with code 3")
     gpus = ended["gpus"]
     assert isinstance(gpus, list)
     assert len(gpus) == 2
-    assert printed == "0,1 1\n"
+    # The scheduler takes the coolest GPUs, so their indexes vary.
+    indexes = {gpu["uuid"]: gpu["index"] for gpu in json.loads(listing.stdout)["gpus"]}
+    assert printed == f"{indexes[gpus[0]]},{indexes[gpus[1]]} 1\n"
 
 
 def test_minimal_job_file_runs_and_is_addressable_by_name(place):
