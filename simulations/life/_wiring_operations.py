@@ -120,5 +120,5 @@ def _why_refused(life: Cluster, keys: str) -> str:
         for domain in (*life.circuits, _RACK):
             if f"`esnode power slot cancel {domain}`" in outcome.output:
                 life.sign(life.running(node), f"power slot cancel {domain} --yes")
-        return f"the wiring cannot be applied: {outcome.output.strip().splitlines()[-1]}"
+        return f"the wiring cannot be applied: {outcome.error}"
     return "a node lacks records"

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
+from itertools import takewhile
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -58,6 +59,13 @@ class Outcome:
     def document(self) -> dict[str, Any]:
         """The JSON output; empty if there is none."""
         return dict(json.loads(self.stdout)) if self.stdout.startswith("{") else {}
+
+    @property
+    def error(self) -> str:
+        """The error, which can take several lines; without one, the last line of the output."""
+        lines = self.output.strip().splitlines()
+        errors = list(takewhile(lambda line: line.startswith("esnode: "), reversed(lines)))
+        return " ".join(reversed(errors)) or lines[-1]
 
 
 class Cluster:

@@ -138,6 +138,7 @@ def _end_site(life: Cluster) -> None:
         _repair_site(life)  # a budget that the file creates again may find its ledger lost
         return why_site_is_not_applied(life)
 
+    _finish_recoveries(life)
     _expect(life, "operator-log", why_not_applied, 3 * _CONVERGE_SECONDS)
     admitted = [
         server
@@ -156,6 +157,14 @@ def _end_site(life: Cluster) -> None:
         _expect(life, "trading", partial(why_not_traded, server), _RELEASE_SECONDS)
         operations.load(life, server.name, 0.0)
     _expect(life, "operator-log", lambda: why_site_remains(life), _CONVERGE_SECONDS)
+
+
+def _finish_recoveries(life: Cluster) -> None:
+    """Recover a server again if a domain had no budget the first time, as that command advises."""
+    for lost in life.destroyed.values():
+        if any(life.has_slot(lost, domain) for domain in life.domains):
+            operations.wait(life, 10)
+            life.sign(_current(life), f"cluster recover {lost.node_id.short} --powered-off --yes")
 
 
 def _end_wiring(life: Cluster) -> None:

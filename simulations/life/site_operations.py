@@ -155,7 +155,7 @@ def why_site_is_not_applied(life: Cluster) -> str:
         if outcome.exit_code == 0:
             _check_applied(life, node)
             return ""
-        why = outcome.output.strip().splitlines()[-1]
+        why = outcome.error
         for domain in re.findall(r"`esnode power slot cancel (\S+)`", outcome.output):
             life.sign(life.running(node), f"power slot cancel {domain} --yes")
         for raised in re.findall(r"no room .* run `esnode (power budget set .*)`", outcome.output):
