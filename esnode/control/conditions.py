@@ -231,7 +231,7 @@ class ConditionMonitor:
     def _triggers(self) -> Iterator[Condition]:
         """Yield the conditions that move jobs or drain the node."""
         snapshot = self.work.snapshot
-        gate = self.power.deps.gate
+        gate = self.power.gate
         now = self.clock()
         # Use indices, because schedulers show only the start of a reason.
         names = {} if snapshot is None else gpu_names(snapshot)
@@ -279,7 +279,7 @@ class ConditionMonitor:
                 f"reset {domain_argument(domain_id)}`"
             )
             yield Condition.of(ConditionKind.POWER_QUARANTINED, message)
-        if governor.power.budget_control(self.power.deps.clock()) is BudgetControl.EXCEEDED:
+        if governor.power.budget_control(self.power.now()) is BudgetControl.EXCEEDED:
             message = f"The continuous budget cannot be kept: {self._why_exceeded()}"
             yield Condition.of(ConditionKind.POWER_BUDGET_EXCEEDED, message)
         if governor.feedback_problem:
@@ -288,7 +288,7 @@ class ConditionMonitor:
 
     def _why_exceeded(self) -> str:
         """Name the nodes that peers must count at their full share, or else those that overdraw."""
-        config = self.power.deps.rack_state.rack_config
+        config = self.power.rack_state.rack_config
         status = power_status_of(self.power)
         slots = describe_domain(status, config.domain_id)["slots"] if config else []
         named = [(slot["node"] or slot["slot"], slot) for slot in slots]
@@ -308,7 +308,7 @@ class ConditionMonitor:
         writer = self.power.limits.writer if governor else None
         if governor is None or writer is None or not writer.devices.draws.is_throttled:
             return None
-        view = governor.power.view(self.power.deps.clock())
+        view = governor.power.view(self.power.now())
         if view.actuator.in_force_watts is None:
             return None
         demand = governor.floor_watts + view.demand.demand_watts

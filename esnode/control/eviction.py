@@ -66,7 +66,7 @@ class EvictionAuthorizer:
             return
         await migration.decided.wait()
         has_moved = migration.departure.outcome is MigrationStep.RELEASED
-        name = migration.deps.peers.name_of(migration.departure.plan.to)
+        name = migration.destination_name
         outcome = (
             f"migrated to {name}" if has_moved else f"not migrated: {migration.departure.reason}"
         )

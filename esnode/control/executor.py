@@ -263,9 +263,7 @@ class ActionExecutor:
                     await self._revert(lease)
 
     def _clock_offsets(self) -> tuple[float, float]:
-        """Return two differences between clocks. A suspend moves the first, a clock step the
-        second.
-        """
+        """Return two clock differences: a suspend moves the first, a clock step the second."""
         boottime = self._clocks.boottime()
         return boottime - self._clocks.monotonic(), self._clocks.unix() - boottime
 

@@ -25,9 +25,7 @@ class FreezeMonitor:
         self._power = power
         self._host: ClusterHost | None = None
         self._goal: tuple[PowerGovernor, list[int]] | None = None
-        """The governor and each domain's static cap. A change restarts the wait for fixed
-        limits.
-        """
+        """The governor and each domain's static cap. A change restarts the wait."""
         self._goal_seconds = 0.0
         self._is_reached = False
 
@@ -67,16 +65,16 @@ class FreezeMonitor:
             f"Frozen by operator {freeze.operator} since {utc_text(freeze.since_unix_seconds)} "
             f"({freeze.reason}): {limits}",
         )
-        has_budget = self._power.deps.rack_state.domain_configs and not self._power.static_reason
+        has_budget = self._power.rack_state.domain_configs and not self._power.static_reason
         if has_budget and (governor is None or not self._has_reached(governor)):
             yield Condition.of(ConditionKind.FREEZE_PENDING)
 
     def _has_reached(self, governor: PowerGovernor) -> bool:
         """Whether the fixed limits were reached, and the cap has not been above them since."""
-        deps = self._power.deps
+        power = self._power
         writer = self._power.hardware
-        now = deps.clock()
-        configs = deps.rack_state.domain_configs.values()
+        now = power.now()
+        configs = power.rack_state.domain_configs.values()
         static_caps = [static_watts(config) for config in configs]
         goal = (governor, static_caps)
         if goal != self._goal:
@@ -98,7 +96,7 @@ class FreezeMonitor:
         """Whether the frozen nodes of a domain have finished their transfers."""
         rows = {
             node_id: fact.row
-            for (domain_id, node_id), fact in self._power.deps.rack_state.rows(now).items()
+            for (domain_id, node_id), fact in self._power.rack_state.rows(now).items()
             if domain_id == config.domain_id
             and fact.age_seconds <= ROW_ALIVE_SECONDS
             and fact.row.demand.is_fixed

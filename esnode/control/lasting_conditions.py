@@ -59,15 +59,15 @@ class LastingConditions:
 
     def _overload(self) -> Iterator[Condition]:
         """Yield an emergency throttle, an overloaded rack, and this node's part in the overload."""
-        deps = self._power.deps
+        power = self._power
         governor = self._power.governor
-        if (config := deps.rack_state.rack_config) is None:
+        if (config := power.rack_state.rack_config) is None:
             return
         if governor is not None and governor.power.is_throttled:
             yield Condition.of(ConditionKind.EMERGENCY_THROTTLE)
-        draw = deps.rack_state.reported_draw_watts(deps.clock() - FRESH_SECONDS)
-        if deps.meters.rack is not None:
-            draw = max(draw, deps.meters.rack.watts or 0.0)
+        draw = power.rack_state.reported_draw_watts(power.now() - FRESH_SECONDS)
+        if power.meters.rack is not None:
+            draw = max(draw, power.meters.rack.watts or 0.0)
 
         bound = "budget"
         limit = config.budget_watts
@@ -90,10 +90,10 @@ class LastingConditions:
         yield Condition.of(ConditionKind.RACK_OVER_BUDGET, text)
 
         # An open gate means that this node's cap is confirmed, so the excess is elsewhere.
-        own_draw = deps.demand_estimator.draw.watts
-        if governor is None or own_draw is None or deps.gate.is_open or not is_ongoing:
+        own_draw = power.demand_estimator.draw.watts
+        if governor is None or own_draw is None or power.gate.is_open or not is_ongoing:
             return
-        target = governor.power.view(deps.clock()).actuator.wanted_watts
+        target = governor.power.view(power.now()).actuator.wanted_watts
         cap = governor.floor_watts + (target or 0)
         if own_draw > cap:
             text = (
@@ -107,7 +107,7 @@ class LastingConditions:
 
         None until one budget has applied for a minute.
         """
-        now = self._power.deps.clock()
+        now = self._power.now()
         draws = self._draws
         if continuous_watts is None or continuous_watts != self._continuous_watts:
             draws.clear()

@@ -93,9 +93,7 @@ class PriorityThrottler:
 
     async def _throttle(self, job: Job, higher: Job) -> None:
         """Propose a lower CPU weight for the job, and apply it if that is authorized."""
-        weight = await trio.to_thread.run_sync(
-            read_cpu_weight, self._work.deps.adapter.groups_of(job)
-        )
+        weight = await trio.to_thread.run_sync(read_cpu_weight, self._work.adapter.groups_of(job))
         if weight is None:
             return  # no cgroup CPU controller; the capability probe reports this
         lower_weight = max(weight.lowest, weight.value // WEIGHT_DIVISOR)

@@ -60,9 +60,7 @@ class Departure:
 
 
 def _is_any_gpu_used(snapshot: Snapshot) -> bool:
-    """Whether any GPU has work. One without a reading counts as used, as does a node
-    without GPUs.
-    """
+    """Whether a GPU has work. A missing reading, or a node without GPUs, counts as used."""
     for gpu in snapshot.gpus:
         reading = gpu.reading
         if reading is None or (reading.utilization_ratio is None and reading.processes is None):

@@ -1,6 +1,6 @@
 """The power gate blocks new workloads until the node's draw is known to be within its cap.
 
-Jobs and simulated loads wait on `PowerGate`. Boot-time units run before the agent, so they read the
+Jobs and simulated loads wait on `PowerGate`. Boot-time units are other processes, so they read the
 gate file instead. `esnode.power._mode` decides the gate's state.
 
 Invariant: on a node with a budget, an open gate never carries over to another boot, because a

@@ -248,9 +248,7 @@ def _check_throttling(readings: Readings, result: Result | None) -> Finding:
 
 
 def _speed_points(phases: Sequence[Phase]) -> Points:
-    """Return (power, speed) pairs relative to the first, uncapped phase, for limits below
-    its draw.
-    """
+    """Return (power, speed) pairs, relative to the first phase, at limits below its draw."""
     if len(phases) < 3 or phases[0].level_ratio < 1 or not all(phase.step for phase in phases):
         return ()
     uncapped = phases[0]

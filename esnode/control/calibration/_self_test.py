@@ -222,9 +222,7 @@ class SelfTest(Experiment):
             )
 
     async def _read(self) -> list[EnforcedLimit]:
-        """Poll the GPUs, and time the poll. After a timeout, the time runs until all
-        answer again.
-        """
+        """Poll the GPUs and time that. After a timeout, the time runs until all answer again."""
         since = self._clock() if self._unanswered_since is None else self._unanswered_since
         limits = await super()._read()
         known = {limit.device: limit.enforced_watts for limit in limits if limit.enforced_watts}

@@ -89,7 +89,9 @@ def main() -> None:
     parser.add_argument("--cpu", action="store_true", help="use the CPU and small matrices")
     options = parser.parse_args()
     torch = importlib.import_module("torch")
-    devices = ["cpu"] if options.cpu else [f"cuda:{n}" for n in range(torch.cuda.device_count())]
+    devices = (
+        ["cpu"] if options.cpu else [f"cuda:{index}" for index in range(torch.cuda.device_count())]
+    )
     if not devices:
         sys.exit("PyTorch sees no GPU; install its CUDA or ROCm build, or give a load after --")
     load = Load(torch, devices, 128 if options.cpu else 8192)

@@ -76,7 +76,7 @@ class Calibrator:
         self._work = work
         self._peers = peers
         self._executor = executor
-        self._clock = power.deps.clock
+        self._clock = power.now
         self._limits = ClaimedLimits(power, ClaimSource.CALIBRATION, "power calibration")
         self._file = StateFile(state_folder / "calibration.json", dict[str, int])
         self._state_folder = state_folder
@@ -139,7 +139,7 @@ class Calibrator:
         )
         self_test = experiment if isinstance(experiment, SelfTest) else None
         if self_test:
-            self_test.readings.speed_curve = self._power.deps.settings.speed_curve
+            self_test.readings.speed_curve = self._power.settings.speed_curve
         self._run = Run(
             self_test=self_test,
             id=secrets.token_hex(8),
@@ -182,7 +182,7 @@ class Calibrator:
         try:
             await self._save_originals(lowest_limits(experiment.parts))
             steps = await experiment.run()
-            tracker = self._power.deps.demand_estimator.tracker
+            tracker = self._power.demand_estimator.tracker
             meter = experiment.allow_for_meter_delay(steps, tracker)
             if await experiment.repeat_for_late_meter(steps):
                 meter = experiment.allow_for_meter_delay(steps, tracker)
@@ -259,16 +259,16 @@ class Calibrator:
         power = self._power
         local_node = self._peers.own()
         if (reason := self._limits.node_error()) or not isinstance(power.hardware, CapWriter):
-            if power.deps.settings.is_observing:
+            if power.settings.is_observing:
                 reason += '; set power_control = "enforce" and restart the agent'
             yield reason
             return
-        if power.deps.is_released():
+        if power.are_gpus_released():
             yield "the GPUs are released; run `esnode release --resume`"
         if self._executor.guardrails.pause_of(EVERYTHING):
             yield PAUSED
-        if not power.deps.gate.is_open:
-            yield f"the power gate is closed: {power.deps.gate.reason}"
+        if not power.gate.is_open:
+            yield f"the power gate is closed: {power.gate.reason}"
         if local_node is not None and not why_closed(self._peers):
             yield f"this node is not drained; run `esnode cluster drain {local_node.name}`"
         for job in self._work.job_table.held(*LIVE):

@@ -14,10 +14,10 @@ once per overheating *episode*; further changes of the power limit need no new t
 
 Invariants:
 
-- A GPU's original limit is on disk before its limit is lowered, so a restarted agent can restore
-  it.
+- A GPU's original limit is on disk before the first reduction, so a restart can restore it.
 - While the controller is *frozen* (not enforcing, paused, rate-limited, or settling after a start
-  or a clock step), limits are neither lowered nor raised. Exiting leaves them in place.
+  or a clock step), limits are neither lowered nor raised. Exiting leaves them in place. A rack's
+  freeze (`esnode cluster freeze`) is unrelated, and does not stop this controller.
 """
 
 import os
@@ -107,9 +107,7 @@ class CoolingController:
         self._folder = executor.folder
         self._episodes: dict[str, _Episode] = {}
         self._is_file_newer = False
-        """The state file is from a newer esnode. It is never overwritten, so no limit is
-        lowered.
-        """
+        """A newer esnode wrote the state file. It is not overwritten, so no limit is lowered."""
         self._persisted_at = 0.0
         self._persisted_summary: object = None
         """What the last successful write held, without its timers; None before the first."""
@@ -475,9 +473,7 @@ class CoolingController:
         self._running_nursery().start_soon(self._record_stop_result, job, ticket)
 
     async def _record_stop_result(self, job: Job, ticket: Ticket) -> None:
-        """Wait for a job to stop, and close the ticket. After the timeout, the result is
-        unknown.
-        """
+        """Wait for a job to stop, and close the ticket. A timeout gives an unknown result."""
         spec = job.spec
         assert spec is not None
         save_seconds = spec.drain_timeout_seconds + spec.checkpoint_timeout_seconds

@@ -12,7 +12,7 @@
 5. A missing or stale sensor freezes the state, but thermal slowdown is still acted on.
 
 Limits are targets: the arbiter applies the lowest claim, and the caller reports the applied limit
-with `settle`.
+with `record_applied_limit`.
 """
 
 from collections import deque

@@ -296,7 +296,7 @@ class Guardrails:
         return Skip(reason="paused", line=f"paused by {pause.by}: {pause.reason or 'no reason'}")
 
     def _check_owners(self, proposal: Proposal, now: float) -> Skip | None:
-        """Let only one user lose GPUs at a time, so that a faulty rule cannot hit them all."""
+        """Let only one user lose GPUs within `OWNER_SECONDS`."""
         owner = self.state.owner
         since = self.state.owner_at_seconds
         if len(proposal.gpu_owners) > 1:

@@ -53,9 +53,7 @@ class StatedWiring:
     banks: tuple[Circuit, ...] | None = None
 
     def over(self, signed: Wiring) -> tuple[Wiring, list[str]]:
-        """Fill in the omitted keys from the signed wiring; also return the keys that were filled
-        in.
-        """
+        """Fill in the omitted keys from the signed wiring; also return their names."""
         inherited = []
         breaker = self.breaker
         if breaker is None and signed.breaker is not None:

@@ -177,8 +177,7 @@ class CapLink:
         return (*alarms, _SLOW_DRIVER_ALARM) if self._is_static else alarms
 
     def _update_lending(self, tracker: NodeDrawTracker, now: float) -> None:
-        """Decide whether the node lends unused energy to its peers, which happens only under a
-        peak.
+        """Decide whether the node lends unused energy, which happens only under a peak.
 
         A busy device keeps at least the limit that it would have under well-tuned static caps.
         """

@@ -1,5 +1,4 @@
-"""Bounds the draw that no device limit controls, allowing for workstations, large GPUs and
-superchips.
+"""Bounds the draw that no device limit controls, for servers, workstations and superchips.
 
 That bound is the node's *reserve*. A *module* is a superchip, whose own limit covers its GPUs and
 its CPU together.

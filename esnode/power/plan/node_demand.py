@@ -62,7 +62,8 @@ class NodeDemandEstimator:
 
     def attach_scheduler(self, scheduler: _SchedulerHooks) -> None:
         """Take the node's priority and gangs from Slurm or Kubernetes."""
-        self.power_class, self.gpu_gangs = scheduler.power_class, scheduler.gpu_gangs
+        self.power_class = scheduler.power_class
+        self.gpu_gangs = scheduler.gpu_gangs
 
     def record_snapshot(
         self, snapshot: Snapshot, devices: PowerDevices, *, is_settled: bool, now: float

@@ -253,9 +253,7 @@ def _rack_id(name: str) -> PowerDomainId:
 
 
 def _domain_id(name: str) -> PowerDomainId:
-    """Return a domain's ID. A full ID keeps its case: a domain from a list of nodes may
-    have any.
-    """
+    """Return the ID. A full one keeps its case: a domain from a list of nodes may have any."""
     domain_id = domain_id_in_file(name.strip() if ":" in name else fold_name(name))
     if is_rack_domain(domain_id):
         raise BadValue("would be a rack's ID; move it to [racks], or name it like row-a")

@@ -60,9 +60,7 @@ class Journal:
             raise JournalFailed(f"{self.path}: {error.strerror or 'cannot be written'}")
 
     def _set_aside(self, path: Path) -> None:
-        """Rename the rotated file to an archive, so that the next rotation does not
-        overwrite it.
-        """
+        """Archive the rotated file, so that the next rotation does not overwrite it."""
         with contextlib.suppress(FileNotFoundError):
             self._stamp = max(self._stamp + 1, int(path.stat().st_mtime))
             path.rename(path.with_name(f"{NAME}-{self._stamp}"))

@@ -208,9 +208,7 @@ class PowerSetter:
         return replace(limits, minimum_watts=low, maximum_watts=high)
 
     def _read_limits(self, only: str = "") -> LimitsRead:
-        """Read one device, or all of them if `only` names none. A failed read gives an unknown
-        limit.
-        """
+        """Read the device `only`, or else all. A failed read gives an unknown limit."""
         absent = [] if self._backend_of else self._discover()
         with self._lock:
             devices = [only] if only in self._backend_of else self._backend_of

@@ -1,5 +1,4 @@
-"""Derives what the earlier readings of a power domain's meters prove about its present draw. No
-I/O.
+"""Derives what a power domain's earlier meter readings prove about its present draw. No I/O.
 
 A domain may have several *feeds*, each with its own meter. The meters refresh at different times,
 so adding their latest values would count a load twice while it moves between feeds.

@@ -215,9 +215,7 @@ class MeterTiming:
         self._set_scores(scores)
 
     def _set_scores(self, scores: list[float]) -> None:
-        """Store the scores relative to the best, and derive what the plausible candidates
-        agree on.
-        """
+        """Store the scores relative to the best, and update the delay and the longest reach."""
         best = max(scores)
         self._scores = [max(_SCORE_MIN, score - best) for score in scores]
         plausible = [

@@ -36,7 +36,7 @@ def monitor(clock):
     return ConditionMonitor(
         peers=peers,
         heat=SimpleNamespace(decisions=()),
-        power=SimpleNamespace(governor=None, deps=SimpleNamespace(gate=PowerGate())),
+        power=SimpleNamespace(governor=None, gate=PowerGate()),
         work=SimpleNamespace(snapshot=None),
         clock=lambda: clock.now,
     )
@@ -85,7 +85,7 @@ def test_failing_source_keeps_the_conditions_reported_before_it(monitor):
 
 
 def test_closed_gate_is_a_warning_and_a_drain_reason_after_ten_seconds(monitor, clock):
-    gate = monitor.power.deps.gate
+    gate = monitor.power.gate
     gate.close("the GPUs ignore their limits", is_governed=True)
     monitor.update([])
     assert (monitor.conditions, monitor.look().closed_gate) == ((), "")
@@ -161,7 +161,7 @@ def test_power_conditions_emit_their_start_and_end_once(monitor, clock):
     lines = []
     monitor.emit = lines.append
     monitor.peers.own = lambda: SimpleNamespace(rack="r01")
-    gate = monitor.power.deps.gate
+    gate = monitor.power.gate
     gate.close("the GPUs ignore their limits", is_governed=True)
     for watts in (5000, 5100):
         monitor.update([Condition.of(ConditionKind.RACK_OVER_BUDGET, f"{watts} W"), CAPPED])

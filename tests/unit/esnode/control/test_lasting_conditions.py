@@ -4,9 +4,7 @@ from types import SimpleNamespace
 
 from esnode.control.lasting_conditions import LastingConditions
 
-NO_BUDGET = SimpleNamespace(
-    deps=SimpleNamespace(rack_state=SimpleNamespace(rack_config=None)), governor=None
-)
+NO_BUDGET = SimpleNamespace(rack_state=SimpleNamespace(rack_config=None), governor=None)
 
 
 def snapshot(*reasons):
@@ -30,8 +28,9 @@ def kinds_under_a_peak(draws, *, is_gate_open):
     now, draw = 0, 0
     actuator = SimpleNamespace(wanted_watts=0)
     core = SimpleNamespace(is_throttled=False, view=lambda now: SimpleNamespace(actuator=actuator))
-    deps = SimpleNamespace(
-        clock=lambda: now,
+    power = SimpleNamespace(
+        now=lambda: now,
+        governor=SimpleNamespace(power=core, floor_watts=4600),
         rack_state=SimpleNamespace(
             rack_config=SimpleNamespace(budget_watts=15_500, peak_watts=19_000),
             reported_draw_watts=lambda since: draw,
@@ -40,8 +39,7 @@ def kinds_under_a_peak(draws, *, is_gate_open):
         demand_estimator=SimpleNamespace(draw=SimpleNamespace(watts=8000)),
         gate=SimpleNamespace(is_open=is_gate_open),
     )
-    governor = SimpleNamespace(power=core, floor_watts=4600)
-    lasting = LastingConditions(SimpleNamespace(deps=deps, governor=governor), deps.clock)
+    lasting = LastingConditions(power, power.now)
     seen = []
     for now, draw in enumerate(draws):  # noqa: B007
         seen.append({one.kind for one in lasting.update(snapshot())})

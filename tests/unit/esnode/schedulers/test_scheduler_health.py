@@ -29,12 +29,11 @@ def test_a_hot_gpu_without_readings_keeps_the_node_drained_until_it_is_replaced(
     heat = ThermalMonitor(str, print)
     heat.restore([saved])
     heat.tick(snapshot, 1.0)
-    means = SimpleNamespace(gate=SimpleNamespace(is_open=True))
     peers = SimpleNamespace(own=lambda: None, others=list, steady_seconds=float, why_not_now=str)
     monitor = ConditionMonitor(
         peers=peers,
         heat=heat,
-        power=SimpleNamespace(governor=None, host=None, deps=means),
+        power=SimpleNamespace(governor=None, host=None, gate=SimpleNamespace(is_open=True)),
         work=SimpleNamespace(snapshot=None),
         clock=float,
     )
