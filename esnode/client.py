@@ -164,9 +164,12 @@ def request_document(
         )
     with _one_line_errors(endpoint, timeout_seconds, is_order=is_order):
         response = _send(
-            endpoint, "GET" if order is None else "POST", path,
-            order=order, timeout_seconds=timeout_seconds,
-        )  # fmt: skip
+            endpoint,
+            "GET" if order is None else "POST",
+            path,
+            order=order,
+            timeout_seconds=timeout_seconds,
+        )
     _check_response(endpoint, path, response)
     return _read_document(endpoint, response, schema)
 
@@ -203,7 +206,8 @@ def follow(
         if response.status_code != 200:
             response.read()
             _check_response(endpoint, path, response)
-        event_id, data = "", []
+        event_id = ""
+        data = []
         for line in response.iter_lines():
             ends_at = monotonic_seconds() + STREAM_SILENT_SECONDS
             name, _, value = line.partition(":")
@@ -357,7 +361,8 @@ def _check_response(endpoint: AgentEndpoint, path: str, response: httpx.Response
     code = ""
     try:
         problem = json.loads(response.content)
-        line, code = str(problem["error"]), str(problem.get("code", ""))
+        line = str(problem["error"])
+        code = str(problem.get("code", ""))
     except (ValueError, KeyError, TypeError, AttributeError):
         text = response.text.strip().splitlines()[:1]
         detail = f": {text[0][:200]}" if text else ""

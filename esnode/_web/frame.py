@@ -29,7 +29,9 @@ def describe_frame(scene: Scene, refresh_seconds: float) -> dict[str, Any]:
 
 def _banners(scene: Scene, refresh_seconds: float) -> Iterator[tuple[str, str, str]]:
     """Yield the severity, the heading and the text of each notice."""
-    name, cluster, answer = scene.own_name, scene.cluster, scene.answers["cluster"]
+    name = scene.own_name
+    cluster = scene.cluster
+    answer = scene.answers["cluster"]
     if cluster and cluster["cluster"]["state"] == "isolated":
         yield (
             "critical",

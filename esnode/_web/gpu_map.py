@@ -52,7 +52,8 @@ class GpuMap(NamedTuple):
 
 def gpu_map(scene: Scene, rack: str = "") -> GpuMap:
     """Map the cluster or one rack, as finely as its documents allow."""
-    measure, cluster = scene.address.measure, scene.cluster
+    measure = scene.address.measure
+    cluster = scene.cluster
     nodes = [node for node in cluster["nodes"] if rack in ("", node["rack"])] if cluster else []
     nodes = [node for node in nodes if node["state"] not in ("left", "removed")]
     if cluster is None or "gpus" in scene.answers:
@@ -106,7 +107,9 @@ def _gpu_groups(scene: Scene, nodes: Sequence[Row]) -> list[Group]:
 
 
 def _gpu_cell(gpu: Row, measure: str, scale_watts: float) -> Cell:
-    watts, celsius, use = gpu["power_watts"], gpu["temperature_celsius"], gpu["utilization_ratio"]
+    watts = gpu["power_watts"]
+    celsius = gpu["temperature_celsius"]
+    use = gpu["utilization_ratio"]
     text, shade = _reading(measure, _ratio(watts, scale_watts), celsius, use)
     if text != UNKNOWN or (measure == "draw" and watts is not None):
         text = {"draw": number(watts, " W"), "heat": f"{text}°C", "use": f"{text}%"}[measure]

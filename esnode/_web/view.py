@@ -103,11 +103,13 @@ class WebView:
         return await trio.to_thread.run_sync(self._render, scene, limiter=self._thread)
 
     def _render(self, scene: Scene) -> _Rendered:
-        status, template = 200, scene.address.page
+        status = 200
+        template = scene.address.page
         try:
             content = _PAGES[template].describe(scene, self._trends)
         except NotFound as missing:
-            status, template = 404, "missing"
+            status = 404
+            template = "missing"
             content = {"title": "Not found", "message": str(missing)}
         frame = describe_frame(scene, self._refresh_seconds)
         text = self._templates.get_template(f"{template}.html").render(frame | content)

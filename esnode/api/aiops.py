@@ -22,7 +22,8 @@ class AiopsApi:
     """Serves the results of `service`, which is None while AIOps is off."""
 
     def __init__(self, service: "AiopsService | None", peers: ClusterPeers) -> None:
-        self._service, self._peers = service, peers
+        self._service = service
+        self._peers = peers
         self._querying = trio.Lock()
 
     async def get(self, request: Request) -> Response:

@@ -30,7 +30,8 @@ def add_audit_search(app: App, folder: Path) -> None:
             raise NotAllowed("only root and the agent's user may read the audit log")
         try:
             query = parse_query(request, _Query)
-            subjects, count = query.about.split(","), min(query.count, _ENTRIES_MAX)
+            subjects = query.about.split(",")
+            count = min(query.count, _ENTRIES_MAX)
             entries = await trio.to_thread.run_sync(
                 entries_about, folder, subjects, count, abandon_on_cancel=True
             )

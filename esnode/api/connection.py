@@ -57,7 +57,9 @@ class HttpConnection:
         """Requests in progress."""
         self.since_seconds = trio.current_time()
         """When the connection last became busy or idle."""
-        self._stream, self._app, self._idle_seconds = stream, app, idle_seconds
+        self._stream = stream
+        self._app = app
+        self._idle_seconds = idle_seconds
         self._context = WorkerContext(None)
         self._open = trio.CancelScope(deadline=self.since_seconds + idle_seconds)
         self._sending = trio.Lock()
@@ -68,9 +70,16 @@ class HttpConnection:
         is_tls = isinstance(self._stream, trio.SSLStream)
         async with TaskGroup() as tasks:
             protocol = _Http1Only(
-                self._call_app, _CONFIG, self._context, tasks, ConnectionState(dict(state)),  # type: ignore[arg-type]
-                is_tls, self.client, None, self._send,
-            )  # fmt: skip
+                self._call_app,
+                _CONFIG,
+                self._context,
+                tasks,
+                ConnectionState(dict(state)),  # type: ignore[arg-type]
+                is_tls,
+                self.client,
+                None,
+                self._send,
+            )
             # The protocol pauses during a response. Reading ahead notices a disconnect meanwhile.
             read, unparsed = trio.open_memory_channel[bytes](1)
             with self._open:

@@ -16,7 +16,8 @@ def event_id(text: str | None) -> int:
 
 def feed_options(request: Request) -> tuple[int, bool]:
     """Return the last event id the client has seen, and whether it wants a stream."""
-    query, headers = request.query_params, request.headers
+    query = request.query_params
+    headers = request.headers
     is_stream = "text/event-stream" in headers.get("Accept", "") or query.get("follow") == "1"
     return event_id(query.get("after") or headers.get("Last-Event-ID")), is_stream
 

@@ -36,7 +36,8 @@ _SEARCH_CHARACTERS_MAX = 256
 
 def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path) -> None:
     """Add the routes that locate a job, forward a request and read a job's audit entries."""
-    peers, workloads = moves.peers, moves.outbound.work
+    peers = moves.peers
+    workloads = moves.outbound.work
 
     @app.get("/v1/control/jobs/locate")
     async def locate_job(request: Request) -> Response:
@@ -49,7 +50,8 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
     @app.post("/v1/control/jobs/forward")
     async def forward_request(request: Request) -> Response:
         envelope, inner = unseal(json.dumps(await json_body(request)).encode())
-        uid, to = request_caller(request).uid, NodeId.parse(inner.to)
+        uid = request_caller(request).uid
+        to = NodeId.parse(inner.to)
         envelope = msgspec.structs.replace(envelope, uid=uid, user=await name_of(uid))
         try:
             reply = await forward(peers, to, envelope)

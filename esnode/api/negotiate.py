@@ -16,7 +16,8 @@ def wants_openmetrics(accept: str) -> bool:
     openmetrics = text = 0.0
     for part in accept.split(","):
         media, _, parameters = part.strip().partition(";")
-        media, quality = media.strip().lower(), _quality(parameters)
+        media = media.strip().lower()
+        quality = _quality(parameters)
         if media == "application/openmetrics-text":
             openmetrics = max(openmetrics, quality)
         elif media in ("text/plain", "text/*", "*/*"):

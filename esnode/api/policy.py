@@ -51,7 +51,8 @@ def add_policy_controls(app: App, policies: PolicyService) -> None:
         from esnode.policy.plan import plan_document
         from esnode.policy.store import Source
 
-        body, engine = await json_body(request), await policies.engine()
+        body = await json_body(request)
+        engine = await policies.engine()
         try:
             profile = parse_profile(required_string(body, "text"))
         except BadDocument as error:
@@ -77,7 +78,9 @@ async def _change(request: Request, policies: PolicyService, *, is_deletion: boo
     from esnode.policy.status import describe_revision
 
     uid = privileged_uid(request, "profiles affect every user's jobs")
-    body, engine, user = await json_body(request), await policies.engine(), await name_of(uid)
+    body = await json_body(request)
+    engine = await policies.engine()
+    user = await name_of(uid)
     try:
         if is_deletion:
             revision = await engine.store.delete(required_string(body, "name"), user)

@@ -39,7 +39,8 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
 
     @app.get("/v1/power/limits/{limit}")
     async def limit_record(request: Request) -> Response:
-        limit_id, day = request.path_params["limit"], request.query_params.get("date", "")
+        limit_id = request.path_params["limit"]
+        day = request.query_params.get("date", "")
         if not re.fullmatch("[0-9a-f]{8}", limit_id):
             return error_response("A limit ID has 8 hexadecimal digits.", 404, "no-limit")
         records = await recorder.occurrences(limit_id)

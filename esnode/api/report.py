@@ -26,7 +26,8 @@ class ReportApi:
     """Serves the usage of `recorder`, which is None while accounting is off."""
 
     def __init__(self, recorder: "UsageRecorder | None", peers: ClusterPeers) -> None:
-        self._recorder, self._peers = recorder, peers
+        self._recorder = recorder
+        self._peers = peers
         self._querying = trio.Lock()
 
     async def get(self, request: Request) -> Response:

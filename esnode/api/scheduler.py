@@ -33,7 +33,8 @@ def add_scheduler_controls(app: App, service: SchedulerService) -> None:
     @app.post("/v1/scheduler/migrate")
     async def migrate(request: Request) -> Response:
         order = await json_body(request)
-        to, is_dry_run = optional_string(order, "to") or "", order.get("dry_run", False)
+        to = optional_string(order, "to") or ""
+        is_dry_run = order.get("dry_run", False)
         if not isinstance(is_dry_run, bool):
             raise BadRequest("dry_run: must be true or false")
         job = service.find(required_string(order, "job"))

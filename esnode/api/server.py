@@ -103,7 +103,8 @@ class Server:
             await _abort(connection)
 
     async def _serve_one(self, stream: trio.SocketStream) -> None:
-        client, connection = client_of(stream), self._secure(stream)
+        client = client_of(stream)
+        connection = self._secure(stream)
         least = self._find_least() if len(self._open) >= self._places else None
         http = self._open[connection] = HttpConnection(
             connection, self._application, client=client, idle_seconds=self._keep_alive_seconds
@@ -128,7 +129,8 @@ class Server:
 
     def _find_least(self) -> Connection:
         """Choose the connection to evict: the busiest client's oldest, preferring idle ones."""
-        now, last_warned_at = trio.current_time(), self._warned_full_seconds
+        now = trio.current_time()
+        last_warned_at = self._warned_full_seconds
         if last_warned_at is None or now - last_warned_at >= FULL_SECONDS:
             log.warning("connections_full", connections=len(self._open))
             self._warned_full_seconds = now

@@ -86,7 +86,8 @@ class SnapshotCache:
             self.latest.withdraw_metrics()
         self.latest = posted
         self.posted_at_seconds = trio.current_time()
-        changed, self._changed = self._changed, trio.Event()
+        changed = self._changed
+        self._changed = trio.Event()
         changed.set()
 
     def close(self) -> None:

@@ -47,7 +47,8 @@ class HTTPException(Exception):
         self, status_code: int, detail: str | None = None, headers: Mapping[str, str] | None = None
     ) -> None:
         super().__init__(status_code)
-        self.status_code, self.headers = status_code, headers
+        self.status_code = status_code
+        self.headers = headers
         self.detail = detail or HTTPStatus(status_code).phrase
 
 

@@ -42,7 +42,8 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
     nodes: list[Mapping[str, Any]] = [node for node in cluster["nodes"] if node["name"] == name]
     rack = next((row for row in cluster["racks"] if row["id"] == name), None)
     if nodes:
-        kind, sentences = "node", _explain_node(ctx, endpoint, nodes)
+        kind = "node"
+        sentences = _explain_node(ctx, endpoint, nodes)
     elif rack is not None:
         nodes = [node for node in cluster["nodes"] if node["rack"] == name]
         kind, sentences = "rack", [f"See `esnode power status {name}`."]  # for an older agent

@@ -107,7 +107,8 @@ def fetch_results(endpoint: "AgentEndpoint", *, is_cluster: bool = False) -> dic
 def format_incident(incident: Mapping[str, Any]) -> str:
     """Format an incident with its ranked causes."""
     incident = sanitize_document(incident)
-    start_ms, end_ms = incident["timestamp_ms"], incident["ended_ms"]
+    start_ms = incident["timestamp_ms"]
+    end_ms = incident["ended_ms"]
     state = "ongoing" if end_ms is None else f"lasted {duration((end_ms - start_ms) / 1000)}"
     gpus = ",".join(map(str, incident["gpu_indices"] or incident["gpus"]))
     job = f"  {incident['jobs'][0]}" if incident["jobs"] else ""
@@ -125,9 +126,11 @@ def format_incident(incident: Mapping[str, Any]) -> str:
 
 
 def _format_risk(gpus: list[dict[str, Any]]) -> str:
-    rows, details = [], []
+    rows = []
+    details = []
     for gpu in gpus:
-        index, verdicts = number(gpu["index"]), gpu["verdicts"]
+        index = number(gpu["index"])
+        verdicts = gpu["verdicts"]
         actions = ", ".join(dict.fromkeys(verdict["action"] for verdict in verdicts)) or UNKNOWN
         factors = ", ".join(gpu["factors"]) or UNKNOWN
         rows.append(

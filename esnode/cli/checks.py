@@ -288,7 +288,8 @@ def check_state_dir(state_dir: Path, procfs: Path) -> Check:
 
 def filesystem_type(path: Path, procfs: Path) -> str | None:
     """The type of the filesystem that holds `path`."""
-    best, file_system = "", None
+    best = ""
+    file_system = None
     try:
         lines = (procfs / "self/mountinfo").read_text().splitlines()
     except OSError:
@@ -297,12 +298,14 @@ def filesystem_type(path: Path, procfs: Path) -> str | None:
     for line in lines:
         fields = line.split()
         try:
-            mountpoint, kind = fields[4], fields[fields.index("-") + 1]
+            mountpoint = fields[4]
+            kind = fields[fields.index("-") + 1]
         except (IndexError, ValueError):
             continue
         is_inside = resolved == mountpoint or resolved.startswith(mountpoint.rstrip("/") + "/")
         if is_inside and len(mountpoint) >= len(best):
-            best, file_system = mountpoint, kind
+            best = mountpoint
+            file_system = kind
     return file_system
 
 
@@ -312,7 +315,8 @@ def check_cgroups(procfs: Path) -> Check:
         mounts = (procfs / "self/mountinfo").read_text()
     except OSError:
         return Check(subject="cgroups", state="note", detail="unknown")
-    has_v1, has_v2 = " - cgroup " in mounts, " - cgroup2 " in mounts
+    has_v1 = " - cgroup " in mounts
+    has_v2 = " - cgroup2 " in mounts
     kind = {(0, 1): "version 2", (1, 0): "version 1", (1, 1): "version 1 and 2 (hybrid)"}.get(
         (int(has_v1), int(has_v2)), "none mounted"
     )

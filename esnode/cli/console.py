@@ -129,7 +129,8 @@ def _backend(
     from esnode.client import AgentEndpoint, AgentUnreachable, url_endpoint
     from esnode.console.backend import Backend
 
-    locator, file = agent_locator(ctx, reconnect=True), client_config(ctx).file
+    locator = agent_locator(ctx, reconnect=True)
+    file = client_config(ctx).file
     with connecting():  # before the console takes the terminal, so that ssh can prompt
         socket = locator.query_socket(socket_option(ctx))
         has_url = ctx.find_root().obj.get("agent_url") or os.environ.get("ESNODE_AGENT")

@@ -49,8 +49,12 @@ Event = Mapping[str, Any]
 @click.option(
     "--follow", "-f", "is_following", is_flag=True, help="Print new events as they arrive."
 )
-@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.events/1); with --follow "
-              "one event a line.")  # fmt: skip
+@click.option(
+    "--json",
+    "as_json",
+    is_flag=True,
+    help="As JSON (esnode.events/1); with --follow one event a line.",
+)
 @click.pass_context
 @exits_on_error
 def events(
@@ -125,7 +129,8 @@ def show(ctx: click.Context, event_id: int, *, as_json: bool) -> None:
         echo(json.dumps(document, indent=2))
         return
     with parsing_response(endpoint.shown):
-        event, flight = document["event"], document["flight"]
+        event = document["event"]
+        flight = document["flight"]
         lines = ["the event is no longer retained"] if event is None else _details(event)
         lines += ["", *_flight_lines(flight)]
     echo(fitted("\n".join(lines), indent=13))
@@ -187,14 +192,17 @@ def _follow(
     """Stream events across agent restarts; event ids are persistent."""
     from esnode import client
 
-    last_id, has_answered, has_warned = "", False, False
+    last_id = ""
+    has_answered = False
+    has_warned = False
     while True:
         reason = "the agent ended the stream"
         try:
             for served in client.follow(endpoint, f"{PATH}?follow=1", last_event_id=last_id):
                 if has_warned:
                     note("reconnected to the agent")
-                has_answered, has_warned = True, False
+                has_answered = True
+                has_warned = False
                 last_id = served.event_id or last_id
                 event = json.loads(served.data)
                 if not (_matches_gpu(event, gpu) and _is_recent(event, since)):
@@ -221,8 +229,11 @@ def _uuid_of(endpoint: "AgentEndpoint", index: str) -> str:
     with parsing_response(endpoint.shown):
         uuids = {gpu["gpu"]: str(gpu["uuid"]) for gpu in document["gpus"]}
     if index not in uuids:
-        fail(f"--gpu {index}: no GPU has this index now; name it by its UUID, as `esnode events` "
-             "without --gpu shows it", code=EXIT_USAGE)  # fmt: skip
+        fail(
+            f"--gpu {index}: no GPU has this index now; name it by its UUID, as `esnode events` "
+            "without --gpu shows it",
+            code=EXIT_USAGE,
+        )
     return uuids[index]
 
 
@@ -301,7 +312,8 @@ def _sample_row(sample: Mapping[str, Any], started_at: float) -> tuple[str, ...]
     if not sample["is_up"]:
         node = number(sample["node_power_watts"], " W")
         return (seconds, UNKNOWN, UNKNOWN, node, *[UNKNOWN] * 5, "no answer")
-    busy, clock = sample["utilization_ratio"], sample["clock_sm_hertz"]
+    busy = sample["utilization_ratio"]
+    clock = sample["clock_sm_hertz"]
     return (
         seconds,
         number(sample["power_watts"], " W"),

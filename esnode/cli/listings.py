@@ -362,7 +362,8 @@ def top(ctx: click.Context, *, once: bool) -> None:
     """
     from esnode.cli.live import Screen
 
-    endpoint, screen = query_endpoint(ctx), Screen(is_colored=False)
+    endpoint = query_endpoint(ctx)
+    screen = Screen(is_colored=False)
     if once or not sys.stdout.isatty():
         echo(_top_screen(endpoint))
         return
@@ -373,7 +374,8 @@ def top(ctx: click.Context, *, once: bool) -> None:
 
 
 def _top_screen(endpoint: "AgentEndpoint") -> str:
-    job_list, gpu_list = _fetch_jobs(endpoint, is_all=False), _fetch_gpus(endpoint)
+    job_list = _fetch_jobs(endpoint, is_all=False)
+    gpu_list = _fetch_gpus(endpoint)
     with parsing_response(endpoint.shown):
         for rows in (job_list["jobs"], gpu_list["gpus"]):
             rows.sort(key=lambda row: -(row.get("power_watts") or 0.0))

@@ -129,7 +129,8 @@ def _lines(document: dict[str, Any], *, is_colored: bool) -> Iterator[str]:
         return f"  {text}" if level in ("ok", "info") else paint(f"! {text}", level)
 
     for key, table in TABLES.items():
-        rows, notes = document[key]["rows"], document[key]["notes"]
+        rows = document[key]["rows"]
+        notes = document[key]["notes"]
         yield table.title
         if rows:
             lines = lay_out(rows, table.columns, style).text.split("\n")

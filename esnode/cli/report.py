@@ -151,7 +151,8 @@ def _page(document: _Row, racks: "ReportRacks") -> "Page":
     from esnode.cli.report_racks import prediction_lines
     from esnode.display import html_page as html
 
-    total, slowdown = document["total"], document["total"]["slowdown_ratio"]
+    total = document["total"]
+    slowdown = document["total"]["slowdown_ratio"]
     conclusion = [
         f"{amount_text(total['gpu_hours'])} GPU-hours were recorded, which used "
         f"{amount_text(total['energy_kilowatt_hours'])} kWh.",

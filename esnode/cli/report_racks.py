@@ -43,7 +43,8 @@ class ReportRacks:
     def __init__(
         self, ctx: click.Context, endpoint: AgentEndpoint, report: Mapping[str, Any]
     ) -> None:
-        self._ctx, self._endpoint = ctx, endpoint
+        self._ctx = ctx
+        self._endpoint = endpoint
         oldest = min(filter(None, (node["recorded_since"] for node in report["nodes"])), default="")
         self._since_ms, self._until_ms, self._oldest_ms = (
             int(1000 * parse_since(text))
@@ -71,9 +72,13 @@ class ReportRacks:
             return []
         with progress_line() as show:
             return predict_observed_racks(
-                self._endpoint, relay_endpoint(self._ctx), self._cluster,
-                (self._since_ms, self._until_ms), lambda line: note(f"note: {line}"), show,
-            )  # fmt: skip
+                self._endpoint,
+                relay_endpoint(self._ctx),
+                self._cluster,
+                (self._since_ms, self._until_ms),
+                lambda line: note(f"note: {line}"),
+                show,
+            )
 
     def add_charts(self, page: "Page") -> None:
         """Chart the recorded draw of each rack that has a budget."""
@@ -140,7 +145,8 @@ def prediction_lines(report: Mapping[str, Any]) -> Iterator[str]:
     """Describe the report's predictions."""
     for one in report.get("predictions", ()):
         head = f"PREDICTED for rack {one['rack']}, which is in shadow mode:"
-        slowdown, static = one["slowdown_ratio"], one["static_slowdown_ratio"]
+        slowdown = one["slowdown_ratio"]
+        static = one["static_slowdown_ratio"]
         if slowdown is None or static is None:
             yield f"{head} unknown until {WORK_SECONDS_MIN} s of GPU work are recorded."
             continue

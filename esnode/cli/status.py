@@ -74,13 +74,17 @@ def render(document: NodeStatus, *, is_colored: bool) -> str:
 def _summary(document: NodeStatus, paint: Any) -> str:
     score = document["degradation_score"]
     if not document["healthy"]:
-        word, color = "NOT HEALTHY", "red"
+        word = "NOT HEALTHY"
+        color = "red"
     elif score:
-        word, color = f"DEGRADED ({score})", "yellow"
+        word = f"DEGRADED ({score})"
+        color = "yellow"
     elif _has_warning(document):
-        word, color = "DEGRADED", "yellow"
+        word = "DEGRADED"
+        color = "yellow"
     else:
-        word, color = "healthy", "green"
+        word = "healthy"
+        color = "green"
     up = duration(document["uptime_seconds"])
     head = (
         f"{document['hostname']}  {paint(word, color)}  agent {document['agent_version']}, up {up}"
@@ -115,12 +119,15 @@ def _machine(document: NodeStatus) -> str:
         word = "EXCEEDED" if document["node_power_envelope_exceeded"] else "ok"
         power += f"  envelope {envelope:,.0f} W {word}"
     app = document["app"]
-    used, total = size(document["mem_used_bytes"]), size(document["mem_total_bytes"])
+    used = size(document["mem_used_bytes"])
+    total = size(document["mem_total_bytes"])
     root_used, root = map(
         size, (document["disk_root_used_bytes"], document["disk_root_total_bytes"])
     )
-    received, sent = size(document["net_rx_bytes_per_sec"]), size(document["net_tx_bytes_per_sec"])
-    busy, cores = number(document["cpu_util_percent"], "%"), document["cpu_cores"] or UNKNOWN
+    received = size(document["net_rx_bytes_per_sec"])
+    sent = size(document["net_tx_bytes_per_sec"])
+    busy = number(document["cpu_util_percent"], "%")
+    cores = document["cpu_cores"] or UNKNOWN
     rows = [
         ("CPU", f"{busy} of {cores} cores, load {loads}"),
         ("Memory", f"{used} of {total} used, swap {size(document['swap_used_bytes'])}"),
@@ -144,18 +151,20 @@ def _gpus(document: NodeStatus, paint: Any) -> str:
             state = "not read yet" if gpu["up"] is None else "DOWN"
             rows.append([gpu["gpu"] or UNKNOWN, state, *[UNKNOWN] * 6])
             continue
-        rows.append([
-            gpu["gpu"] or UNKNOWN,
-            gpu["name"].removeprefix("NVIDIA "),
-            "MIG"
-            if gpu.get("mig_tree") and gpu["util_percent"] is None
-            else number(gpu["util_percent"], "%"),
-            f"{size(gpu['memory_used_bytes'])} / {size(gpu['memory_total_bytes'])}",
-            number(gpu["temperature_celsius"], " C"),
-            number(gpu["power_watts"], " W"),
-            number(gpu["power_limit"]["enforced_watts"], " W"),
-            _throttle(gpu["health"]["throttle_reasons"]),
-        ])  # fmt: skip
+        rows.append(
+            [
+                gpu["gpu"] or UNKNOWN,
+                gpu["name"].removeprefix("NVIDIA "),
+                "MIG"
+                if gpu.get("mig_tree") and gpu["util_percent"] is None
+                else number(gpu["util_percent"], "%"),
+                f"{size(gpu['memory_used_bytes'])} / {size(gpu['memory_total_bytes'])}",
+                number(gpu["temperature_celsius"], " C"),
+                number(gpu["power_watts"], " W"),
+                number(gpu["power_limit"]["enforced_watts"], " W"),
+                _throttle(gpu["health"]["throttle_reasons"]),
+            ]
+        )
     header = ["GPU", "Name", "Util", "Memory", "Temp", "Draw", "Cap", "Throttle"]
     lines = table(header, rows, right=(2, 3, 4, 5, 6)).splitlines()
     flagged = {flag["subject"] for flag in document["degradation_flags"]}
@@ -173,13 +182,15 @@ def _instances(document: NodeStatus) -> str:
     for gpu in document["gpus"]:
         for instance in gpu.get("mig_tree") or ():
             busy = (instance["activity"] or {}).get("graphics")
-            rows.append([
-                f"{gpu['gpu'] or UNKNOWN}.{instance['gpu_instance']}",
-                instance["profile"],
-                number(None if busy is None else busy * 100, "%"),
-                f"{size(instance['memory_used_bytes'])} / {size(instance['memory_total_bytes'])}",
-                ", ".join(inner["uuid"] for inner in instance["compute_instances"]),
-            ])  # fmt: skip
+            rows.append(
+                [
+                    f"{gpu['gpu'] or UNKNOWN}.{instance['gpu_instance']}",
+                    instance["profile"],
+                    number(None if busy is None else busy * 100, "%"),
+                    f"{size(instance['memory_used_bytes'])} / {size(instance['memory_total_bytes'])}",
+                    ", ".join(inner["uuid"] for inner in instance["compute_instances"]),
+                ]
+            )
     return table(["MIG", "Profile", "Util", "Memory", "UUID"], rows, right=(2, 3)) if rows else ""
 
 
@@ -226,14 +237,16 @@ def _problem_lines(document: NodeStatus, paint: Any) -> list[str]:
         if is_braked and is_brake_only(flag["kind"], flag["detail"]):
             continue
         subject = flag["subject"]
-        whose, detail = names.get(subject, subject), flag["detail"].removeprefix(f"GPU {subject}: ")
+        whose = names.get(subject, subject)
+        detail = flag["detail"].removeprefix(f"GPU {subject}: ")
         if subject in detail:
             whose = whose.removesuffix(f" ({subject})")
         lines.append(paint(f"! {flag['kind']} {whose}: {detail}".replace(" :", ":"), "yellow"))
     # Degradation flags, overheating GPUs and failing collectors have more detailed lines.
     detailed = {(flag["kind"], flag["subject"]) for flag in document["degradation_flags"]}
     for condition in document.get("conditions", ()):
-        kind, text = condition.get("kind"), condition["text"]
+        kind = condition.get("kind")
+        text = condition["text"]
         if kind in _HEAT_KINDS:  # sorted by severity, so these come first
             detailed.add(("gpu_too_hot", condition["subject"]))
         if (kind, condition.get("subject")) in detailed or kind in _SOURCE_KINDS:

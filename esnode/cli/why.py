@@ -334,7 +334,8 @@ def _slowdown_text(ratio: float) -> str:
 
 def _speed_line(row: Mapping[str, Any], limits: str) -> str:
     """Say how much speed power limits cost a job."""
-    name, present = one_line(row["name"]), row["present_slowdown_ratio"]
+    name = one_line(row["name"])
+    present = row["present_slowdown_ratio"]
     if not (present or row["slowdown_ratio"]):
         return f"{limits} have not slowed {name}."
     capped = duration(row["capped_gpu_hours"] * 3600), duration(row["gpu_hours"] * 3600)
@@ -417,7 +418,9 @@ def _decision_lines(now: _CurrentDecisions, before: "list[AuditEntry]") -> Itera
         (one.get("ticket"), one["target"]) for one in now.decisions if not one.get("is_over")
     }
     for past in before:
-        phase, action_id, target = past.text("phase"), past.text("id"), past.text("target")
+        phase = past.text("phase")
+        action_id = past.text("id")
+        target = past.text("target")
         if phase == "before" and (action_id, target) in ongoing and action_id not in now.meanings:
             continue
         line = format_entry(past)

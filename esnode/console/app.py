@@ -35,9 +35,15 @@ PROMPT_CHARACTERS_MAX = 200
 _HOTKEYS = {SCREENS[name].key: name for name in MENU} | {"9": "cluster", "0": "power"}
 _FAR = 10**9
 _MOVES = {
-    "up": -1, "down": 1, "pageup": -15, "pagedown": 15,
-    "home": -_FAR, "g": -_FAR, "end": _FAR, "G": _FAR,
-}  # fmt: skip
+    "up": -1,
+    "down": 1,
+    "pageup": -15,
+    "pagedown": 15,
+    "home": -_FAR,
+    "g": -_FAR,
+    "end": _FAR,
+    "G": _FAR,
+}
 
 
 class Console(App[None]):
@@ -127,7 +133,9 @@ class Console(App[None]):
         self._draw()
 
     def _draw(self) -> None:
-        navigation, width, height = self.navigation, max(40, self.size.width), self.size.height - 2
+        navigation = self.navigation
+        width = max(40, self.size.width)
+        height = self.size.height - 2
         warning = chrome.warning(self.store, navigation, monotonic_seconds())
         notes = [
             *(paragraph(warning, width - 2, "warning")[:2] if warning else ()),
@@ -157,7 +165,8 @@ class Console(App[None]):
             return
         event.prevent_default()
         self._may_fall_back = False
-        navigation, key = self.navigation, {"J": "down", "K": "up"}.get(event.key, event.key)
+        navigation = self.navigation
+        key = {"J": "down", "K": "up"}.get(event.key, event.key)
         if self._prompt:
             self._type(key, (event.character or "") if event.is_printable else "")
         elif key in ("up", "down") and navigation.is_in_menu:
@@ -201,7 +210,8 @@ class Console(App[None]):
                     self._table_key(navigation.table, key)
 
     def _table_key(self, table: Table, key: str) -> None:
-        row, navigation = table.selected, self.navigation
+        row = table.selected
+        navigation = self.navigation
         row_key = next((each for each in navigation.row_keys if each.key == key), None)
         if row and row_key and (intent := row_key.intent(row)):
             self._follow(intent)
@@ -219,7 +229,8 @@ class Console(App[None]):
 
     def _type(self, key: str, text: str) -> None:
         """Edit the prompt. An input widget would gain the focus too late for keys typed ahead."""
-        kind, line = self._prompt[0], self._prompt[1:]
+        kind = self._prompt[0]
+        line = self._prompt[1:]
         line = {"backspace": line[:-1], "ctrl+u": "", "escape": ""}.get(key, line + text)
         line = line[:PROMPT_CHARACTERS_MAX]
         self._prompt = "" if key in ("enter", "escape") else kind + line

@@ -69,11 +69,13 @@ def header(store: Store, navigation: Navigation, width: int) -> Line:
 
 
 def _cluster_state(store: Store, *, is_wide: bool) -> Line:
-    status, entry = store.cluster, store.entries[CLUSTER]
+    status = store.cluster
+    entry = store.entries[CLUSTER]
     if entry.error or not status:
         word = "standalone" if entry.error_code == "no-cluster" else "cluster unknown"
         return [span(f" {word}  " if entry.error else "", theme.MUTED)]
-    cluster, worst = status["cluster"], next((a["severity"] for a in store.alerts), "info")
+    cluster = status["cluster"]
+    worst = next((a["severity"] for a in store.alerts), "info")
     word = cluster["state"]
     if word != "isolated" and (worst == "critical" or (worst, word) == ("warning", "healthy")):
         word = "critical" if worst == "critical" else "degraded"
@@ -89,7 +91,8 @@ def _cluster_state(store: Store, *, is_wide: bool) -> Line:
         nodes = cluster["nodes"]
         up = nodes["alive"] + nodes["degraded"]
         line.append(span(f"  {up}/{up + nodes['suspect'] + nodes['failed']} nodes"))
-    draw, budget = watts_of(cluster, "draw"), watts_of(cluster, "budget")
+    draw = watts_of(cluster, "draw")
+    budget = watts_of(cluster, "budget")
     style = theme.RED if overloaded_racks(store) else theme.TEXT
     if is_wide and draw is not None:
         line.append(span(f"  {quantity(cluster['power']['draw_watts'], long_watts)}", style))
@@ -154,14 +157,16 @@ def sidebar_width(width: int, *, is_focused: bool = True) -> int:
 
 def sidebar(navigation: Navigation, width: int) -> list[Line]:
     """List the screens with their keys."""
-    lines, cells = [], sidebar_width(width, is_focused=navigation.is_in_menu)
+    lines = []
+    cells = sidebar_width(width, is_focused=navigation.is_in_menu)
     if not cells:
         return []
     for name in SIDEBAR_ROWS:
         if name not in SCREENS:
             lines.append([span(f" {name}", theme.MUTED)])
             continue
-        screen, is_open = SCREENS[name], name == navigation.menu_entry
+        screen = SCREENS[name]
+        is_open = name == navigation.menu_entry
         label = f" {screen.title}" if width >= WIDE_CELLS else screen.short_title
         line = [
             span(f"{'▶' if is_open else ' '}{screen.key} ", theme.ACCENT),

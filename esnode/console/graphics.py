@@ -122,7 +122,8 @@ def plot(
 def _shades(style: Style) -> tuple[Style, ...]:
     """Return the styles of a series' line and area, and of the lines that are drawn on them."""
     assert style.color is not None
-    rgb, navy = style.color.get_truecolor(), Color.parse(NAVY).get_truecolor()
+    rgb = style.color.get_truecolor()
+    navy = Color.parse(NAVY).get_truecolor()
     dark, medium = (blend_rgb(rgb, navy, ratio).hex for ratio in (0.8, 0.45))
     on_dark = Style(bgcolor=dark)
     return (
@@ -137,7 +138,8 @@ def _shades(style: Style) -> tuple[Style, ...]:
 def time_axis(seconds: float, width: int) -> str:
     """Label the last `seconds` with round times before now."""
     steps = (step for step in _TICK_SECONDS if width * step >= _TICK_CELLS_MIN * seconds)
-    step, axis = next(steps, _TICK_SECONDS[-1]), "now".rjust(width)
+    step = next(steps, _TICK_SECONDS[-1])
+    axis = "now".rjust(width)
     for age in range(step, int(seconds) + 1, step):
         at = round((width - 1) * (1 - age / seconds))
         unit, letter = next(u for u in ((3600, "h"), (60, "m"), (1, "s")) if age % u[0] == 0)

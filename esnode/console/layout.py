@@ -35,10 +35,12 @@ def arrange(page: Page, width: int, height: int) -> list[Placement]:
     heights = _share(bounds, height)
     if tables := [at for at, row in enumerate(rows) if isinstance(row[0], Table)]:
         heights[tables[-1]] += max(0, height - sum(heights))  # fill the screen
-    placements, y = [], 0
+    placements = []
+    y = 0
     for row, lines in zip(rows, heights, strict=True):
         for at, panel in enumerate(row if lines else ()):
-            left, right = at * width // len(row), (at + 1) * width // len(row)
+            left = at * width // len(row)
+            right = (at + 1) * width // len(row)
             placements.append(Placement(panel, left, y, right - left, lines))
         y += lines
     return placements
@@ -81,7 +83,9 @@ def draw_page(placements: Sequence[Placement], focus: Panel | None) -> list[Line
 
 
 def _framed(place: Placement, *, is_focused: bool) -> list[Line]:
-    panel, width, height = place.panel, place.width - _BORDER_CELLS, place.height - _BORDER_LINES
+    panel = place.panel
+    width = place.width - _BORDER_CELLS
+    height = place.height - _BORDER_LINES
     style, glyphs = (theme.ACCENT, "┏┓┗┛━┃") if is_focused else (theme.FAINT, "╭╮╰╯─│")
 
     def edge(corners: str, title: str, note: str) -> Line:
@@ -94,7 +98,8 @@ def _framed(place: Placement, *, is_focused: bool) -> list[Line]:
         return [span(corners[0] + glyphs[4], style), *middle, span(glyphs[4] + corners[1], style)]
 
     content = [*panel.draw(width, height, is_focused=is_focused), *[[]] * height][:height]
-    left, right = span(f"{glyphs[5]} ", style), span(f" {glyphs[5]}", style)
+    left = span(f"{glyphs[5]} ", style)
+    right = span(f" {glyphs[5]}", style)
     return [
         edge(glyphs[:2], panel.title, panel.caption),
         *([left, *fit(line, width), right] for line in content),

@@ -85,7 +85,8 @@ class Navigation:
 
     def focus(self, panel: Panel) -> None:
         """Move the focus to a panel."""
-        self._focus[self.route], self.is_in_menu = panel.title, False
+        self._focus[self.route] = panel.title
+        self.is_in_menu = False
 
     def cycle(self, step: int) -> None:
         """Focus the next or previous panel."""
@@ -102,7 +103,8 @@ class Navigation:
     def click(self, x: int, y: int) -> None:
         """Focus the panel at a position on the screen."""
         for panel, left, top, width, height in self._placements:
-            column, line = x - left, y + self._scroll - top
+            column = x - left
+            line = y + self._scroll - top
             if 0 <= column < width and 0 <= line < height and panel in self._panels:
                 self.focus(panel)
                 if isinstance(panel, Table):

@@ -28,7 +28,9 @@ class Poller:
     """Sends each used query at its interval, with at most one request in flight per query."""
 
     def __init__(self, backend: Backend, store: Store, on_change: Callable[[], None]) -> None:
-        self._backend, self._store, self._on_change = backend, store, on_change
+        self._backend = backend
+        self._store = store
+        self._on_change = on_change
         self._used: set[Query] = set()
         self._wake = asyncio.Event()
         self._is_drawn = False
@@ -40,7 +42,9 @@ class Poller:
         """Set the queries to poll."""
         self._backend.release(used)
         if used != self._used:
-            self._used, self.is_loaded, self._is_drawn = used, False, True
+            self._used = used
+            self.is_loaded = False
+            self._is_drawn = True
             self._wake.set()
 
     def refresh(self) -> None:
@@ -75,10 +79,12 @@ class Poller:
 
     async def _fetch(self, query: Query, now: float) -> None:
         entry = self._store.entries[query]
-        entry.requested_at, entry.is_pending = now, True
+        entry.requested_at = now
+        entry.is_pending = True
         try:
             entry.document = await in_background(partial(self._backend.fetch, query))
-            entry.error, entry.received_at = "", monotonic_seconds()
+            entry.error = ""
+            entry.received_at = monotonic_seconds()
         except Exception as error:  # shown in place of the data, and retried
             entry.error = str(error) or repr(error)
             entry.error_code = error.code if isinstance(error, AgentRefused) else ""

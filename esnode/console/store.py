@@ -117,7 +117,8 @@ class Store:
         cluster = self.cluster
         source = self.entries[CLUSTER if cluster else STATUS].document or {}
         if source is not self._alerts[0]:
-            name, conditions = source.get("hostname", ""), source.get("conditions") or ()
+            name = source.get("hostname", "")
+            conditions = source.get("conditions") or ()
             self._alerts = (
                 source,
                 (

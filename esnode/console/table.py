@@ -59,7 +59,8 @@ class Table(Panel):
         """Apply the filter and the order, and find the selected row again."""
         self.state = state
         if state.source is not self.rows:
-            state.source, state.cache = self.rows, {}
+            state.source = self.rows
+            state.cache = {}
         if state.filter:
             try:
                 self.rows = list(filter(self._condition(state.filter), self.rows))
@@ -86,7 +87,8 @@ class Table(Panel):
         match = _COMPARISON.match(text)
         if match and any(column.name == match[1].upper() for column in self.columns):
             return parse_filter(text, self.columns)
-        pattern, is_inverted = text.removeprefix("!").lower(), text.startswith("!")
+        pattern = text.removeprefix("!").lower()
+        is_inverted = text.startswith("!")
         first, *others = self.columns
         reads = [column.read for column in others if column.measure is None and not column.is_wide]
 
@@ -103,7 +105,8 @@ class Table(Panel):
 
     def move(self, lines: int) -> bool:
         """Select another row."""
-        before, last = self.state.cursor, len(self.rows) - 1
+        before = self.state.cursor
+        last = len(self.rows) - 1
         self.state.cursor = max(0, min(before + lines, last))
         row = None if self.follows and self.state.cursor == last else self.selected
         self.state.selected_id = None if row is None else row.get(self.identity)
@@ -114,7 +117,9 @@ class Table(Panel):
         state = self.state
         is_number = any(column.name == name and column.is_right for column in self.columns)
         state.is_descending = not state.is_descending if name == state.sort else is_number
-        state.sort, state.cursor, state.selected_id = name, 0, None
+        state.sort = name
+        state.cursor = 0
+        state.selected_id = None
 
     def sort_next(self) -> None:
         """Sort by the next visible column; after the last, restore the original order."""
@@ -175,7 +180,8 @@ class Table(Panel):
 
     def draw(self, width: int, height: int, *, is_focused: bool) -> list[Line]:
         """Draw the heading, the rows around the cursor, and the notes."""
-        notes, state = self._note_lines(width), self.state
+        notes = self._note_lines(width)
+        state = self.state
         if not self.rows:
             return notes
         free_rows = max(1, height - 1 - len(notes))
@@ -205,7 +211,9 @@ class Table(Panel):
             blocks[at] = list(map(theme.highlighted, draw_row(rows[at], True)))
         state.is_wrapped = any(len(block) > 1 for block in blocks)
         while at and sum(map(len, blocks[: at + 1])) > free_rows:
-            blocks, at, state.offset = blocks[1:], at - 1, state.offset + 1
+            blocks = blocks[1:]
+            at = at - 1
+            state.offset = state.offset + 1
         self._line_rows = [n for n, block in enumerate(blocks, state.offset) for _ in block]
         lines = [line for block in blocks for line in block]
         return [self._heading(graphics, size), *lines[:free_rows], *notes]
@@ -246,10 +254,8 @@ class Table(Panel):
     def _row(self, row: Row, cells: dict[str, str], is_selected: bool) -> Line:
         level = self.level(row)
         color = theme.LEVELS.get(level, theme.TEXT)
-        line, gap = (
-            [span(("▶" if is_selected else " ") + theme.MARKS.get(level, "").ljust(2), color)],
-            "",
-        )
+        line = [span(("▶" if is_selected else " ") + theme.MARKS.get(level, "").ljust(2), color)]
+        gap = ""
         for column in self.columns:
             if column.name in cells:
                 width = self._widths[column.name]

@@ -32,7 +32,8 @@ class Canvas(Widget):
 
     def show(self, lines: Sequence[Line]) -> None:
         """Replace the content."""
-        pairs, width = enumerate(zip_longest(self.lines, lines)), self.size.width
+        pairs = enumerate(zip_longest(self.lines, lines))
+        width = self.size.width
         changed = [Region(0, y, width, 1) for y, (old, new) in pairs if old != new]
         self.lines = lines
         if changed:
@@ -75,7 +76,8 @@ class Dialog(ModalScreen[bool]):
 
     def __init__(self, heading: str, text: str, *, is_question: bool = False) -> None:
         super().__init__()
-        self._heading, self._text = heading, text
+        self._heading = heading
+        self._text = text
         self._keys = "y Confirm   n Cancel" if is_question else "Esc Close"
 
     def compose(self) -> ComposeResult:

@@ -74,7 +74,8 @@ def _reserve_of_absent_nodes(domain: Mapping[str, Any]) -> _Reserve:
 def _reserves(
     domain: Mapping[str, Any], node: str, *, is_calibrated: bool | None
 ) -> Iterator[_Reserve]:
-    name, slots = domain_argument(domain["currency"]), domain["slots"]
+    name = domain_argument(domain["currency"])
+    slots = domain["slots"]
     vacant = [slot for slot in slots if slot["state"] in ("empty", "off")]
     watts = sum(slot["floor_watts"] for slot in vacant)
     yield _Reserve(

@@ -33,6 +33,7 @@ def unused_gpus_text(job: Mapping[str, Any]) -> str:
     """Complete "JOB ..." for a row of `esnode jobs`; empty if it uses its GPUs."""
     if not (seconds := job.get("unused_seconds")):
         return ""
-    count, total = job.get("unused_gpu_count") or 1, job.get("gpu_count") or 1
+    count = job.get("unused_gpu_count") or 1
+    total = job.get("gpu_count") or 1
     gpus = "its GPU" if total == 1 else f"{count} of its {total} GPUs"
     return f"has left {gpus} unused for {'up to ' if count > 1 else ''}{duration(seconds)}"

@@ -83,7 +83,8 @@ def _figures(row: _Row) -> list[str]:
     def apportioned(key: str, unit: str = "") -> str:
         return "~" * (row["is_estimated"] and row[key] is not None) + amount_text(row[key]) + unit
 
-    slowdown, gained = row["slowdown_ratio"], row["gained_gpu_hours"]
+    slowdown = row["slowdown_ratio"]
+    gained = row["gained_gpu_hours"]
     mark = "*" if row.get("is_slowdown_measured") else ""
     return [
         apportioned("gpu_hours"),
@@ -107,7 +108,8 @@ def amount_text(value: float | None) -> str:
 
 def usage_notes(document: _Row) -> Iterator[str]:
     """Yield the period, and what the table's marks and gaps mean."""
-    total, nodes = document["total"], document["nodes"]
+    total = document["total"]
+    nodes = document["nodes"]
     first = min(filter(None, (node["recorded_since"] for node in nodes)), default="")
     count = f"{len(nodes)}/{len(nodes) + len(document['unreachable'])}"
     start = max(first, document["since"])

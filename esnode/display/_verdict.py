@@ -43,7 +43,8 @@ def draw_text(verdict: RackVerdict, units: Units = Units.AUTO) -> str:
 
 def power_text(verdict: RackVerdict, units: Units = Units.AUTO, paint: Painter = plain) -> str:
     """Return the draw against its bounds, and whether they are enforced."""
-    draw, budget = verdict["draw_watts"], verdict["budget_watts"]
+    draw = verdict["draw_watts"]
+    budget = verdict["budget_watts"]
     parts = ["draw unknown" if draw is None else draw_text(verdict, units)]
     if budget and draw is not None:
         parts[0] += f" of {long_watts(budget, units)} budget ({percent(draw / budget)}%)"

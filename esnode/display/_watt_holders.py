@@ -20,7 +20,8 @@ def binding_domain(power: Mapping[str, Any]) -> Mapping[str, Any] | None:
 
 def watt_holders(power: Mapping[str, Any]) -> str:
     """Describe a node's own power document; empty if it has one budget, or gets its demand."""
-    domains, node = power.get("currencies") or (), power["node"]
+    domains = power.get("currencies") or ()
+    node = power["node"]
     domain = binding_domain(power)
     if domain is None or len(domains) < 2:
         return ""

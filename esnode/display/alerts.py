@@ -11,6 +11,7 @@ def alert_place(alert: Alert) -> str:
 
 def alert_text(alert: Alert) -> str:
     """Return an alert's message, with its subject unless the message names it."""
-    message, subject = cell_text(alert["message"]), alert["subject"]
+    message = cell_text(alert["message"])
+    subject = alert["subject"]
     is_named = not subject or subject in message or message.startswith("GPU ")
     return message[:1].upper() + message[1:] + ("" if is_named else f" ({cell_text(subject)})")

@@ -19,8 +19,11 @@ _OUTCOMES = (
 )
 _AT_DESTINATION = (EventCode.MIGRATION_RECEIVED, EventCode.MIGRATION_DECLINED)
 _MIGRATION_CODES = (
-    *_OUTCOMES, *_AT_DESTINATION, EventCode.MIGRATION_ADVANCED, EventCode.REPLACEMENT_ADVANCED,
-)  # fmt: skip
+    *_OUTCOMES,
+    *_AT_DESTINATION,
+    EventCode.MIGRATION_ADVANCED,
+    EventCode.REPLACEMENT_ADVANCED,
+)
 
 
 def event_type(event: _Event) -> str:
@@ -44,7 +47,8 @@ class MigrationFolder:
 
     def is_shown(self, event: _Event) -> bool:
         """Return whether the event gets a line."""
-        job, code = _job(event), event_code(event)
+        job = _job(event)
+        code = event_code(event)
         if code == EventCode.MIGRATION_ADVANCED:
             self._moving.add(job)
             return False

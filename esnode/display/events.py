@@ -29,13 +29,15 @@ def cause_text(cause: object) -> str:
 
 def what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
     """Return an event's headline and its detail."""
-    kind, reason = cell_text(event.get("kind")), cell_text(event.get("reason"))
+    kind = cell_text(event.get("kind"))
+    reason = cell_text(event.get("reason"))
     if kind == "job":
         step = cell_text(job_step(event))
         why = reason.removeprefix(step).removeprefix(": ")
         return f"job {cell_text(event.get('subject'))} {step}", why
     why = "" if reason == UNKNOWN else reason
-    before, after = event.get("before"), event.get("after")
+    before = event.get("before")
+    after = event.get("after")
     if after is None:
         return kind, why
     if kind == "rca":

@@ -79,7 +79,8 @@ def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
         BadExpression: the expression is invalid.
     """
     alternatives: list[list[Condition]] = [[]]
-    is_negated, wants_condition = False, True
+    is_negated = False
+    wants_condition = True
     at = 0
     while text[at:].strip():
         word = _WORD.match(text, at)
@@ -96,7 +97,8 @@ def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
             column = find_column(word["name"], columns)
             condition = _condition(column, word["sign"], word["value"].strip("\"'"))
             alternatives[-1].append(_negated(condition) if is_negated else condition)
-            is_negated, wants_condition = False, False
+            is_negated = False
+            wants_condition = False
         else:
             raise BadExpression(_syntax_error(text, at))
         at = word.end()
@@ -172,7 +174,8 @@ def _compared(value: float, sign: str, operand: float) -> bool:
 
 
 def _text_holds(value: str, sign: str, operand: str) -> bool:
-    value, operand = value.lower(), operand.lower()
+    value = value.lower()
+    operand = operand.lower()
     match sign:
         case "=":
             return value == operand

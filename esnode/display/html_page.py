@@ -59,7 +59,8 @@ _TICKS_SECONDS = (
     21600,
     43200,
 )
-_CODE, _CODE_HTML = re.compile("`([^`]+)`"), r"<code>\1</code>"
+_CODE = re.compile("`([^`]+)`")
+_CODE_HTML = r"<code>\1</code>"
 
 
 class Page:
@@ -121,7 +122,8 @@ def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:
     times = [at for _, points in series.values() for at, _ in points]
     if not times or min(times) == max(times):
         return ""
-    first, seconds = min(times), max(times) - min(times)
+    first = min(times)
+    seconds = max(times) - min(times)
     labels = _time_labels(first, seconds, _LABELS_COUNT)
     in_kilowatts = {
         name: (
@@ -190,10 +192,16 @@ def _options(colours: Sequence[str]) -> dict[str, Any]:
         **{f"{name}_font_size": 13 for name in sizes},
     )
     return {
-        "style": style, "width": 900, "height": 320, "js": [], "legend_at_bottom": True,
-        "legend_at_bottom_columns": len(colours), "truncate_legend": -1, "max_scale": 6,
+        "style": style,
+        "width": 900,
+        "height": 320,
+        "js": [],
+        "legend_at_bottom": True,
+        "legend_at_bottom_columns": len(colours),
+        "truncate_legend": -1,
+        "max_scale": 6,
         "disable_xml_declaration": True,
-    }  # fmt: skip
+    }
 
 
 def _svg(chart: Any) -> str:

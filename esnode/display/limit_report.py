@@ -36,7 +36,8 @@ def limit_page(report: LimitReport) -> "Page":
     """Return the report as an HTML page."""
     from esnode.display import html_page as html
 
-    racks, (title, terms) = report["racks"], _head(report)
+    racks = report["racks"]
+    (title, terms) = _head(report)
     verdict = f"{sum(rack['is_met'] is True for rack in racks)} of {len(racks)} racks met the limit"
     summary = [f"{verdict} of {terms}.", *_causes(report), *_caveats(report)]
     page = html.Page(f"Power limit {title}", summary)
@@ -59,7 +60,8 @@ def _records(report: LimitReport) -> list[LimitRecord]:
 
 
 def _head(report: LimitReport) -> tuple[str, str]:
-    limit, records = report["limit"], _records(report)
+    limit = report["limit"]
+    records = _records(report)
     times = records[0] if records else limit
     end = times["end_unix_seconds"]
     if limit["state"] == "cancelled":  # a node's record learns of that a little later
@@ -112,7 +114,8 @@ def _row(rack: RackLimitReport, watts: int) -> list[str]:
     result = {True: "met", False: "NOT MET", None: "unknown"}[rack["is_met"]]
     if record is None:
         return [rack["rack"], result, long_watts(watts), *[UNKNOWN] * 5]
-    complied, breach = record["complied_after_seconds"], "none"
+    complied = record["complied_after_seconds"]
+    breach = "none"
     if not record["metered_seconds"]:
         breach = UNKNOWN
     elif record["breach_seconds"]:
@@ -147,7 +150,8 @@ def _chart(records: Sequence[LimitRecord], width: int) -> str:
     times = [point[0] for record in records for point in record["points"]]
     if not times:
         return ""
-    first, seconds = min(times), max(times) - min(times) + 1
+    first = min(times)
+    seconds = max(times) - min(times) + 1
     by_rack = [_columns(record, first, seconds, width) for record in records]
     sums = [
         None if None in column else tuple(map(sum, zip(*filter(None, column), strict=True)))
@@ -161,7 +165,8 @@ def _chart(records: Sequence[LimitRecord], width: int) -> str:
         label = long_watts(top * (row + 1) / _ROWS) if row % 3 == 0 else ""
         cells = "".join(_cell(pair, row, top) for pair in sums)
         lines.append(f"{label:>{_LABEL_WIDTH}} │{cells}".rstrip())
-    left, right = utc_text(first)[11:], utc_text(first + seconds)[11:]
+    left = utc_text(first)[11:]
+    right = utc_text(first + seconds)[11:]
     legend = "█ draw  ─ target  ▒ above target  · unknown"
     lines.append(f"{'0 W':>{_LABEL_WIDTH}} └{'─' * width}")
     lines.append(f"{'':{_LABEL_WIDTH + 2}}{left}{legend:^{max(0, width - 18)}}{right}")
@@ -173,7 +178,8 @@ def _columns(
 ) -> list[tuple[int, int] | None]:
     """Return each column's (draw, target). A point holds until the next, unless that is late."""
     columns: list[tuple[int, int] | None] = [None] * width
-    points, longest = record["points"], _longest_seconds(record)
+    points = record["points"]
+    longest = _longest_seconds(record)
     for (at, target, draw), following in zip(points, [*points[1:], None], strict=True):
         until = at + 1 if following is None else min(following[0], at + longest)
         start = (at - first) * width // seconds

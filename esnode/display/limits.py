@@ -38,12 +38,16 @@ def _racks(names: Sequence[str]) -> str:
 
 def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     """Return a label, watts and a comment for each active or coming limit of a rack."""
-    rack, in_force = domain_argument(domain["currency"]), domain.get("limit") or {}
-    facts, limits = [], domain.get("limits") or ()
+    rack = domain_argument(domain["currency"])
+    in_force = domain.get("limit") or {}
+    facts = []
+    limits = domain.get("limits") or ()
     has_strict = any(one["state"] != "scheduled" and not one.get("is_mean") for one in limits)
     for one in limits:
-        watts, state = one["rack_watts"][rack], one["state"]
-        start, end = utc_text(one["start_unix_seconds"]), utc_text(one["end_unix_seconds"])
+        watts = one["rack_watts"][rack]
+        state = one["state"]
+        start = utc_text(one["start_unix_seconds"])
+        end = utc_text(one["end_unix_seconds"])
         label, when = {
             "scheduled": ("next limit", f"from {start}"),
             "ramping-down": ("limit", f"ramping down to {long_watts(watts)} by {start}"),
@@ -52,7 +56,8 @@ def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
         if one["id"] == in_force.get("id"):
             verdict = _VERDICTS[in_force["is_met"]]
             cause = f" ({in_force['cause']})" if in_force["cause"] else ""
-            watts, when = in_force["watts"], f"{verdict}{cause}, {when}"
+            watts = in_force["watts"]
+            when = f"{verdict}{cause}, {when}"
         if one.get("is_mean"):
             bound = "the caps, beside a strict limit" if has_strict else "each minute's mean"
             when = f"bounds {bound}; {when}"

@@ -9,7 +9,9 @@ def describe_timing(meter: NodeMeterStatus) -> str:
     """Return the meter's period, delay and noise, or why it cannot be used."""
     if meter["problem"]:
         return meter["problem"]
-    period, delay, noise = meter["period_seconds"], meter["delay_seconds"], meter["noise_ratio"]
+    period = meter["period_seconds"]
+    delay = meter["delay_seconds"]
+    noise = meter["noise_ratio"]
     parts = [
         "period unknown" if period is None else f"a new reading every {period:.0f} s",
         "delay unknown" if delay is None else f"about {delay:.0f} s behind the GPUs",

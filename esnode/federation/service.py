@@ -203,7 +203,8 @@ class ClusterService:
         self.host = host
         if self._power is not None:
             self._power.attach_host(host)
-        self.error, self.trouble_code = "", ""
+        self.error = ""
+        self.trouble_code = ""
         identity = host.keys.identity
         log.info(
             "cluster_joined",
@@ -228,7 +229,8 @@ class ClusterService:
     def _explain(self, line: str, *, code: str = "no-cluster", is_error: bool = False) -> None:
         if is_error and line != self.error:
             log.warning("cluster_unavailable", detail=line)
-        self.error, self.trouble_code = line, code
+        self.error = line
+        self.trouble_code = code
 
     def _handle_effect(self, effect: Effect) -> None:
         if self._power is not None:
@@ -299,7 +301,8 @@ class ClusterService:
 
         `make_state` is called lazily, so a standalone node does not pay for it.
         """
-        self._make_state, self._own_state = make_state, None
+        self._make_state = make_state
+        self._own_state = None
         host = self.host
         if host is None or host.withdrawn is not None:
             return
@@ -308,7 +311,8 @@ class ClusterService:
         summary = None
         if host.now >= self._summary_due_seconds and host.local_status().is_speaker:
             self._summary_due_seconds = host.now + SUMMARY_SECONDS
-            racks_count, domains = host.peer.gossip.queries.members.racks_count, None
+            racks_count = host.peer.gossip.queries.members.racks_count
+            domains = None
             if is_paced(racks_count) and self._power is not None:
                 status = power_status_of(self._power)
                 domains = [describe_domain(status, key) for key in status.domain_configs]

@@ -69,7 +69,8 @@ def _engine(state: SupervisorState, launch: dict[str, Any], boot_ids: set[str]) 
     process = state.main if state.main and state.phase == "running" else state.supervisor
     is_running = process.boot_id in boot_ids and is_alive(process.pid, process.start_ticks)
     started = process.start_ticks / os.sysconf("SC_CLK_TCK")
-    argv, environment = launch["argv"], launch["environment"]
+    argv = launch["argv"]
+    environment = launch["environment"]
     gpus = ",".join(environment.get(f"{api}_VISIBLE_DEVICES", "") for api in ("CUDA", "ROCR"))
     return Engine(
         job=launch["job"],

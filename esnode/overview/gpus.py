@@ -84,7 +84,8 @@ def simulated_driver(target: Target) -> SimulatedGpus | None:
 
 def read_others(target: Target) -> Section[Gpu]:
     """List AMD, Intel and simulated GPUs, all of which are read from files."""
-    procfs, sysfs = Path(target.config.procfs_path), Path(target.config.sysfs_path)
+    procfs = Path(target.config.procfs_path)
+    sysfs = Path(target.config.sysfs_path)
     drivers: list[GpuDriver | None] = [
         DrmDriver(Amd(procfs=procfs, sysfs=sysfs), procfs=procfs, sysfs=sysfs),
         DrmDriver(Intel(procfs=procfs), procfs=procfs, sysfs=sysfs),

@@ -55,9 +55,15 @@ def _log_file(target: Target) -> Path | None:
 
 def _read_journal(unit: str, *, may_log_elsewhere: bool = False) -> Section[LogWarning]:
     output, errors = run_tool(
-        "journalctl", f"--unit={unit}", "--since=-1h", f"--lines={JOURNAL_LINES_MAX}", "--reverse",
-        "--output=json", "--output-fields=MESSAGE,PRIORITY", "--no-pager",
-    )  # fmt: skip
+        "journalctl",
+        f"--unit={unit}",
+        "--since=-1h",
+        f"--lines={JOURNAL_LINES_MAX}",
+        "--reverse",
+        "--output=json",
+        "--output-fields=MESSAGE,PRIORITY",
+        "--no-pager",
+    )
     if "not seeing messages" in errors:
         raise ProbeFailed("journalctl: no permission; use sudo or join the group systemd-journal")
     if errors and not output:
@@ -95,7 +101,9 @@ def parse_line(line: str) -> LogWarning | None:
             at, level, message = match.groups()
         else:
             fields = json.loads(line)
-            at, level, event = fields.pop("timestamp"), fields.pop("level"), fields.pop("event")
+            at = fields.pop("timestamp")
+            level = fields.pop("level")
+            event = fields.pop("event")
             message = " ".join([event, *(f"{key}={value}" for key, value in fields.items())])
         return LogWarning(message, datetime.fromisoformat(at).timestamp(), level=_LEVELS[level])
     except PARSE_ERRORS:

@@ -178,9 +178,15 @@ class Agent:
             if value is not None and not (type(value) is int and lowest <= value <= highest):
                 raise InvalidRequest(f"{name} must be an integer from {lowest} to {highest:,}")
         return read_capacity(
-            self.endpoint, self._socket, rack, budget_watts=budget_watts, peak_watts=peak_watts,
-            added=added_nodes, period_ms=_period_ms(since, until), fallback_watts=fallback_watts,
-        )  # fmt: skip
+            self.endpoint,
+            self._socket,
+            rack,
+            budget_watts=budget_watts,
+            peak_watts=peak_watts,
+            added=added_nodes,
+            period_ms=_period_ms(since, until),
+            fallback_watts=fallback_watts,
+        )
 
     @translated()
     def report(
@@ -238,10 +244,8 @@ def _period_ms(since: datetime | timedelta, until: datetime | timedelta | None) 
             return int(1000 * time.timestamp())
         raise InvalidRequest("since and until must each be a timedelta, or a datetime with a zone")
 
-    start, end = (
-        max(0, milliseconds(since)),
-        min(int(1000 * now), milliseconds(until or timedelta())),
-    )
+    start = max(0, milliseconds(since))
+    end = min(int(1000 * now), milliseconds(until or timedelta()))
     if start >= end:
         raise InvalidRequest("since must be in the past, and before until")
     return start, end

@@ -36,9 +36,12 @@ ROUTINE_KINDS = (_K.POWER_CAPPED, _K.POWER_SHORTAGE)
 """Listed without their figures, so that many nodes share one line."""
 
 _OVERLOAD_CODES = (
-    "rack-over-budget", "power-cap-ignored", "power-budget-exceeded", "power-limit-unmet",
+    "rack-over-budget",
+    "power-cap-ignored",
+    "power-budget-exceeded",
+    "power-limit-unmet",
     "rack-caps-over-budget",
-)  # fmt: skip
+)
 """These rank above other alerts of their severity, because a breaker may trip."""
 
 _STATUS = "Run `esnode status` on {node}."
@@ -179,7 +182,8 @@ def _read_conditions(socket: AgentEndpoint, node: MemberStatus) -> None:
         document = request_document(
             socket, path, schema="esnode.control/", timeout_seconds=_DETAIL_SECONDS
         )
-        node["conditions"], node["omitted_condition_count"] = document["conditions"], 0
+        node["conditions"] = document["conditions"]
+        node["omitted_condition_count"] = 0
 
 
 def list_alerts(status: ClusterStatus) -> list[Alert]:
@@ -190,12 +194,15 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
     alerts = [alert for node in status["nodes"] for alert in _node_alerts(node, now)]
     listed = from_conditions | {alert["code"] for alert in alerts}
     for warning in status["warnings"]:
-        code, subject = warning["code"], warning["subject"]
+        code = warning["code"]
+        subject = warning["subject"]
         if code not in listed:
             is_rack = code.startswith("rack-")
             node = None if is_rack or subject == "cluster" else subject
             rack = subject if is_rack else racks.get(subject)
-            severity, text, age = warning["severity"], warning["text"], warning["since_seconds"]
+            severity = warning["severity"]
+            text = warning["text"]
+            age = warning["since_seconds"]
             alerts.append(_alert(severity, code, node, rack, "", text, age))
     alerts.sort(key=_importance)
     unique: dict[object, Alert] = {}
@@ -213,7 +220,8 @@ def standalone_alerts(
     """Return one node's conditions as alerts, worst first, for when there is no cluster status."""
     alerts = []
     for one in conditions:
-        since, code = one.get("since_unix_seconds"), warning_code_of(one["kind"])
+        since = one.get("since_unix_seconds")
+        code = warning_code_of(one["kind"])
         age = None if since is None else max(0.0, now - since)
         alert = _alert(one["severity"], code, name, None, one["subject"], one["text"], age)
         alert["next_step"] = _STANDALONE_STEPS.get(code, alert["next_step"])
@@ -225,7 +233,8 @@ def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
     if node["state"] not in _LIVE_STATES:
         return  # its last conditions may have ended
     for condition in node.get("conditions") or ():
-        kind, since = condition["kind"], condition["since_unix_seconds"]
+        kind = condition["kind"]
+        since = condition["since_unix_seconds"]
         if kind not in _COVERED_KINDS and condition["flag"] != OBSERVING_FLAG:
             yield _alert(
                 condition["severity"],

@@ -178,7 +178,8 @@ def is_majority(nodes: Sequence[NodeId], absent: Collection[NodeId]) -> bool:
 
 def minority_refusals(context: PowerContext) -> dict[PowerDomainId, str]:
     """Return why parts cannot be raised: a partition's other side could assign the same watts."""
-    divided, configs = context.divided_domains, context.domain_configs
+    divided = context.divided_domains
+    configs = context.domain_configs
     reporting = {node.node_id for node in context.machines if node.is_reporting}
     refusals: dict[PowerDomainId, str] = {}
     for whole in divided:
@@ -198,7 +199,8 @@ def minority_refusals(context: PowerContext) -> dict[PowerDomainId, str]:
 
 def check_division_holds(session: Session, context: PowerContext, config: DomainConfig) -> None:
     """Refuse to raise a part of a divided domain while another may still use a higher budget."""
-    divided, configs = context.divided_domains, context.domain_configs
+    divided = context.divided_domains
+    configs = context.domain_configs
     for whole in divided:
         leaves = leaves_of(whole, divided)
         others = (configs[key] for key in leaves if key in configs and key != config.domain_id)

@@ -67,7 +67,8 @@ def plan_breaker(
         if is_spread:
             raise InvalidRequest("--spread describes the nodes of a rack; leave it out")
         return BreakerPlan(steps=())
-    context, rack = budget.context, domain_argument(domain.domain_id)
+    context = budget.context
+    rack = domain_argument(domain.domain_id)
     wiring = signed = wiring_of(context.log.log, rack)
     warnings = []
     if breaker is not None and signed.circuits_of(CircuitKind.PHASE):
@@ -111,7 +112,8 @@ class RackRemovalPlan(BudgetRemovalPlan):
 def plan_removal_with_circuits(session: Session, name: str) -> BudgetRemovalPlan:
     """Plan the removal of a budget. A rack's circuits would otherwise keep its nodes capped."""
     plan = plan_budget_removal(session, name)
-    context, domain_id = plan.context, plan.config.domain_id
+    context = plan.context
+    domain_id = plan.config.domain_id
     refuse_circuit(
         context,
         domain_id,

@@ -65,8 +65,10 @@ class FirstBudgetPlan(PlanWithFallback):
         return genesis.domain_id, Layout(margin_ppm=genesis.margin_ppm, slots=genesis.slots)
 
     def _execute_budget(self, run: Run) -> bool:
-        command, session = self.effect.genesis, run.session
-        domain_id, watts = command.domain_id, command.budget_watts
+        command = self.effect.genesis
+        session = run.session
+        domain_id = command.domain_id
+        watts = command.budget_watts
         run.append_power("create", command, self.context, is_last=self.peak_watts is None)
         if self.peak_watts is not None:  # if interrupted here, the rack has the stricter budget
             context = fetch_context(session)
@@ -155,10 +157,13 @@ def plan_budget(
     for line in cuts:
         session.note(line)
     if effect is None:
-        watts, peak_watts = config.budget_watts, config.peak_watts
-        steps, warnings = [], []
+        watts = config.budget_watts
+        peak_watts = config.peak_watts
+        steps = []
+        warnings = []
     else:
-        watts, peak_watts = effect.new_watts, effect.command.peak_watts
+        watts = effect.new_watts
+        peak_watts = effect.command.peak_watts
         steps = [f"set the budget of {config.domain_id} to {budget_text(watts, peak_watts)}"]
         warnings = [*parked_warnings(effect.parked), *effect.notes]
     return BudgetChangePlan(
@@ -222,7 +227,8 @@ def next_budget(
     `power` is a node's power document. With `on_cut`, a budget that someone else lowered is not
     raised, and `on_cut` is told so.
     """
-    requested, own = (watts, peak_watts), session.keys.operator_keys
+    requested = (watts, peak_watts)
+    own = session.keys.operator_keys
     if on_cut is not None:
         watts, peak_watts = within_cut(
             *requested, config=config, log=context.log.log, signer=own.operator if own else None
@@ -371,7 +377,8 @@ def plan_custom_budget(
     """Plan a first budget with the given slots, floors and shares."""
     effect = plan_genesis(spec, context.machines, context.all_domain_configs)
     effect = replace(effect, notes=(*effect.notes, *notes))
-    domain_id, watts = effect.genesis.domain_id, effect.genesis.budget_watts
+    domain_id = effect.genesis.domain_id
+    watts = effect.genesis.budget_watts
     steps = [f"create a budget of {watts:,} W for {domain_id}, with {len(effect.slots)} slots"]
     steps += [] if peak_watts is None else [f"set its peak to {peak_watts:,} W"]
     return FirstBudgetPlan(
@@ -459,7 +466,8 @@ def _check_current(
     log: VerifiedLog, domain_id: PowerDomainId, budget: Budget, *, is_cut: bool = False
 ) -> DomainConfig:
     """Return the domain if it has this budget or, after a cut, a lower one."""
-    config, now = domain_configs_of(log.log).get(domain_id), "removed"
+    config = domain_configs_of(log.log).get(domain_id)
+    now = "removed"
     if config is not None:
         present = budget_of(config)
         if present == (present.at_most(budget) if is_cut else budget):

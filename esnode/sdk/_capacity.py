@@ -50,14 +50,18 @@ def read_capacity(
     parts: "DomainParts | None" = None,
 ) -> dict[str, Any]:
     """Return the capacity document. The control socket relays requests to other nodes."""
-    watts, note = budget_watts, ""
+    watts = budget_watts
+    note = ""
     cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
     with parsing_response(endpoint.shown):
-        machines, own = read_machines(cluster), str(cluster["asked"]["rack"])
+        machines = read_machines(cluster)
+        own = str(cluster["asked"]["rack"])
         rack = (rack or own).removeprefix("rack:")
         domains = cluster.get("domains", ())
-        racks, ids = sorted({node.rack for node in machines}), [one["id"] for one in domains]
-        rack, racks = resolve_name(rack, racks, ids), racks + ids
+        racks = sorted({node.rack for node in machines})
+        ids = [one["id"] for one in domains]
+        rack = resolve_name(rack, racks, ids)
+        racks = racks + ids
         if rack not in racks:
             raise InvalidRequest(f"unknown rack {rack}; known racks: {', '.join(racks)}")
         domain, has_budget = read_domain(endpoint, rack, is_own=rack == own)
@@ -69,13 +73,15 @@ def read_capacity(
         if watts is None:
             if domain is None:
                 raise InvalidRequest(f"rack {rack} has no power budget; pass --budget WATTS")
-            watts, peak_watts = int(domain["budget_watts"]), peak_watts or domain.get("peak_watts")
+            watts = int(domain["budget_watts"])
+            peak_watts = peak_watts or domain.get("peak_watts")
             parts = parts or DomainParts(endpoint, socket, period_ms)
             part, note = parts.of_rack(rack, Setting(layout, watts, peak_watts), cluster)
             _, watts, peak_watts = part
         check_bounds(watts, peak_watts, fallback_watts)
         fallback = (domain or {}).get("fallback") or {}
-        fallback_watts, feeds = fallback_watts or fallback.get("watts"), fallback.get("feeds", ())
+        fallback_watts = fallback_watts or fallback.get("watts")
+        feeds = fallback.get("feeds", ())
         slot_node_ids = {slot.node_id for slot in node_slots(layout)}
         members = [node for node in machines if node.node_id in slot_node_ids]
         on_progress(f"reading the demand of {rack}")
@@ -279,9 +285,11 @@ def status_setting(domain: Mapping[str, Any]) -> Setting:
 
 
 def _part_note(rack: str, own: Setting, domain: str, part: Setting) -> str:
-    bound, part_watts = f"{own.budget_watts:,} W", part.budget_watts
+    bound = f"{own.budget_watts:,} W"
+    part_watts = part.budget_watts
     if own.peak_watts and part.budget_watts == own.budget_watts:  # only the peak is lower
-        bound, part_watts = f"{own.peak_watts:,} W peak", part.peak_watts or part.budget_watts
+        bound = f"{own.peak_watts:,} W peak"
+        part_watts = part.peak_watts or part.budget_watts
     return (
         f"{domain} binds before the {bound} of rack {rack}, so this assumes the "
         f"{part_watts:,} W that its other racks leave. For all its racks, run "
@@ -299,7 +307,9 @@ def part_of_domains(
     budgets = {
         one["id"]: number_of(one, "power", "budget_watts", "value") for one in cluster["racks"]
     }
-    watts, caps_watts, binding = budget_watts, peak_watts or budget_watts, ""
+    watts = budget_watts
+    caps_watts = peak_watts or budget_watts
+    binding = ""
     for domain in cluster.get("domains", ()):
         if rack not in domain["racks"]:
             continue
@@ -309,7 +319,9 @@ def part_of_domains(
             for whole in (domain["budget_watts"], domain["peak_watts"] or domain["budget_watts"])
         )
         if part < watts or caps_part < caps_watts:
-            watts, caps_watts, binding = min(watts, part), min(caps_watts, caps_part), domain["id"]
+            watts = min(watts, part)
+            caps_watts = min(caps_watts, caps_part)
+            binding = domain["id"]
     if not binding:
         return budget_watts, peak_watts, ""
     lowered = Setting(layout, watts, caps_watts if caps_watts > watts else None)

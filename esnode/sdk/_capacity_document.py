@@ -203,7 +203,8 @@ def _describe_outlook(
             slots, budget_watts, peak, nodes, lambda n: on_progress(f"predicting {n} nodes")
         )
 
-    best, others = outlook(lifted(kept), peak_watts), {}
+    best = outlook(lifted(kept), peak_watts)
+    others = {}
     if must_calibrate:
         others["uncalibrated"] = outlook(lifted(kept), best.peak_watts, is_calibrated=False)
     elif can_calibrate:
@@ -230,7 +231,8 @@ def _describe_outlook(
     lost_watts = min(fallback_watts or limit_watts, limit_watts)
     if has_fallback := lost_watts < limit_watts:
         fallback = f" --fallback {lost_watts}W --feeds {shlex.quote(','.join(feeds) or 'A,B')}"
-        command, breaker_command = command + fallback, breaker_command + fallback
+        command = command + fallback
+        breaker_command = breaker_command + fallback
     is_feasible = chosen and lost_watts >= best.layout.lowest_budget_watts
     steps = {
         f"Run {_CALIBRATION}": must_calibrate,
@@ -303,7 +305,8 @@ def _describe_recording(
 ) -> dict[str, Any]:
     """Describe the whole period. Static loads count at their maximum."""
     static = sum(slot.floor_watts for slot in layout.slots if slot.is_static)
-    watts, stride = draw.watts, -(-len(draw.watts) // _DRAWS_MAX)
+    watts = draw.watts
+    stride = -(-len(draw.watts) // _DRAWS_MAX)
     read = [node.demand for node in nodes if node.demand and node.period_ms]
     maxima = ((at, max(watts[at : at + stride])) for at in range(0, len(watts), stride))
 
@@ -357,7 +360,8 @@ def _row(
 ) -> dict[str, Any]:
     nodes = len(node_slots(layout)) + added
     prediction = expected.predict(method, added)
-    speed, watts = prediction.speed_ratio, prediction.gpu_watts
+    speed = prediction.speed_ratio
+    watts = prediction.gpu_watts
     return {
         "nodes": nodes,
         "added_nodes": added,

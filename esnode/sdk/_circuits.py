@@ -116,7 +116,8 @@ def possible_steps(
 ) -> tuple[list[WiringStep], list[str]]:
     """Leave out the joins of nodes that are down, with a warning for each."""
     reporting = {node.node_id for node in context.machines if node.is_reporting}
-    possible, warnings = list[WiringStep](), list[str]()
+    possible = list[WiringStep]()
+    warnings = list[str]()
     for step in steps:
         if step.kind is StepKind.JOIN and step.slots[0].node_id not in reporting:
             warnings.append(

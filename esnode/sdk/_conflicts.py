@@ -50,7 +50,8 @@ def rebase(command: PowerCommand, context: PowerContext, log: VerifiedLog) -> Po
 
 def _conflicts(command: PowerCommand, signed: SignedRecord, log: VerifiedLog) -> bool:
     """Whether a record outside the command's own domain changes what the plan has checked."""
-    statement, subject = signed.record.statement, subject_of(signed.record.statement)
+    statement = signed.record.statement
+    subject = subject_of(signed.record.statement)
     if subject is None:
         return False
     if not isinstance(statement, OpaqueCommand):  # members or keys have changed

@@ -45,11 +45,13 @@ from esnode.sdk._errors import parsing_response
 
 _JOB_INFO = "esnode_gpu_job_info"
 _METRICS = f'{NODE_DRAW},{_JOB_INFO},{JOB},{DRAW},{LIMIT},{THROTTLE}{{reason="sw_power_cap"}}'
-_HISTORY, _DEMAND = "/v1/history", "/v1/demand"
+_HISTORY = "/v1/history"
+_DEMAND = "/v1/demand"
 _ALWAYS_RECORDED = {_HISTORY: "esnode_agent_build_info", _DEMAND: OBSERVING}
 _HISTORY_TIMEOUT_SECONDS = 60.0
 _THREADS = 8
-_DRAW_STEPS_MAX, _QUERY_STEPS_MAX = 45_000, 5000
+_DRAW_STEPS_MAX = 45_000
+_QUERY_STEPS_MAX = 5000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -156,7 +158,9 @@ def read_draw(
     span_ms = step_ms * _QUERY_STEPS_MAX
 
     def read(machine: InventoryNode) -> NodeTracks:
-        metered, estimated, route = Track(step_ms), Track(step_ms), readings[machine.node_id].route
+        metered = Track(step_ms)
+        estimated = Track(step_ms)
+        route = readings[machine.node_id].route
         with suppress(AgentRefused, AgentUnreachable):  # the coverage shows it
             for at in (
                 range(min(times) // step_ms * step_ms, max(times) + 1, span_ms) if route else ()
@@ -251,7 +255,8 @@ def _choose_record(node: _Node, from_ms: int, to_ms: int) -> list[int]:
     node.route, no_error = _DEMAND, node.history_error
     demand = _recorded_times(node, from_ms, to_ms)
     is_recording = node.history_error == no_error
-    node.route, node.history_error = _HISTORY, no_error
+    node.route = _HISTORY
+    node.history_error = no_error
     history = _recorded_times(node, from_ms, to_ms)
     if is_recording:
         node.history_error = no_error
@@ -274,7 +279,8 @@ def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
             if not (times := [at for one in series for at, _ in one["points"]]):
                 break
             step_ms = max(WINDOW_MS, (to_ms - from_ms) // 2000 + 1)
-            from_ms, to_ms = min(times), min(to_ms, max(times) + step_ms)
+            from_ms = min(times)
+            to_ms = min(to_ms, max(times) + step_ms)
     except (AgentRefused, AgentUnreachable):
         return []
     return times
@@ -366,7 +372,8 @@ def _gpu_demand(
 
 def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
     """Narrow the node's range of caps as far as its GPUs' ranges are narrowed."""
-    lowest, highest = node.cap["lowest_watts"], node.cap["highest_watts"]
+    lowest = node.cap["lowest_watts"]
+    highest = node.cap["highest_watts"]
     unthrottled = highest if node.highest_without_modules_watts else inf
     highest = node.highest_without_modules_watts or highest
     whole = sum(gpu["maximum_watts"] - gpu["minimum_watts"] for gpu in node.gpus)
@@ -385,7 +392,9 @@ def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
 def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
     if node.error:
         return NodeReading(name=node.machine.name, reason=node.error, document=node.document)
-    gpus, limited, capped = [], [], 0
+    gpus = []
+    limited = []
+    capped = 0
     for gpu in node.gpus:
         demand, count = _gpu_demand(node, gpu, reachable := _reachable_watts(gpu), instants)
         gpus.append(demand)

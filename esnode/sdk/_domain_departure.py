@@ -44,7 +44,9 @@ class DeparturePlan(Plan):
     change: ChangePrepared
 
     def _execute(self, run: Run) -> bool:
-        session, context, domain_id = run.session, self.context, self.change.domain_id
+        session = run.session
+        context = self.context
+        domain_id = self.change.domain_id
         if self.change not in context.domain_configs[domain_id].layout.pending.values():
             run.append_power(f"prepare {domain_id}", self.change, context, is_last=False)
         context = self._wait_for_epoch(run)

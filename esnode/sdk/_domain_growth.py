@@ -47,12 +47,15 @@ class DomainGrowthPlan(PlanWithFallback):
         return self.domain_id, layout.applying(self.effect.change) if self.effect else layout
 
     def _execute_budget(self, run: Run) -> bool:
-        session, context, domain_id = run.session, self.context, self.domain_id
+        session = run.session
+        context = self.context
+        domain_id = self.domain_id
         if self.budget.effect is not None:
             run.append_power("budget", self.budget.effect.command, context, is_last=False)
             context = fetch_context(session)
         if self.effect is not None:
-            change, covered = self.effect.change, self.effect.covered
+            change = self.effect.change
+            covered = self.effect.covered
             apply_change(run, context, change, is_last=not self.joins, covered=covered)
         for machine, slot in self.joins:
             self._join(run, machine, slot, is_last=machine is self.joins[-1][0])
@@ -86,7 +89,8 @@ class DomainGrowthPlan(PlanWithFallback):
         return [*earlier, *(node for node, _ in self.joins)]
 
     def _join(self, run: Run, machine: InventoryNode, slot: str, *, is_last: bool) -> None:
-        session, domain_id = run.session, self.domain_id
+        session = run.session
+        domain_id = self.domain_id
         context = poll_context(
             session,
             fetch_context(session),
@@ -107,8 +111,10 @@ def plan_growth(
     fixed: Sequence[DomainConfig],
 ) -> DomainGrowthPlan | BudgetChangePlan:
     """Extend the change of a domain's budget by the racks and nodes that it lacks, if any."""
-    context, config = budget.context, budget.config
-    present, machines = racks_in(config, context.machines), context.machines
+    context = budget.context
+    config = budget.config
+    present = racks_in(config, context.machines)
+    machines = context.machines
     slots = [
         fixed_slot(domain_argument(rack.domain_id), rack.limit_watts)
         for rack in fixed

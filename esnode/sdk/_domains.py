@@ -76,9 +76,14 @@ def plan_domain(
                 "file from `esnode power site export`, and run `esnode power site apply`"
             )
         budget = plan_budget(
-            session, domain, watts, peak_watts=peak_watts,
-            if_changed=if_changed or not present.issuperset(names), keep_cut=keep_cut, min_nodes=0,
-        )  # fmt: skip
+            session,
+            domain,
+            watts,
+            peak_watts=peak_watts,
+            if_changed=if_changed or not present.issuperset(names),
+            keep_cut=keep_cut,
+            min_nodes=0,
+        )
         assert isinstance(budget, BudgetChangePlan)
         return plan_growth(session, budget, shared, static)
     spec = nested_spec(domain, watts, shared, static)

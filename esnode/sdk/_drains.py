@@ -26,7 +26,8 @@ COUNTED = (
     ("held", "transferred to an unreachable node"),
 )
 _FIGURES = re.compile(r"[0-9.]+")
-DRAINING, DRAINED = "draining", "drained"
+DRAINING = "draining"
+DRAINED = "drained"
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -46,7 +47,8 @@ class DrainPlan(RecordPlan):
             run.append(f"drain {other.node['id']}", other.statement)
         if not run.timeout_seconds:
             return False
-        ends, busy = monotonic_seconds() + run.timeout_seconds, []
+        ends = monotonic_seconds() + run.timeout_seconds
+        busy = []
         for node in (plan.node for plan in (self, *self.others)):
             if not _follow(run, node, ends):
                 busy.append(node["name"])
@@ -101,7 +103,8 @@ def _follow(run: Run, node: dict[str, Any], ends: float) -> bool:
     has_named_other_work = False
     while True:
         row = find_node(session.status(), node["id"])
-        name, flags = row["name"], row["flags"] or []
+        name = row["name"]
+        flags = row["flags"] or []
         is_rest_external = DRAINED in flags or (
             DRAINING in flags and not any(row["jobs"][key] for key, _ in COUNTED)
         )

@@ -63,7 +63,8 @@ class PlanWithFallback(Plan):
         step = self.fallback
         if step is None or step.before == step.after:
             return self._execute_budget(run)
-        statement, is_only = encode_fallback(step.domain_id, step.after), len(self.steps) == 1
+        statement = encode_fallback(step.domain_id, step.after)
+        is_only = len(self.steps) == 1
         if step.after is None:
             holds = self._execute_budget(run)
             run.append("fallback", statement, is_last=is_only)
@@ -94,7 +95,8 @@ def with_fallback(
         wanted = read_fallback(None if watts == "none" else watts, feeds, limit_watts)
     except BadValue as error:
         raise InvalidRequest(str(error)) from None
-    (domain_id, layout), context = plan._domain(), plan.context
+    (domain_id, layout) = plan._domain()
+    context = plan.context
     config = context.all_domain_configs.get(domain_id)
     before = config.fallback if config else None
     after = before if watts is None else wanted

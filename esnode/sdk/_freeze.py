@@ -48,7 +48,8 @@ class FreezePlan(Plan):
 
     def _execute(self, run: Run) -> bool:
         for command in self.commands:
-            statement, is_last = encode_freeze_command(command), command is self.commands[-1]
+            statement = encode_freeze_command(command)
+            is_last = command is self.commands[-1]
             run.append(f"freeze {command.rack}", statement, is_last=is_last)
         (result,) = run.wait_for(
             FreezeGoal(self.racks, self.is_freezing),

@@ -74,7 +74,8 @@ class StopPlan(Plan):
         return bool(run.document.get("phase") not in ("running", "stopping"))
 
     def _send(self) -> dict[str, Any]:
-        endpoint, job_id = self.job.owner.endpoint, self.job.id
+        endpoint = self.job.owner.endpoint
+        job_id = self.job.id
         order = {"purpose": self.purpose, **({"reason": self.reason} if self.reason else {})}
         command = {"cancel": "cancel", "requeue": "stop --requeue"}.get(self.purpose, "stop")
         with explain_if_migrated(endpoint, job_id, f"esnode job {command} {job_id}"):
@@ -91,13 +92,15 @@ class ResumePlan(Plan):
     restart: bool
 
     def _execute(self, run: Run) -> bool:
-        endpoint, run.job_id = self.job.owner.endpoint, self.job.id
+        endpoint = self.job.owner.endpoint
+        run.job_id = self.job.id
 
         def send() -> dict[str, Any]:
             _wait_until_stopped(
                 run, self.job, fetch_job(endpoint, self.job.id), run.step_timeout_seconds
             )
-            path, order = f"{PATH}/{self.job.id}/resume", {"restart": self.restart}
+            path = f"{PATH}/{self.job.id}/resume"
+            order = {"restart": self.restart}
             return client.request_document(endpoint, path, schema=JOB_SCHEMA, order=order)
 
         run.document = run.once("resume", send)
@@ -121,7 +124,8 @@ class HeldJobCancellation(StopPlan):
         from cluster.rack.migration.ownership import EPOCH_MAX
 
         run.session.require_operator()
-        run.job_id, row = self.job.id, self.job.owner.record
+        run.job_id = self.job.id
+        row = self.job.owner.record
         command = Reclaim(
             job=self.job.id,
             epoch=EPOCH_MAX,
@@ -144,10 +148,8 @@ def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool
         job = spec if isinstance(spec, JobSpec) else submitted_spec(dict(spec))
     except SpecRefused as refused:
         raise InvalidRequest(*refused.lines) from None
-    job_id, notes = (
-        make_job_id(unix_seconds(), random.Random(secrets.randbits(128))),
-        spec_notes(job),
-    )
+    job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
+    notes = spec_notes(job)
     warnings = () if force else _check_feasible(session.endpoint, job)
     return JobPlan(
         steps=(f"submit job {job_id} ({job.name})",),
@@ -176,7 +178,8 @@ def _plan_held_cancellation(session: Session, text: str, reason: str) -> StopPla
     if not rows:
         return None
     only_job(text, [row["id"] for row in rows])
-    row, revocations = rows[0], session.read_log().log.revocations
+    row = rows[0]
+    revocations = session.read_log().log.revocations
     removed = revocations.node_ids | {node_id for node_id, _ in revocations.removals}
     if bytes.fromhex(row["node"]) not in removed:
         return None
@@ -198,7 +201,8 @@ def plan_resume(session: Session, text: str, *, restart: bool) -> ResumePlan:
 def _wait_until_stopped(
     run: Run, job: LocatedJob, document: Mapping[str, Any], seconds: float
 ) -> Mapping[str, Any]:
-    deadline, reported = monotonic_seconds() + seconds, ""
+    deadline = monotonic_seconds() + seconds
+    reported = ""
     while document["phase"] == "stopping":
         details = [document["name"], document["state"], *document["waits"], document["trouble"]]
         if (line := ": ".join(filter(None, details))) != reported:

@@ -154,7 +154,8 @@ def wait_until_ended(
     """Wait until a job that the node has or had ends, on any node; return its document."""
     from esnode.client import AgentUnreachable
 
-    deadline, reported = monotonic_seconds() + seconds, ""
+    deadline = monotonic_seconds() + seconds
+    reported = ""
     while True:
         pause_seconds = WATCH_SECONDS
         try:

@@ -65,7 +65,8 @@ class LimitPlan(Plan):
     """Why the limit cannot be met."""
 
     def _execute(self, run: Run) -> bool:
-        session, now = run.session, int(unix_seconds())
+        session = run.session
+        now = int(unix_seconds())
         log = session.read_log()
         if signed := run.accepted_record("limit", log):
             run.limit_id = limit_id(signed.hash)
@@ -89,7 +90,8 @@ class LimitPlan(Plan):
 
     def _check_scope(self, log: VerifiedLog) -> None:
         """Report the racks that have left a limited domain since the preview."""
-        configs, nodes = domain_configs_of(log.log), self.context.machines
+        configs = domain_configs_of(log.log)
+        nodes = self.context.machines
         for target in self.targets:
             present = configs.get(target.config.domain_id)
             kept = racks_under(present, nodes) if present else ()
@@ -113,7 +115,8 @@ class LimitCancellationPlan(Plan):
     named: tuple[str, ...]
 
     def _execute(self, run: Run) -> bool:
-        log, now = run.session.read_log(), int(unix_seconds())
+        log = run.session.read_log()
+        now = int(unix_seconds())
         cancelled = {one.hash for one in log.limit_log.limits if one.cancelled_unix_seconds}
         commands = (
             LimitCancelled(limit_hash=one.hash, planned_end_unix_seconds=one.terms.end_unix_seconds)
@@ -152,7 +155,8 @@ def plan_limit(
         raise InvalidRequest(f"--reason needs 1 to {NOTE_CHARACTERS_MAX} printable characters")
     if duration_seconds is not None and not 0 <= duration_seconds < math.inf:
         raise InvalidRequest(f"duration_seconds must be a positive number, not {duration_seconds}")
-    start_text, until_text = _time_text(start), None if until is None else _time_text(until)
+    start_text = _time_text(start)
+    until_text = None if until is None else _time_text(until)
     duration = None if duration_seconds is None else f"{duration_seconds:f}s"
 
     def periods_at(now: int) -> tuple[Period, ...]:
@@ -178,7 +182,8 @@ def plan_limit(
         notes += tuple(floor_notes(context, targets))
     if racks is None:
         notes += tuple(tighter_domain_notes(context, targets))
-    begin, end = utc_text(terms.periods[0].start_unix_seconds), utc_text(terms.end_unix_seconds)
+    begin = utc_text(terms.periods[0].start_unix_seconds)
+    end = utc_text(terms.end_unix_seconds)
     period = f"from {begin} until {end}"
     return LimitPlan(
         steps=tuple(
@@ -207,7 +212,9 @@ def _time_text(time: datetime | str) -> str:
 
 def plan_limit_cancellation(session: Session, ids: Sequence[str] | None) -> LimitCancellationPlan:
     """Plan the cancellation of limits by ID, or with None of every limit of the key."""
-    log, now, own = session.read_log(), int(unix_seconds()), session.keys.operator_keys
+    log = session.read_log()
+    now = int(unix_seconds())
+    own = session.keys.operator_keys
     known = {one.id: one for one in log.limit_log.limits}
     signer = session.keys.authority.cluster_id if own is None else own.operator.operator_id
     named = {find_limit(known, text) for text in ids or ()}

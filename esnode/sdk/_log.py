@@ -105,7 +105,8 @@ def verify_log(
                 f"{authority.name} ({authority.cluster_id.short})"
             )
     if known is not None and document.get("skipped"):
-        log, signed = _verify_more(known, signed, authority), known.signed + signed
+        log = _verify_more(known, signed, authority)
+        signed = known.signed + signed
     else:
         log = _verify(signed, authority)
     return VerifiedLog(
@@ -205,11 +206,13 @@ def limit_records(
     Raises:
         CannotSign, AgentForbids: as `next_records`.
     """
-    authority, own = folder.authority, folder.operator_keys
+    authority = folder.authority
+    own = folder.operator_keys
     keys = own or folder.authority_keys
     if keys is None:
         raise CannotSign("no signing key was found; restore operator.key to the operator directory")
-    operators, before = dict(said.log.operators), tuple[SignedRecord, ...]()
+    operators = dict(said.log.operators)
+    before = tuple[SignedRecord, ...]()
     if own is not None and own.operator.operator_id not in operators:
         _check_unrestricted(own)
         registration = OperatorAdded(certificate_der=own.certificate.der)
@@ -266,7 +269,8 @@ def renewed_cancellations(
         if limit.signed_by in revoked
         or limit.terms.end_unix_seconds + limit.terms.ramp_seconds < now_unix_seconds
     }
-    signer, renewed = OperatorId.of_public_key(authority.signer.public_key), []
+    signer = OperatorId.of_public_key(authority.signer.public_key)
+    renewed = []
     for record in (one.record for one in log.limit_log.records if one.record.signed_by in revoked):
         command = decode_limit_command(record.statement)
         if isinstance(command, LimitCancelled) and command.limit_hash not in finished:

@@ -46,7 +46,9 @@ class JoinPlan(Plan):
     """False if an agent is too old to acknowledge a claim."""
 
     def _execute(self, run: Run) -> bool:
-        context, node_id, name = self.context, str(self.machine.node_id), self.machine.name
+        context = self.context
+        node_id = str(self.machine.node_id)
+        name = self.machine.name
         for plan in self.above:
             plan._sign(run, context, is_last=False)
             context = fetch_context(run.session)
@@ -59,7 +61,9 @@ class JoinPlan(Plan):
         return all(result.holds for result in results)
 
     def _sign(self, run: Run, context: PowerContext, *, is_last: bool) -> None:
-        session, command, step = run.session, self.command, f"join {self.command.domain_id}"
+        session = run.session
+        command = self.command
+        step = f"join {self.command.domain_id}"
         if run.accepted_record(step, session.read_log()):
             unlock_slot(run, command)
             return
@@ -156,7 +160,9 @@ def plan_one_join(
 ) -> JoinPlan:
     """Plan a node's entry into one domain."""
     command = _join_command(session, context, config, machine, slot, creates_slot=True)
-    existing, layout, notes = config.layout.slot(slot), None, []
+    existing = config.layout.slot(slot)
+    layout = None
+    notes = []
     if existing is None or floor_watts not in (None, existing.floor_watts):
         new = Slot(name=slot, floor_watts=floor_for(machine, floor_watts))
         layout = plan_layout(

@@ -55,7 +55,8 @@ class MigrationPlan(Plan):
 
     def _execute(self, run: Run) -> bool:
         run.job_id, started = self.job.id, run.once("move", self._start)
-        deadline, migration = monotonic_seconds() + run.timeout_seconds, started["migrations"][0]
+        deadline = monotonic_seconds() + run.timeout_seconds
+        migration = started["migrations"][0]
         if run.timeout_seconds:
             migration = self._follow(run, migration, deadline)
         run.document = {"schema": started["schema"], "migrations": [migration]}

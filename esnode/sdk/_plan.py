@@ -58,7 +58,8 @@ def apply(
     poll_seconds: float = POLL_SECONDS,
 ) -> Outcome:
     """Apply a plan, as `Operator.apply` describes."""
-    before, session.on_progress = session.on_progress, on_progress or session.on_progress
+    before = session.on_progress
+    session.on_progress = on_progress or session.on_progress
     try:
         return Run(session, timeout_seconds, step_timeout_seconds, poll_seconds).execute(plan)
     finally:

@@ -99,7 +99,8 @@ def predict_period(
     readings = read_demand(endpoint, socket, _members(layout, machines), period_ms)
     recorded = {node_id: one for node_id, one in readings.items() if one.period_ms}
     times = [at / 1000 for one in recorded.values() for at in one.period_ms or ()]
-    budget_watts, peak_watts = domain["budget_watts"], domain.get("peak_watts")
+    budget_watts = domain["budget_watts"]
+    peak_watts = domain.get("peak_watts")
     effect = _effect(status_setting(domain), static_watts or budget_watts, recorded)
     is_known = any(_work_seconds(one) >= WORK_SECONDS_MIN for one in recorded.values())
     prediction = {

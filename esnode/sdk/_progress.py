@@ -55,15 +55,18 @@ def poll(
     """
     from esnode.client import AgentUnreachable
 
-    started_at, reported = monotonic_seconds(), ""
+    started_at = monotonic_seconds()
+    reported = ""
     while True:
-        began, is_outdated = monotonic_seconds(), False
+        began = monotonic_seconds()
+        is_outdated = False
         try:
             is_done, line = check()
             # A long pass over many racks must not fail for what it read before the deadline.
             is_outdated = began < min(started_at + seconds, monotonic_seconds() - _LONG_SECONDS)
         except AgentUnreachable as error:
-            is_done, line = False, str(error)
+            is_done = False
+            line = str(error)
         elapsed = monotonic_seconds() - started_at
         if on_progress and line != reported and (is_done or elapsed > QUIET_SECONDS):
             on_progress(Progress(kind="status" if is_done else "waiting", message=line))

@@ -35,11 +35,9 @@ class ReclaimPlan(Plan):
     """The IDs of the nodes that are confirmed to be powered off."""
 
     def _execute(self, run: Run) -> bool:
-        endpoint, job_id, owner = (
-            run.session.endpoint,
-            self.command.job,
-            self.whereabouts["to_node"],
-        )
+        endpoint = run.session.endpoint
+        job_id = self.command.job
+        owner = self.whereabouts["to_node"]
         run.job_id = job_id
         for node in (*sorted(self.off - {owner}), owner):  # the agent waits for all other nodes
             kind, body = encode_workload_command(
@@ -55,7 +53,8 @@ class ReclaimPlan(Plan):
             if job["epoch"] < self.command.epoch:
                 return False, "waiting for the agent"
             if job["result"] == "interrupted":  # naming the job is consent to restart it
-                path, order = f"{PATH}/{job_id}/resume", {"restart": True}
+                path = f"{PATH}/{job_id}/resume"
+                order = {"restart": True}
                 client.request_document(endpoint, path, schema=JOB_SCHEMA, order=order)
             return True, f"{name} was reclaimed by this node"
 

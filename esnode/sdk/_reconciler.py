@@ -42,7 +42,8 @@ class Reconciler:
     def __init__(
         self, session: Session, racks: Sequence[DeclaredRack], site: Site | None = None
     ) -> None:
-        self._session, self._racks = session, racks
+        self._session = session
+        self._racks = racks
         # A floor that has to wait must not block the domains above racks.
         self._site = site and {key: replace(one, floor_watts=None) for key, one in site.items()}
         self._heads: set[bytes] | None = None
@@ -63,8 +64,10 @@ class Reconciler:
         return is_signed
 
     def _step(self, context: PowerContext) -> bool:
-        log, own = context.log.log, self._session.keys.operator_keys
-        before, self._heads = self._heads, {head.hash for head in log.heads}
+        log = context.log.log
+        own = self._session.keys.operator_keys
+        before = self._heads
+        self._heads = {head.hash for head in log.heads}
         last = last_record(context.log)
         is_own = own and last and last.record.signed_by == own.operator.operator_id
         if context.log.waiting or (before != self._heads and not is_own):
@@ -73,7 +76,8 @@ class Reconciler:
             for line in _register(self._session, registration):
                 self._session.report("accepted", line)
             return True
-        is_signed, floors = False, {}
+        is_signed = False
+        floors = {}
         for rack in self._racks:
             problems: list[str] = []
             try:
@@ -89,7 +93,8 @@ class Reconciler:
                 continue
             Run(self._session, 0).append_power("record", command, context)
             self._reported.pop(rack.rack, None)
-            context, is_signed = fetch_context(self._session), True
+            context = fetch_context(self._session)
+            is_signed = True
         return (
             is_signed
             or self._step_domains(context)
@@ -194,7 +199,8 @@ class Reconciler:
         return command
 
     def _sign_fallback(self, context: PowerContext, rack: DeclaredRack, layout: Layout) -> None:
-        session, key = self._session, rack.domain_id
+        session = self._session
+        key = rack.domain_id
         present = config.fallback if (config := context.all_domain_configs.get(key)) else None
         if rack.fallback is None or (wanted := not_raised(rack.fallback, present)) == present:
             return
@@ -206,7 +212,8 @@ class Reconciler:
 
     def _first_budget(self, context: PowerContext, rack: DeclaredRack) -> GenesisCommand:
         genesis = plan_first_budget(rack, context.machines)
-        before, self._first_shares[rack.rack] = self._first_shares.get(rack.rack), genesis.shares
+        before = self._first_shares.get(rack.rack)
+        self._first_shares[rack.rack] = genesis.shares
         if before != genesis.shares:
             raise PowerCommandError("waiting briefly for more nodes")
         for node in context.machines:

@@ -90,7 +90,8 @@ class RecoveryPlan(Plan):
 
     def _execute(self, run: Run) -> bool:
         run.session.require_operator()  # a key for one rack could free the watts, but not the node
-        dead, seconds = list(self.power), run.step_timeout_seconds
+        dead = list(self.power)
+        seconds = run.step_timeout_seconds
         document: dict[str, Any] = self.preview | {"is_dry_run": False}
         jobs = document["jobs"]
         _sign_reclaims(run, dead, self.off, self.evidence, shown=jobs)
@@ -240,7 +241,8 @@ def _find_dead(known: Sequence[KnownNode], text: str) -> KnownNode:
 
 def _wait_until_failed(session: Session, off: set[str], seconds: float) -> PowerContext:
     """Wait for the failure detector: a node can miss one request and still be up."""
-    deadline, is_noted = monotonic_seconds() + seconds, False
+    deadline = monotonic_seconds() + seconds
+    is_noted = False
     while True:
         context = fetch_context(session)
         up = [node for node in context.machines if node.node_id.hex() in off and node.is_reporting]
@@ -340,7 +342,8 @@ def _remove_nodes(run: Run, dead: Sequence[KnownNode], context: PowerContext) ->
     for node in dead:
         if node.serial is None:
             continue
-        node_id, name = NodeId.parse(node.id), parse_node_name(node.name)
+        node_id = NodeId.parse(node.id)
+        name = parse_node_name(node.name)
         if (name, node_id) not in context.log.log.forgotten:
             run.append(
                 f"forget {node.id}", NameForgotten(name=name, node_id=node_id), is_last=False

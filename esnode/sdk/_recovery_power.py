@@ -74,7 +74,8 @@ def plan_power_recovery(
             )
             session.note(line)
             continue
-        assignment, line = None, f"finish the retirement in {domain_id}"
+        assignment = None
+        line = f"finish the retirement in {domain_id}"
         misfit = _why_too_large(replacement, slot, domain_id) if slot and replacement else ""
         is_circuit = bool(rack_tag_in(domain_id))
         if is_circuit:
@@ -211,7 +212,8 @@ def _next_command(
     session: Session, context: PowerContext, step: PowerRecovery, evidence: str
 ) -> RetireCommand | JoinCommand | BudgetSet | None:
     """Return the record that the step still needs. Raises `PowerCommandError`."""
-    config, new = context.domain_configs.get(step.domain_id), step.replacement
+    config = context.domain_configs.get(step.domain_id)
+    new = step.replacement
     if config is None:  # the step of another node has removed this circuit
         return None
     if rack_tag_in(config.domain_id) and _is_deserted(config, step.off):
@@ -224,7 +226,8 @@ def _next_command(
     if _is_retired(config, step.node_id) and new is None:
         return None
     if _is_deserted(config, step.off):
-        name, nodes = domain_argument(config.domain_id), config.holders
+        name = domain_argument(config.domain_id)
+        nodes = config.holders
         dead = " ".join(f"--powered-off {context.names.get(one, one.short)}" for one in nodes)
         raise PowerCommandError(
             f"no node of {config.domain_id} is left to take its watts. Once a new node has joined "

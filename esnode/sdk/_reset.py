@@ -71,7 +71,8 @@ class ResetPlan(Plan):
 
     def _wait(self, run: Run, goal: str, is_done: Callable[[dict[str, Any]], bool]) -> Reports:
         seconds = run.step_timeout_seconds
-        deadline, reported = monotonic_seconds() + seconds, ""
+        deadline = monotonic_seconds() + seconds
+        reported = ""
         while True:
             reports = _read(run.session.endpoint, self.nodes, self.command)
             late = ", ".join(node.name for node in self.nodes if not is_done(reports[node.node_id]))

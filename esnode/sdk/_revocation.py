@@ -14,7 +14,8 @@ def revocation_loss(
     verified: VerifiedLog, serial: int, read_status: Callable[[], Mapping[str, Any]]
 ) -> str:
     """Describe the key's commands on merged branches if a member may be too old to keep them."""
-    log, last = verified.log, last_record(verified)
+    log = verified.log
+    last = last_record(verified)
     names = {key: one.name for key, one in log.operators.items() if one.serial == serial}
     aside = {signed.hash: signed for signed in (*log.records, *log.links)}
     key = last.hash if last else b""

@@ -194,7 +194,8 @@ def _budget(goal: BudgetGoal, domain: DomainStatus) -> Rollout:
         names = shortened_list(domain["outside_nodes"])  # the raise makes room for their slots
         reason = f"{result.reason}; the grade is C until `esnode power join` adds {names}"
         return replace(result, is_stuck=True, reason=reason)
-    is_shadow, reason = bool(domain.get("is_shadow")), domain["grade_reason"]
+    is_shadow = bool(domain.get("is_shadow"))
+    reason = domain["grade_reason"]
     if is_shadow and result.names(NodeProgress.APPLIED):
         reason = f"{result.reason}; the others are in shadow mode, so the rack is unprotected"
     return replace(result, is_shadow=is_shadow, reason=reason)
@@ -223,7 +224,8 @@ def _fallback(goal: FallbackGoal, domain: DomainStatus) -> Rollout:
 
 def _member(goal: MemberGoal, domain: DomainStatus) -> Rollout:
     for slot in (one for one in domain["slots"] if one["node_id"] == goal.node_id):
-        holds, is_shadow = slot["state"] in ("enforcing", "static"), bool(slot.get("is_observing"))
+        holds = slot["state"] in ("enforcing", "static")
+        is_shadow = bool(slot.get("is_observing"))
         state = "shadow mode" if is_shadow else slot["state"]
         return Rollout(
             nodes={goal.name: _progress(slot, is_applied=holds)},

@@ -44,7 +44,8 @@ class Session:
     ) -> None:
         self.endpoint = endpoint
         self.on_progress = on_progress
-        self._operator_dir, self._cluster = operator_dir, cluster
+        self._operator_dir = operator_dir
+        self._cluster = cluster
         self._snapshot: dict[str, Any] | None = None
         self._inventory: tuple[float, tuple[InventoryNode, ...]] = -inf, ()
         """Until when `many_steps` may reuse the nodes, and the nodes."""
@@ -149,7 +150,8 @@ class Session:
         """Raise unless the key may change this rack's power or, without one, the whole cluster."""
         if (own := self.keys.operator_keys) is None:
             return
-        name, permissions = own.operator.name, own.operator.permissions
+        name = own.operator.name
+        permissions = own.operator.permissions
         is_scoped = (
             rack is not None
             and permissions.role == "operator"
@@ -188,7 +190,8 @@ class Session:
         from cluster.identity.operator_records import CertificateRevoked
         from esnode.sdk._log import next_records, renewed_cancellations
 
-        now, authority = int(unix_seconds()), self.keys.authority_keys
+        now = int(unix_seconds())
+        authority = self.keys.authority_keys
         loss = ""
         if isinstance(statement, CertificateRevoked):
             from esnode.sdk._revocation import revocation_loss

@@ -136,7 +136,8 @@ class SitePlan(Plan):
             yield from leaves if changed & {domain_id, *leaves} else ()
 
     def _apply(self, run: Run, change: SiteChange) -> None:
-        session, name = run.session, domain_argument(change.domain_id)
+        session = run.session
+        name = domain_argument(change.domain_id)
         place = f" (step {self.changes.index(change) + 1} of {len(self.changes)})"
         session.report("status", describe(change) + place * (len(self.changes) > 9))
         if change.action is Action.FALLBACK:
@@ -179,10 +180,12 @@ class SitePlan(Plan):
         self, session: Session, context: PowerContext, change: SiteChange
     ) -> Budget | None:
         """Return the budget for a step, or stop if it could undo another operator's change."""
-        key, after = change.domain_id, change.after
+        key = change.domain_id
+        after = change.after
         earlier = reversed(self.changes[: self.changes.index(change)])
         planned = (one.after for one in earlier if one.domain_id == key and one.after)
-        expected, present = next(planned, _budget_in(self.context, key)), _budget_in(context, key)
+        expected = next(planned, _budget_in(self.context, key))
+        present = _budget_in(context, key)
         if present in (expected, after):
             return after
         line = f"the budget of {domain_argument(key)} changed since the preview"
@@ -214,7 +217,8 @@ def _plan_step(
     session: Session, context: PowerContext, change: SiteChange, budget: Budget | None
 ) -> Plan | None:
     """Return None for a step that is only a declaration."""
-    key, name = change.domain_id, domain_argument(change.domain_id)
+    key = change.domain_id
+    name = domain_argument(change.domain_id)
     if change.action is Action.FIXED_RACK:
         _check_fixed_rack(context, *change.load)
     if change.action in (Action.STATIC_LOAD, Action.FIXED_RACK):
@@ -254,7 +258,8 @@ def _check_fixed_rack(context: PowerContext, name: str, watts: int) -> None:
 
 
 def _plan_budget(session: Session, change: SiteChange, budget: Budget) -> Plan:
-    name, (watts, peak_watts) = domain_argument(change.domain_id), budget
+    name = domain_argument(change.domain_id)
+    (watts, peak_watts) = budget
     if change.action in (Action.CREATE_DOMAIN, Action.CHANGE_RACKS) and change.racks:
         return plan_domain(
             session,
@@ -324,7 +329,8 @@ def plan_site(
         warnings += check_release(session, context, removed)
     for change in changes:
         if change.layout and change.after and change.action is not Action.LOWER:
-            slots, noun = change.layout.slots, domain_kind(change.domain_id)
+            slots = change.layout.slots
+            noun = domain_kind(change.domain_id)
             notes = oversized_notes(change.after.watts, slots, context.machines, noun)
             warnings += (f"{name_in_file(change.domain_id)}: {line}" for line in notes)
     changes = sorted([*changes, *wiring.changes], key=lambda change: change.stage)
@@ -346,11 +352,13 @@ def _fallback_warnings(
     plans: Mapping[PowerDomainId, Planned],
 ) -> list[str]:
     """Check the feeds of each new fallback, and warn of a raise far above an existing one."""
-    warnings, errors = list[str](), list[str]()
+    warnings = list[str]()
+    errors = list[str]()
     changed = {one.domain_id for one in changes if one.action is Action.FALLBACK}
     raised = {one.domain_id for one in changes if one.action is Action.RAISE} - changed
     for key, one in site.items():
-        config, notes = context.all_domain_configs.get(key), list[str]()
+        config = context.all_domain_configs.get(key)
+        notes = list[str]()
         if one.fallback and key in changed:
             racks = one.racks or {node.rack for node in context.machines if node.name in one.nodes}
             try:
@@ -460,9 +468,14 @@ def next_nested_plan(session: Session, context: PowerContext, site: Site) -> Pla
                 known = above.layout.slot(nested)
                 if slot.is_static and (known is None or known.floor_watts < slot.floor_watts):
                     return plan_slot(
-                        session, above.domain_id, nested, slot.floor_watts,
-                        is_static=True, node=None, exists=None,
-                    )  # fmt: skip
+                        session,
+                        above.domain_id,
+                        nested,
+                        slot.floor_watts,
+                        is_static=True,
+                        node=None,
+                        exists=None,
+                    )
                 node_id = slot.node_id
                 if node_id and node_id in rack.holders and not above.has_slot(node_id):
                     return plan_join(session, node_id.hex(), slot.name, None, None)
@@ -472,7 +485,9 @@ def next_nested_plan(session: Session, context: PowerContext, site: Site) -> Pla
 def _rack_layouts(
     session: Session, context: PowerContext, site: Site
 ) -> dict[PowerDomainId, Layout]:
-    layouts, unknown, errors = {}, [], list[str]()
+    layouts = {}
+    unknown = []
+    errors = list[str]()
     for rack in (one for one in site.values() if is_rack_domain(one.domain_id)):
         if config := context.all_domain_configs.get(rack.domain_id):
             layouts[rack.domain_id] = occupied_layout(config)
@@ -490,9 +505,14 @@ def _rack_layouts(
 @translated()
 def _first_layout(session: Session, rack: SiteDomain) -> Layout:
     plan = _budgets.plan_budget(
-        session, rack.racks[0], rack.budget_watts, peak_watts=rack.peak_watts,
-        if_changed=True, keep_cut=False, min_nodes=0,
-    )  # fmt: skip
+        session,
+        rack.racks[0],
+        rack.budget_watts,
+        peak_watts=rack.peak_watts,
+        if_changed=True,
+        keep_cut=False,
+        min_nodes=0,
+    )
     if not isinstance(plan, _budgets.FirstBudgetPlan):
         raise LogChanged("another command has just created its budget; run this again")
     return Layout(margin_ppm=plan.effect.genesis.margin_ppm, slots=plan.effect.genesis.slots)
@@ -504,7 +524,8 @@ def _refusals(
     """Try each step that does not depend on an earlier one, so that none fails half-way."""
     lowered = {one.domain_id for one in changes if one.action is Action.LOWER}
     pending = {key for key, one in context.domain_configs.items() if one.layout.pending}
-    divided, in_minority = context.divided_domains, minority_refusals(context)
+    divided = context.divided_domains
+    in_minority = minority_refusals(context)
     reshaped: set[PowerDomainId] = set()
     for change in changes:
         racks = {*change.racks, *(site[change.domain_id].racks if change.domain_id in site else ())}
@@ -551,7 +572,8 @@ def describe(change: SiteChange) -> str:
         return change.wiring_step.line
     name = name_in_file(change.domain_id)
     before, after = (budget_text(*one) if one else "" for one in (change.before, change.after))
-    racks, (load, watts) = shortened_list(change.racks, 8), change.load
+    racks = shortened_list(change.racks, 8)
+    (load, watts) = change.load
     return {
         Action.FALLBACK: f"set the fallback of {name} to {change.fallback or 'none'}",
         Action.CREATE_RACK: f"create a budget of {after} for {name}",

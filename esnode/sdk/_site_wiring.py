@@ -58,7 +58,8 @@ def plan_site_wiring(
     is_unattended: bool,
 ) -> SiteWiring:
     """Plan every rack's wiring. If `is_unattended`, a rack that fails does not block the others."""
-    result, errors = SiteWiring(), list[str]()
+    result = SiteWiring()
+    errors = list[str]()
     for table in (domain for domain in site.values() if is_rack_domain(domain.domain_id)):
         try:
             with translated():

@@ -47,7 +47,8 @@ def lock_slot(run: Run, context: PowerContext, join: JoinCommand) -> PowerContex
     domains = read_first_power(run.session.endpoint, holders)["currencies"]
     context = fetch_context(run.session)
     config = find_domain_config(join.domain_id, context.domain_configs, context.racks)
-    pending, holder = config.layout.pending, find_slot(config, join.slot).node_id
+    pending = config.layout.pending
+    holder = find_slot(config, join.slot).node_id
     is_contested = (holder in config.holders and holder != join.node_id) or any(
         change != claim and any(slot.name == join.slot for slot in change.slots)
         for change in pending.values()

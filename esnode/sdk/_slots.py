@@ -201,7 +201,8 @@ def configs_above(context: PowerContext, config: DomainConfig) -> list[DomainCon
 
 def _plan_everywhere(session: Session, context: PowerContext, change: ChangePrepared) -> LayoutPlan:
     """Validate a change to slots in a rack and in every domain above it."""
-    plan, above = plan_layout(session, context, change), []
+    plan = plan_layout(session, context, change)
+    above = []
     for config in configs_above(context, plan.config):
         if (nested := nested_change(config, plan.config, change)) is not None:
             for name in nested.removed:
@@ -295,12 +296,14 @@ def apply_change(
     covered: Collection[str] = (),
 ) -> bool:
     """Apply or resume a validated change, without waiting for `covered`. False in shadow mode."""
-    session, domain_id = run.session, change.domain_id
+    session = run.session
+    domain_id = change.domain_id
     if run.accepted_record(f"commit {change}", session.read_log()):
         return True
     before, holds = prepare_change(run, context, change, covered)
     context = fetch_context(session)
-    change_id, config = _pending_id(context, change), context.domain_configs[domain_id]
+    change_id = _pending_id(context, change)
+    config = context.domain_configs[domain_id]
     if change_id not in before.layout.pending or config.holders != before.holders:
         return apply_change(run, context, change, is_last=is_last, covered=covered)
     check_room(config, change)
@@ -313,7 +316,8 @@ def prepare_change(
     run: Run, context: PowerContext, change: ChangePrepared, covered: Collection[str]
 ) -> tuple[DomainConfig, bool]:
     """Prepare a change unless it is pending, and wait. Return the domain and `Rollout.holds`."""
-    session, domain_id = run.session, change.domain_id
+    session = run.session
+    domain_id = change.domain_id
     if change not in context.domain_configs[domain_id].layout.pending.values():
         run.append_power(f"prepare {change}", change, context, is_last=False)
         context = fetch_context(session)

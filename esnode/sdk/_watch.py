@@ -23,7 +23,8 @@ class Watch:
     """Follows goals until each is final. `summary` completes a progress line, "2 of 3 ..."."""
 
     def __init__(self, endpoint: AgentEndpoint, goals: Iterable[Goal], summary: str = "") -> None:
-        self._endpoint, self._summary = endpoint, summary
+        self._endpoint = endpoint
+        self._summary = summary
         self.goals = list(goals)
         self.results = [Rollout(reason="")] * len(self.goals)
 
@@ -50,7 +51,8 @@ class Watch:
             racks = () if isinstance(goal, SiteGoal) else goal.racks
             path = "/v1/cluster" if racks is None else _problems_path(*racks)
             return request_document(self._endpoint, path, schema="esnode.cluster_status/")
-        local, name = read(""), domain_argument(goal.domain_id)
+        local = read("")
+        name = domain_argument(goal.domain_id)
         is_local = name == local["rack"] or isinstance(goal, RetirementGoal)
         if isinstance(goal, LimitGoal) and not is_local and rollout(goal, local).holds:
             # Status commands see other racks a moment later, and must not contradict this wait.

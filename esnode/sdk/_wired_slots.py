@@ -74,7 +74,8 @@ def wired_layout(session: Session, plan: LayoutPlan) -> LayoutPlan:
 
 def wired_join(session: Session, plan: JoinPlan) -> JoinPlan:
     """Add the node to the phases and banks that list it, or else to all of them."""
-    context, machine = plan.context, plan.machine
+    context = plan.context
+    machine = plan.machine
     config = context.domain_configs[plan.command.domain_id]
     if not is_rack_domain(config.domain_id):
         advice = "List the node in the site file, and run `esnode power site apply`"

@@ -39,7 +39,8 @@ async def read(scene: Scene) -> None:
 
 def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     """Return the values of `node.html`."""
-    name, member = scene.address.subject, _find(scene)
+    name = scene.address.subject
+    member = _find(scene)
     if member is None and (scene.cluster or name != scene.own_name):
         raise NotFound(f"There is no node named {name} here.")
     gpus = [gpu for gpu in scene.gpus if gpu["node_name"] == name]
@@ -70,7 +71,8 @@ def _find(scene: Scene) -> MemberStatus | None:
 
 
 def _power_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> Chart:
-    name, metrics = scene.address.subject, (record.NODE_DRAW, record.NODE_ESTIMATE)
+    name = scene.address.subject
+    metrics = (record.NODE_DRAW, record.NODE_ESTIMATE)
     history = history_of(scene, *metrics)
     draw = scene.document("status").get("node_power_watts")
     if member is not None:

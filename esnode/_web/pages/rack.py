@@ -40,7 +40,8 @@ async def read(scene: Scene) -> None:
 
 def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     """Return the values of `rack.html`."""
-    name, cluster = scene.address.subject, scene.cluster
+    name = scene.address.subject
+    cluster = scene.cluster
     if cluster is None or (rack := _find(scene)) is None:
         raise NotFound(f"There is no rack named {name} in this cluster.")
     verdict = rack["verdict"]

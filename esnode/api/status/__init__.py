@@ -88,7 +88,8 @@ def _errors(snapshot: Snapshot, unix_seconds: float) -> list[Document]:
 
 
 def _host(snapshot: Snapshot) -> HostFields:
-    cpu, memory = snapshot.cpu, snapshot.memory
+    cpu = snapshot.cpu
+    memory = snapshot.memory
     usage = snapshot.cpu_usage.utilization_ratio
     root = next(
         (fs for fs in snapshot.filesystems if fs.mount.mountpoint in ROOT_MOUNTPOINTS), None

@@ -79,7 +79,8 @@ class Redactor:
         return _PATTERNS.sub(self._replace, text)
 
     def _replace(self, match: re.Match[str]) -> str:
-        kind, value = str(match.lastgroup), match[0]
+        kind = str(match.lastgroup)
+        value = match[0]
         if kind == "ip":
             try:
                 ipaddress.ip_address(value)

@@ -95,7 +95,8 @@ def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) 
     lines = [f"{head}ALERT"] if listed else []
     for key, (first, *others) in groups.items():
         severity, _, text = key
-        text, advice = text if others else alert_text(first), first["next_step"]
+        text = text if others else alert_text(first)
+        advice = first["next_step"]
         where = [f"On {names[key]}"] if names[key] != places[key] else []
         if where or (is_long and others):
             advice = advice and generic(advice, _name(first))
@@ -104,7 +105,8 @@ def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) 
         step = [f"Next: {cell_text(advice)}"] if advice else []
         wrap = partial(textwrap.wrap, width=room, break_on_hyphens=False)
         top, *rest = [line for part in (text, *where, *step) for line in wrap(part)]
-        label, age = paint(f"{cell_text(severity):<8}", severity), first["age_seconds"]
+        label = paint(f"{cell_text(severity):<8}", severity)
+        age = first["age_seconds"]
         lines.append(f"{label}  {places[key]:<{width}}  {short_duration(age):>4}  {top}")
         lines += [" " * len(head) + line for line in rest]
     counts = Counter(severity for severity, _, _ in groups)

@@ -172,7 +172,8 @@ def _init_summary(
     document: dict[str, Any], rack: str, *, keys_again: str, agent_again: str, machine: str
 ) -> str:
     """Format the result of `init` and the next commands to run."""
-    cluster, node = document["cluster"], document["node"]
+    cluster = document["cluster"]
+    node = document["node"]
     lines = [
         f"cluster {cluster['name']} ({cluster['id'][:8]}) created",
         f"  authority and operator keys: {document['operator_folder']}",
@@ -253,18 +254,26 @@ def invite(
     if ttl_seconds > _TTL_SECONDS_MAX:
         fail(f"--ttl: {ttl!r} is more than ten years (3650d)", code=EXIT_USAGE)
     if founding and (uses not in (None, 1) or approve):
-        fail("--founding creates a single-use token for the first node; omit --uses and "
-"--approve",
-             code=EXIT_USAGE)  # fmt: skip
-    rack_id, prefix = parse_rack(rack), parse_name_prefix(name_prefix)
+        fail(
+            "--founding creates a single-use token for the first node; omit --uses and --approve",
+            code=EXIT_USAGE,
+        )
+    rack_id = parse_rack(rack)
+    prefix = parse_name_prefix(name_prefix)
     path, folder = load_operator_folder(operator_dir, cluster_name)
     keys = _authority_of(path, folder)
     given = tuple(parse_seed(seed) for seed in seeds)
     known = given or (() if founding else _known_seeds(ctx, folder))
     token = create_invite(
-        keys, rack_id, ttl_seconds=ttl_seconds, uses=1 if founding else uses, name_prefix=prefix,
-        needs_approval=approve, may_found=founding, seeds=known,
-    )  # fmt: skip
+        keys,
+        rack_id,
+        ttl_seconds=ttl_seconds,
+        uses=1 if founding else uses,
+        name_prefix=prefix,
+        needs_approval=approve,
+        may_found=founding,
+        seeds=known,
+    )
     note(_invite_summary(keys, token, rack_id, ttl, uses=1 if founding else uses, prefix=prefix))
     if any(seed.startswith(_LOOPBACK) for seed in known):
         note(

@@ -98,8 +98,7 @@ def _node(ctx: click.Context) -> CertificateView:
     folder = identity_folder(ctx)
     with as_owner_of(state_folder(ctx)):
         if not folder.exists():
-            fail("this machine is not in a cluster; run `esnode cluster join`",
-                 code=EXIT_USAGE)  # fmt: skip
+            fail("this machine is not in a cluster; run `esnode cluster join`", code=EXIT_USAGE)
         node = load_identity(folder)
     identity = node.identity
     facts = (

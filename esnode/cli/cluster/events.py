@@ -40,12 +40,21 @@ _SLOWDOWN = "slowdown"
     help="Only events newer than an age (1h), a UTC time (2026-11-30T12:00, yesterday) or an "
     "event id (41).",
 )
-@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_events/1); with "
-              "--follow one event a line.")  # fmt: skip
+@click.option(
+    "--json",
+    "as_json",
+    is_flag=True,
+    help="As JSON (esnode.cluster_events/1); with --follow one event a line.",
+)
 @click.option("--node", metavar="NODE", help="Only events about this node.")
 @click.option("--job", metavar="JOB", help="Only events about this job, by name or id.")
-@click.option("--type", "types", multiple=True, metavar="TYPE,...",
-              help="Only these types, e.g. member, operator, job, gpu, control.")  # fmt: skip
+@click.option(
+    "--type",
+    "types",
+    multiple=True,
+    metavar="TYPE,...",
+    help="Only these types, e.g. member, operator, job, gpu, control.",
+)
 @click.option("--steps", "with_steps", is_flag=True, help="Show every step of a migration.")
 @click.pass_context
 @exits_on_error
@@ -75,7 +84,8 @@ def events(
     """
     from esnode.client import request_document
 
-    after, start = None, None
+    after = None
+    start = None
     if since is not None:
         try:
             after = int(since)
@@ -266,7 +276,8 @@ def _follow(
             for served in client.follow(current_endpoint(), path, last_event_id=last_id):
                 if tries:
                     note("reconnected to the agent")
-                has_answered, tries = True, 0
+                has_answered = True
+                tries = 0
                 last_id = served.event_id or last_id
                 if (line := _line(served, start, rows, is_shown)) is not None:
                     echo_colored(line if header is None else f"{header}\n{line}")

@@ -64,7 +64,8 @@ def freeze(
     Exit codes: 0 every reachable node is frozen (or --wait 0s), 1 a node has not confirmed or is
     too old, 2 usage error, 4 the key may not sign this.
     """
-    wait_seconds, operator = seconds_of("--wait", wait), open_operator(ctx, keys)
+    wait_seconds = seconds_of("--wait", wait)
+    operator = open_operator(ctx, keys)
     _apply(operator, operator.plan_freeze(reason=reason, rack=rack), wait_seconds, as_json=as_json)
 
 
@@ -87,7 +88,8 @@ def unfreeze(
       esnode cluster unfreeze --rack r01
       esnode cluster unfreeze
     """
-    wait_seconds, operator = seconds_of("--wait", wait), open_operator(ctx, keys)
+    wait_seconds = seconds_of("--wait", wait)
+    operator = open_operator(ctx, keys)
     _apply(operator, operator.plan_unfreeze(rack=rack), wait_seconds, as_json=as_json)
 
 

@@ -79,7 +79,8 @@ def _holds(document: dict[str, Any], condition: str) -> bool:
 
 def _is_over(rack: dict[str, Any]) -> bool:
     draw = figure(find(rack, "power", "draw_watts", "value"))
-    caps, budget = find(rack, "power", "cap_watts"), find(rack, "power", "budget_watts")
+    caps = find(rack, "power", "cap_watts")
+    budget = find(rack, "power", "budget_watts")
     # A partial sum can prove that the budget is exceeded, but cannot serve as a limit.
     pairs = (
         (draw, whole_figure(caps)),

@@ -64,8 +64,10 @@ def make(
         authority, tuple(parse_rack(rack) for rack in dict.fromkeys(expand_names(racks)))
     )
     ends = utc_time(made.rights.window.end_unix_seconds)
-    note(f"renews members of {', '.join(made.rights.racks)}, until {ends}; serial "
-         f"{made.rights.serial:x}")  # fmt: skip
+    note(
+        f"renews members of {', '.join(made.rights.racks)}, until {ends}; serial "
+        f"{made.rights.serial:x}"
+    )
     echo(text.decode(), nl=False)
 
 
@@ -100,5 +102,7 @@ def install(ctx: click.Context, file: str, as_json: bool) -> None:
     if as_json:
         echo(json.dumps(installed, indent=2))
         return
-    echo(f"this machine renews members of {', '.join(installed['racks'])} until "
-               f"{installed['ends_at']}")  # fmt: skip
+    echo(
+        f"this machine renews members of {', '.join(installed['racks'])} until "
+        f"{installed['ends_at']}"
+    )

@@ -77,7 +77,8 @@ def join(
     if as_json:
         echo(json.dumps(joined, indent=2))
     else:
-        cluster, own = joined["cluster"], joined["node"]
+        cluster = joined["cluster"]
+        own = joined["node"]
         machine = "the remote machine" if is_remote(ctx) else "this machine"
         echo(
             f"{machine} is node {own['name']} ({own['id'][:8]}) in rack {own['rack']} of "
@@ -87,8 +88,10 @@ def join(
             echo(joined["detail"])
     if is_running and not is_in:
         if joined.get("is_retrying", True) and not joined.get("awaits_approval"):
-            note("check that a seed in the token is running and reachable over TCP and UDP; "
-"`esnode cluster status` names the cause, and shows when this node has joined")  # fmt: skip
+            note(
+                "check that a seed in the token is running and reachable over TCP and UDP; "
+                "`esnode cluster status` names the cause, and shows when this node has joined"
+            )
         ctx.exit(EXIT_DEGRADED)
 
 
@@ -108,10 +111,12 @@ def _join_with_token(
     with as_owner_of(state_folder(ctx)):
         name = default_node_name(node or previous_name(folder))
     try:
-        joined, is_running = request_join(control_endpoint(ctx), invite, name), True
+        joined = request_join(control_endpoint(ctx), invite, name)
+        is_running = True
     except AgentStopped:
         with locked_state_folder(ctx):
-            joined, is_running = save_stopped_node(folder, invite, name), False
+            joined = save_stopped_node(folder, invite, name)
+            is_running = False
     return _with_waiting(joined, invite), is_running
 
 
@@ -246,8 +251,10 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
         if is_remote(ctx):
             raise
         if invite is None:
-            raise AgentStopped(f"{error}: only a running agent can contact an issuer; "
-"alternatively, pass the TOKEN of an invite") from None  # fmt: skip
+            raise AgentStopped(
+                f"{error}: only a running agent can contact an issuer; "
+                "alternatively, pass the TOKEN of an invite"
+            ) from None
         is_refused = False  # unknown until the agent starts
         with locked_state_folder(ctx):
             renewed = renew_stopped_node(identity_folder(ctx), invite)

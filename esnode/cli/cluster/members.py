@@ -81,7 +81,8 @@ def rack(ctx: click.Context, /, rack_id: str, as_json: bool, **looks: Any) -> No
     document = request_document(endpoint, path, schema="esnode.rack_status/")
     with parsing_response(endpoint.shown):
         document = document | {"nodes": selected_rows(document["nodes"], options)}
-        screen, state = _render(document, options), document["rack"]["state"]
+        screen = _render(document, options)
+        state = document["rack"]["state"]
     echo(json.dumps(document, indent=2) if as_json else screen)
     if state != "ok":
         sys.exit(EXIT_DEGRADED)

@@ -60,7 +60,8 @@ def _watts(node: Mapping[str, Any], name: str, units: Units) -> str:
     text = quantity(given, lambda value: long_watts(value, units), is_last_known=_is_silent(node))
     if text == UNKNOWN:
         return text
-    source, age = find(given, "source"), short_duration(find(given, "age_seconds"))
+    source = find(given, "source")
+    age = short_duration(find(given, "age_seconds"))
     parts = [cell_text(source)] if source else []
     parts += [f"{age} old"] if age != UNKNOWN else []
     parts += ["estimated"] if find(given, "estimated") is True else []
@@ -88,7 +89,8 @@ def _gpus(node: Mapping[str, Any]) -> str:
 
 
 def _address(node: Mapping[str, Any]) -> str:
-    advertised, observed = node.get("address"), node.get("observed_address")
+    advertised = node.get("address")
+    observed = node.get("observed_address")
     if observed and advertised and observed != advertised:
         return f"{cell_text(advertised)} announced, {cell_text(observed)} observed"
     return cell_text(advertised or observed)

@@ -183,11 +183,18 @@ def list_(
     if own is not None and not any(row["is_own"] for row in rows):
         note("note: your key is not in the log yet; your first signed command registers it")
     cells = [
-        [str(row["name"]), str(row["id"])[:8], str(row["serial"]), str(row["ends_at"])[:10],
-         str(row["records"]), row["role"], ",".join(row["racks"]) or "all",
-         "you" if row["is_own"] else ""]
+        [
+            str(row["name"]),
+            str(row["id"])[:8],
+            str(row["serial"]),
+            str(row["ends_at"])[:10],
+            str(row["records"]),
+            row["role"],
+            ",".join(row["racks"]) or "all",
+            "you" if row["is_own"] else "",
+        ]
         for row in rows
-    ]  # fmt: skip
+    ]
     echo(
         table(
             ["OPERATOR", "ID", "SERIAL", "EXPIRES", "RECORDS", "ROLE", "RACKS", ""],

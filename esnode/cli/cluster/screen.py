@@ -99,7 +99,8 @@ def render(document: ClusterStatus, options: StatusOptions) -> str:
 
 def _folded_screen(document: ClusterStatus, options: StatusOptions) -> str:
     """Render the verdict and the problems, and only name what is healthy."""
-    style, given = options.style, document["warnings"]
+    style = options.style
+    given = document["warnings"]
     subjects = {one["subject"] for one in given if one["severity"] != "info"}
     subjects |= {node["rack"] for node in document["nodes"] if node["name"] in subjects}
     subjects |= {rack["id"] for rack in document["racks"] if rack["state"] != "ok"}
@@ -163,9 +164,14 @@ def _domains(domains: Sequence[SiteRow], style: TableStyle) -> str:
         racks = domain["racks"]
         names = ",".join(racks) if len(racks) <= _RACKS_SHOWN_MAX else f"{len(racks)} racks"
         return [
-            indented_name(domain), cell_text(names) or UNKNOWN, "~" * is_part + draw, caps,
-            budget, cell_text(domain["grade"]), notes,
-        ]  # fmt: skip
+            indented_name(domain),
+            cell_text(names) or UNKNOWN,
+            "~" * is_part + draw,
+            caps,
+            budget,
+            cell_text(domain["grade"]),
+            notes,
+        ]
 
     head = ["DOMAIN", "RACKS", "DRAW", "CAPS", "BUDGET", "GRADE", "NOTE"]
     return table(head, list(map(cells, domains)), right=(2, 3, 4))
@@ -250,7 +256,8 @@ def _rack_power(document: ClusterStatus, verdict: RackVerdict, style: TableStyle
 
 
 def _view(cluster: ClusterSummary) -> str:
-    agreeing, asked = find(cluster, "view", "agreeing"), find(cluster, "view", "asked")
+    agreeing = find(cluster, "view", "agreeing")
+    asked = find(cluster, "view", "asked")
     if figure(asked) is None or figure(agreeing) is None:
         return ""
     return f"  {count(agreeing)}/{count(asked)} nodes see the same members"
@@ -406,8 +413,9 @@ def views(document: ClusterStatus, look: TableStyle) -> str:
             for state, number in (view.get("sees") or {}).items()
             if figure(number)
         )
-        lines.append(look.paint(f" {name}: hash {cell_text(view.get('digest'))[:8]}, sees {sees}",
-                                "warning"))  # fmt: skip
+        lines.append(
+            look.paint(f" {name}: hash {cell_text(view.get('digest'))[:8]}, sees {sees}", "warning")
+        )
         lines += [
             f"   {cell_text(disagreement.get('subject'))} is "
             f"{cell_text(disagreement.get('state'))} there, "

@@ -73,18 +73,31 @@ def with_table_options(command: Command) -> Command:
 
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_status/1).")
-@click.option("--watch", "-w", is_flag=False, flag_value="2s", metavar="[TIME]",
-              help="Refresh every TIME (default 2s).")  # fmt: skip
-@click.option("--view", type=click.Choice(["local", "all"]), default="local",
-              help="all: query every member and compare their views.")  # fmt: skip
+@click.option(
+    "--watch",
+    "-w",
+    is_flag=False,
+    flag_value="2s",
+    metavar="[TIME]",
+    help="Refresh every TIME (default 2s).",
+)
+@click.option(
+    "--view",
+    type=click.Choice(["local", "all"]),
+    default="local",
+    help="all: query every member and compare their views.",
+)
 @click.option("--nodes", "part", flag_value="nodes", help="Only the table of nodes.")
 @click.option("--racks", "part", flag_value="racks", help="Only the table of racks.")
 @click.option("--summary", "part", flag_value="summary", help="Only the cluster summary.")
 @click.option("--node", "node", metavar="NODE", help="One node in full, by name or id.")
 @with_table_options
-@click.option("--fail-on", metavar="LIST",
-              help="Conditions that cause exit code 1: failed, suspect, degraded, overcap, "
-"stale, gpus, views, warning, critical, warning codes, or none.")  # fmt: skip
+@click.option(
+    "--fail-on",
+    metavar="LIST",
+    help="Conditions that cause exit code 1: failed, suspect, degraded, overcap, "
+    "stale, gpus, views, warning, critical, warning codes, or none.",
+)
 @click.option(
     "--timeout",
     default="3s",

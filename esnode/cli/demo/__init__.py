@@ -122,10 +122,17 @@ def demo(
         from esnode.cli.demo.screen import ClusterDemoOptions, show_cluster
 
         wished = ClusterDemoOptions(
-            nodes=max(nodes, racks, 2), racks=racks, hardware=spec, budget_watts=watts,
-            has_budget=not no_budget, is_once=once, as_json=as_json, seconds=seconds,
-            has_chaos=chaos, has_row=row,
-        )  # fmt: skip
+            nodes=max(nodes, racks, 2),
+            racks=racks,
+            hardware=spec,
+            budget_watts=watts,
+            has_budget=not no_budget,
+            is_once=once,
+            as_json=as_json,
+            seconds=seconds,
+            has_chaos=chaos,
+            has_row=row,
+        )
         show_cluster(ctx, folder, wished)
         return
     options = SingleNodeOptions(hardware=spec, is_once=once, as_json=as_json, seconds=seconds)
@@ -181,10 +188,23 @@ def running_agent(folder: Path, hardware: str) -> Iterator[str]:
     from esnode.runtime.state_dir import announced_address
 
     command = [
-        sys.executable, "-m", "esnode", "agent", "--listen-address", "127.0.0.1:0",
-        "--state-dir", str(folder), "--hardware", f"simulated:{hardware}",
-        "--scrape-interval", "1s", "--enable-ipmi", "false", "--simulated-sensors", "realistic",
-    ]  # fmt: skip
+        sys.executable,
+        "-m",
+        "esnode",
+        "agent",
+        "--listen-address",
+        "127.0.0.1:0",
+        "--state-dir",
+        str(folder),
+        "--hardware",
+        f"simulated:{hardware}",
+        "--scrape-interval",
+        "1s",
+        "--enable-ipmi",
+        "false",
+        "--simulated-sensors",
+        "realistic",
+    ]
     log = folder / "agent.log"
     inherited_env = {
         name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")

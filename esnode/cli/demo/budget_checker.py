@@ -111,7 +111,8 @@ class MachineHistory:
         }
 
     def _take(self, line: dict[str, object]) -> int:
-        at, event = line["at_seconds"], line["event"]
+        at = line["at_seconds"]
+        event = line["event"]
         assert isinstance(at, float | int)
         assert isinstance(event, dict)
         match line["change"]:
@@ -208,7 +209,8 @@ class BudgetChecker:
         """
         for number, machine in enumerate(self.machines):
             for uuid, gpu in machine.gpus.items():
-                key, limits = (number, uuid), gpu.limits
+                key = (number, uuid)
+                limits = gpu.limits
                 for index in range(self._taken.get(key, 0), len(limits)):
                     at, watts = limits[index]
                     heapq.heappush(self._due, (at, 0, number, uuid, watts))

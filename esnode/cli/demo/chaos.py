@@ -36,7 +36,8 @@ class Chaos:
         if victim is not None:
             if now >= victim.until_seconds:
                 self._mend(victim.machine)
-                self._victim, self._next_seconds = None, now + UP_SECONDS
+                self._victim = None
+                self._next_seconds = now + UP_SECONDS
         elif self._next_seconds is None:
             self._next_seconds = now + UP_SECONDS
         elif now >= self._next_seconds:

@@ -42,16 +42,24 @@ def demo_console(
         return
     caption = state_dir / "caption"
     command = [
-        sys.executable, "-m", "esnode", "console", f"--state-dir={state_dir}", f"--screen={screen}",
-        "--refresh=1s", f"--caption-file={caption}",
+        sys.executable,
+        "-m",
+        "esnode",
+        "console",
+        f"--state-dir={state_dir}",
+        f"--screen={screen}",
+        "--refresh=1s",
+        f"--caption-file={caption}",
         *([f"--operator-dir={operator_dir}"] if operator_dir else []),
         *([] if wants_color(ctx) else ["--no-color"]),
-    ]  # fmt: skip
+    ]
     inherited_env = {
         name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")
     }
     process = subprocess.Popen(command, env=inherited_env, cwd=state_dir)
-    closing, output, main_thread = threading.Event(), _TerminalBuffer(), threading.get_ident()
+    closing = threading.Event()
+    output = _TerminalBuffer()
+    main_thread = threading.get_ident()
 
     def interrupt_on_exit() -> None:
         process.wait()

@@ -27,7 +27,8 @@ def gain_ratio(machines: Iterable[Path], static_ratio: float, since_seconds: flo
             if machine is None:
                 continue
             for gpu in machine.gpus:
-                low, high = PARTS[gpu.part].limit_min_watts, PARTS[gpu.part].limit_max_watts
+                low = PARTS[gpu.part].limit_min_watts
+                high = PARTS[gpu.part].limit_max_watts
                 capped = replace(gpu, limit_in_force_watts=round(low + static_ratio * (high - low)))
                 done += _work(gpu, machine.inlet_celsius)
                 static += _work(capped, machine.inlet_celsius)

@@ -82,7 +82,8 @@ class MigrationScenario:
                 f"job counter migrated from {self._at.name} to {at.name} and resumed at step "
                 f"{first} (generation {epoch})"
             )
-        self._at, self._since_seconds = at, now
+        self._at = at
+        self._since_seconds = now
 
     def _hand_in(self, machine: DemoNode) -> bool:
         self._program.write_text(PROGRAM)

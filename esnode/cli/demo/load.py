@@ -12,7 +12,8 @@ SCENES: tuple[tuple[str, dict[str, tuple[str, float]]], ...] = (
 
 MACHINE_FILE = "simulated-hardware.json"
 """Relative to the agent's state directory."""
-IDLE, FULL = SCENES[0][1], SCENES[3][1]
+IDLE = SCENES[0][1]
+FULL = SCENES[3][1]
 
 
 def apply_load(folder: Path, scene: dict[str, tuple[str, float]]) -> None:

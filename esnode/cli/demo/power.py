@@ -68,7 +68,8 @@ class DemoRacks:
         power = wait_for(
             lambda: _power(first), PROTECTED_SECONDS, f"{first.name} did not report power"
         )
-        lowest, highest = power["cap"]["lowest_watts"], power["cap"]["highest_watts"]
+        lowest = power["cap"]["lowest_watts"]
+        highest = power["cap"]["highest_watts"]
         folder = self._demo.operator_folder
         session = Session(first.endpoint, operator_dir=folder)
         ratio = _ROW_RACK_RATIO if self._has_row else DYNAMIC_RATIO
@@ -98,9 +99,15 @@ class DemoRacks:
         above = max(ROUND_WATTS, DYNAMIC_RATIO * (sum(self._budgets_watts.values()) - floors))
         watts = self._budgets_watts[ROW] = floors + round(above / ROUND_WATTS) * ROUND_WATTS
         plan = partial(
-            plan_domain, session, ROW, list(self._demo.racks()), watts,
-            peak_watts=None, if_changed=True, keep_cut=False,
-        )  # fmt: skip
+            plan_domain,
+            session,
+            ROW,
+            list(self._demo.racks()),
+            watts,
+            peak_watts=None,
+            if_changed=True,
+            keep_cut=False,
+        )
         _apply(session, plan)
 
     def _groups(self) -> dict[str, list[DemoNode]]:

@@ -116,7 +116,8 @@ def resumed_step(progress: list[tuple[str, int]]) -> int:
     starts = [index for index, (event, _) in enumerate(progress) if event == "start"]
     if len(starts) != 2:
         raise DemoFailed(f"the job started {len(starts)} times instead of twice")
-    before, ((_, resumed), *after) = progress[: starts[1]], progress[starts[1] :]
+    before = progress[: starts[1]]
+    ((_, resumed), *after) = progress[starts[1] :]
     if [step for event, step in before if event == "checkpoint"][-1:] != [resumed]:
         raise DemoFailed(f"the job restarted at step {resumed}, not at its last checkpoint")
     steps = [step for event, step in after if event == "step"]

@@ -93,7 +93,8 @@ def history(
         "points": 0 if as_json or as_csv else plot_width,
         **{name: max(0, round(value * 1000)) for name, value in times.items() if value is not None},
     }
-    endpoint, path = query_endpoint(ctx), f"/v1/history?{urlencode(query, errors='replace')}"
+    endpoint = query_endpoint(ctx)
+    path = f"/v1/history?{urlencode(query, errors='replace')}"
     document = request_document(
         endpoint, path, schema="esnode.history/", timeout_seconds=TIMEOUT_SECONDS
     )

@@ -17,21 +17,17 @@ def render_charts(
     """Return one chart per series over a common time axis. A metric's series share a scale."""
     from esnode.history.series import series_key
 
-    shown, step_ms, from_ms = (
-        document["series"][:CHARTS_MAX],
-        document["step_ms"],
-        document["from_ms"],
-    )
+    shown = document["series"][:CHARTS_MAX]
+    step_ms = document["step_ms"]
+    from_ms = document["from_ms"]
     steps = range(from_ms, document["to_ms"] + 1, step_ms)
     repeat = max(1, plot_width // len(steps))
     columns = [at_ms for at_ms in steps for _ in range(repeat)]
     lines = []
     for series in shown:
         family = [other for other in shown if other["name"] == series["name"]]
-        low, high = (
-            min(0, *(other["min"] for other in family)),
-            max(other["max"] for other in family),
-        )
+        low = min(0, *(other["min"] for other in family))
+        high = max(other["max"] for other in family)
         values = dict(series["points"])
         lines += [
             one_line(series_key(series["name"], series["labels"]))
@@ -42,7 +38,8 @@ def render_charts(
             ),
             *_bars([values.get(at_ms) for at_ms in columns], low, high, max(2, 10 // len(shown))),
         ]
-    start, end = utc_text(from_ms / 1000), utc_text(document["to_ms"] / 1000)
+    start = utc_text(from_ms / 1000)
+    end = utc_text(document["to_ms"] / 1000)
     lines += [
         "└".rjust(AXIS_WIDTH) + "─" * len(columns),
         " " * AXIS_WIDTH + f"{start} {end.rjust(len(columns) - len(start) - 1)}",

@@ -21,7 +21,8 @@ def import_blocks(ctx: click.Context, source: Path) -> None:
     """Import each block atomically. The agent may be running, and the source is left unchanged."""
     require_local(ctx, "writes the node's files")
     config = config_or_exit(ctx).config
-    folder, files = history_directory(config, os.environ), find_blocks(source)
+    folder = history_directory(config, os.environ)
+    files = find_blocks(source)
     if not files:
         fail(
             f"{source} has no START-END/samples.jsonl; pass esnode-core's local_tsdb_path",

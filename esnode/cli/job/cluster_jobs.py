@@ -56,7 +56,8 @@ def job_table(found: list[dict[str, Any]], *, is_wide: bool = False) -> str:
     """Render the job table; empty if there are no jobs."""
     if not found:
         return ""
-    width, columns = terminal_width(), list(cluster_job_columns(found))
+    width = terminal_width()
+    columns = list(cluster_job_columns(found))
     if "node_name" not in found[0]:
         del columns[NODE_COLUMN]
     if all(job.get("scheduler") == "kubernetes" for job in found):  # a pod's id has its name

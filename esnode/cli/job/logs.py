@@ -103,7 +103,8 @@ def logs(
             if reader.last["is_live"]:
                 _print(reader.read([groups.owner]))
                 continue
-            before, groups = groups, locate_job(ctx, socket_path, groups.id, with_history=True)
+            before = groups
+            groups = locate_job(ctx, socket_path, groups.id, with_history=True)
             _print(reader.read(groups.nodes))
             if (
                 groups.owner.record == before.owner.record

@@ -24,9 +24,11 @@ from esnode.sdk._progress import Progress
 POLL_SECONDS = 0.3
 SHORT = 8
 STALL_MESSAGES = {
-    "reserving": "has not reserved resources yet", "stopping": "is not responding",
-    "staging": "is not fetching the checkpoint", "committing": "has not accepted the job yet",
-}  # fmt: skip
+    "reserving": "has not reserved resources yet",
+    "stopping": "is not responding",
+    "staging": "is not fetching the checkpoint",
+    "committing": "has not accepted the job yet",
+}
 """Describes a stalled destination, by migration step."""
 
 
@@ -105,7 +107,8 @@ def migrate(
         )
         is_failed = any(entry["stage"] == COPY_OVER[1] for entry in document["replacements"])
     else:
-        line, is_failed = _outcome_line(migration), bool(migration.get("is_save_failed"))
+        line = _outcome_line(migration)
+        is_failed = bool(migration.get("is_save_failed"))
     echo(json.dumps(document) if as_json else line)
     if is_aborted or is_failed:
         ctx.exit(EXIT_DEGRADED)
@@ -178,7 +181,8 @@ class _MigrationPrinter:
     """Prints the progress of a migration, with its transfer rate."""
 
     def __init__(self, job_id: str) -> None:
-        self._job_id, self._printed = job_id, ""
+        self._job_id = job_id
+        self._printed = ""
         self._first: tuple[float, int] | None = None
         """The time and the verified bytes when the transfer was first seen."""
 
@@ -197,7 +201,8 @@ class _MigrationPrinter:
             self._printed = line
 
     def _rate(self, migration: Mapping[str, Any]) -> str:
-        verified, now = migration["verified_bytes"], monotonic_seconds()
+        verified = migration["verified_bytes"]
+        now = monotonic_seconds()
         if migration["step"] != "staging" or verified is None or migration["detail"]:
             return ""
         self._first = began_at, first = self._first or (now, verified)
@@ -212,7 +217,8 @@ def _replacement_line(document: Mapping[str, Any]) -> str:
 
 def _copy_line(replacement: dict[str, Any]) -> str:
     """Format the progress of a replica replacement."""
-    first, second = replacement["job"][-SHORT:], replacement["copy"][-SHORT:]
+    first = replacement["job"][-SHORT:]
+    second = replacement["copy"][-SHORT:]
     at = f" at {replacement['to_name']}" if replacement["to_name"] else ""
     detail = f": {replacement['detail']}" if replacement["detail"] else ""
     match replacement["stage"]:
@@ -238,7 +244,8 @@ def _copy_line(replacement: dict[str, Any]) -> str:
 
 def _progress(migration: Mapping[str, Any]) -> str:
     line = f"{migration['name']}: {step_text(migration['step'])}"
-    total, verified = migration["checkpoint_bytes"], migration["verified_bytes"]
+    total = migration["checkpoint_bytes"]
+    verified = migration["verified_bytes"]
     if migration["step"] == "staging" and total:
         share = "" if verified is None else f" {100 * verified / total:.0f}%"
         line += f"{share} of {size(total)}"
@@ -260,7 +267,8 @@ def _rate(done_bytes: int, left_bytes: int, seconds: float) -> str:
 
 
 def _outcome_line(migration: dict[str, Any]) -> str:
-    job, to = f"job {migration['job']} ({migration['name']})", migration["to_name"]
+    job = f"job {migration['job']} ({migration['name']})"
+    to = migration["to_name"]
     match migration["outcome"]:
         case "released":
             return f"{job} migrated to {to}{_loss(migration)}"

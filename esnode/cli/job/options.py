@@ -48,7 +48,8 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
     _apply_limits(document, options)
     is_local = not _is_for_remote_agent()
     _apply_environment(document, options, is_local=is_local)
-    workdir, saves_to = options.get("workdir"), options.get("checkpoint")
+    workdir = options.get("workdir")
+    saves_to = options.get("checkpoint")
     checkpoint = document.setdefault("checkpoint", {})
     if workdir is None and "workdir" not in document:
         own_folder = saves_to or (checkpoint.get("class") == "app" and checkpoint.get("path", "."))
@@ -140,7 +141,8 @@ def _workdir(path: str, *, is_local: bool) -> str:
 
 
 def _refuse_certain_failures(document: dict[str, Any], *, is_local: bool) -> None:
-    command, folder = document["command"], document.get("workdir", os.curdir)
+    command = document["command"]
+    folder = document.get("workdir", os.curdir)
     container = container_command(command)
     if container and container.requests_gpus and not document.get("devices", {}).get("gpu"):
         advice = "Add --gpus N before --; the container then gets exactly those GPUs"

@@ -27,7 +27,8 @@ def output(file: Path, *, is_replacing: bool) -> None:
     from esnode.workloads._process.fencing import Fenced, Run, append, replace
     from esnode.workloads.supervisor.processes import epoch_of
 
-    job, epoch = os.environ.get("ESNODE_JOB_ID", ""), os.environ.get("ESNODE_JOB_EPOCH", "")
+    job = os.environ.get("ESNODE_JOB_ID", "")
+    epoch = os.environ.get("ESNODE_JOB_EPOCH", "")
     number = epoch_of(epoch.encode(errors="replace"))
     if not job or not number:
         fail(

@@ -50,7 +50,8 @@ def term_name(term: dict[str, Any]) -> str:
 
 def term_value(one: dict[str, Any]) -> str:
     """Format the raw value of a score term."""
-    raw, unit = one["raw"], one["unit"]
+    raw = one["raw"]
+    unit = one["unit"]
     if raw is None:
         return UNKNOWN
     # The "stranded" term is the change in free GPUs of partly used NVLink islands.

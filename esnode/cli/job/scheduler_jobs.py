@@ -85,7 +85,8 @@ def migrate_run(
     """Migrate a job. A multi-node job leaves the local node if it runs there."""
     from esnode.client import request_document
 
-    job, nodes = runs[0]["id"], [run.get("node", "") for run in runs if run["phase"] != "ended"]
+    job = runs[0]["id"]
+    nodes = [run.get("node", "") for run in runs if run["phase"] != "ended"]
     if not nodes:
         fail(f"Job {job} is not running. See `esnode why {job}`.", code=EXIT_DEGRADED)
     if all(run["priority"] is None for run in runs):  # only telemetry knows the job
@@ -119,7 +120,9 @@ def migrate_run(
 
 
 def _follow(endpoint: "AgentEndpoint", migration: Row, *, shows_progress: bool) -> Row:
-    job, shown, error = migration["job"], "", None
+    job = migration["job"]
+    shown = ""
+    error = None
     while migration["is_active"]:
         line = f"Waiting for the scheduler: {error}" if error else _progress(migration)
         if shows_progress and line != shown:
@@ -129,7 +132,8 @@ def _follow(endpoint: "AgentEndpoint", migration: Row, *, shows_progress: bool) 
         matches = [one for one in status.get("migrations", ()) if one["job"] == job]
         if not matches:
             fail(f"The agent has restarted; see `esnode why {job}`.", code=EXIT_DEGRADED)
-        migration, error = matches[0], status["error"]
+        migration = matches[0]
+        error = status["error"]
     return migration
 
 

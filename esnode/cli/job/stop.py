@@ -143,7 +143,8 @@ def _apply_all(
                 poll_seconds=POLL_SECONDS,
             ).document
 
-    code, accepted = 0, []
+    code = 0
+    accepted = []
     for plan in plans:
         try:
             accepted.append((plan, apply(plan, 0)))
@@ -152,7 +153,8 @@ def _apply_all(
             code = EXIT_DEGRADED if isinstance(error, InvalidRequest) else exit_code(error)
     for plan, first in accepted:
         saves = (first.get("spec") or {}).get("checkpoint", {}).get("class") == "app"
-        job, last = plan.job, apply(plan, math.inf) if wait or (wait is None and saves) else first
+        job = plan.job
+        last = apply(plan, math.inf) if wait or (wait is None and saves) else first
         line = f"job {job.id} ({last['name']}) is {job_state(last)}"
         if job.owner.is_remote:
             line += f" on {job.owner.name}"

@@ -118,7 +118,8 @@ class LocalJobsScreen:
 
     def usage(self, document: dict[str, Any], *, if_idle: str = "") -> str:
         """Render the resource use of running jobs, and of GPU workloads that are not jobs."""
-        now, before = unix_seconds(), self._cpu_samples
+        now = unix_seconds()
+        before = self._cpu_samples
         jobs = [job for job in document["jobs"] if job["state"] in LIVE_STATES]
         rows = [job | {"cpu_ratio": _cpu_ratio(job, before.get(job["id"]), now)} for job in jobs]
         self._cpu_samples = {

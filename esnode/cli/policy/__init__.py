@@ -51,9 +51,11 @@ def lint(ctx: click.Context, files: tuple[str, ...], strict: bool, as_json: bool
     code = 0
     for file in files:
         try:
-            error, warnings = None, read_profile(file)[1].warnings
+            error = None
+            warnings = read_profile(file)[1].warnings
         except BadDocument as invalid:
-            error, warnings = str(invalid), ()
+            error = str(invalid)
+            warnings = ()
         results.append({"file": file, "error": error, "warnings": warnings})
         code = max(code, EXIT_USAGE if error else EXIT_DEGRADED if strict and warnings else 0)
         if not as_json:

@@ -37,7 +37,8 @@ def backtest_rows(
     if not 0 < len(days) <= DAYS_MAX + 1:
         raise click.UsageError(f"--since must be within the last {DAYS_MAX} days.")
     read = cache(partial(_readings, endpoint, days))
-    rules, rows = {rule.name: rule for rule in profile.rules}, []
+    rules = {rule.name: rule for rule in profile.rules}
+    rows = []
     for row in plan["rules"]:
         if (rule := rules[row["policy"]]).condition is None:
             continue

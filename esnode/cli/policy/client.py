@@ -106,7 +106,8 @@ def with_scope(command: Callable[..., None]) -> Callable[..., None]:
     @exits_on_error
     @functools.wraps(command)
     def run(cluster: bool, operator_dir: str | None, socket_path: str | None, **more: Any) -> None:
-        ctx, operator = click.get_current_context(), None
+        ctx = click.get_current_context()
+        operator = None
         endpoint = control_endpoint(ctx, socket_path)
         if cluster:
             from esnode.cli.cluster.admission import operator_session

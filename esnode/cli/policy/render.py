@@ -23,17 +23,26 @@ def show(document: Json, sections: Callable[[Json], Iterator[str]], *, as_json: 
 
 def plan_sections(plan: Json) -> Iterator[str]:
     """Render a plan."""
-    is_cluster, nodes = "nodes" in plan, plan.get("nodes", [plan])
+    is_cluster = "nodes" in plan
+    nodes = plan.get("nodes", [plan])
     selected, total = (sum(node[key] for node in nodes) for key in ("selected_count", "gpu_count"))
     where = f"{len(nodes)} node{'s' if len(nodes) > 1 else ''}" if is_cluster else "this node"
     yield f"Profile {plan['name']} selects {selected} of {total} GPUs on {where}."
     changes = [_change(change) for change in plan["changes"]]
     yield "\n".join(f"  {sign} {text}" for sign, text in changes)
     rows = [
-        [node["name"], row["policy"], number(row["index"]), _value(row["value"]), row["condition"],
-         row["verdict"], row["action"] or ""]
-        for node in nodes for row in node["rules"]
-    ]  # fmt: skip
+        [
+            node["name"],
+            row["policy"],
+            number(row["index"]),
+            _value(row["value"]),
+            row["condition"],
+            row["verdict"],
+            row["action"] or "",
+        ]
+        for node in nodes
+        for row in node["rules"]
+    ]
     header = "POLICY GPU VALUE CONDITION VERDICT ACTION"
     if is_cluster:
         yield _table(f"NODE {header}", rows, 2, 3)
@@ -82,10 +91,15 @@ def status_sections(status: Json) -> Iterator[str]:
     """Render the policy status. Neighbouring GPUs in the same state share a row."""
     yield "\n".join((_mode(status), *(f"Error: {line}" for line in status["errors"])))
     profiles = [
-        [item["name"], item["version"] or UNKNOWN, item["source"], str(item["revision"]),
-         str(len({row["gpu"] for row in status["rules"] if row["profile"] == item["name"]}))]
+        [
+            item["name"],
+            item["version"] or UNKNOWN,
+            item["source"],
+            str(item["revision"]),
+            str(len({row["gpu"] for row in status["rules"] if row["profile"] == item["name"]})),
+        ]
         for item in status["profiles"]
-    ]  # fmt: skip
+    ]
     none = "No profile is in force. Add one with `esnode policy apply FILE`."
     yield _table("PROFILE VERSION SOURCE REVISION GPUS", profiles, 3, 4) or none
     rules = []
@@ -100,34 +114,49 @@ def status_sections(status: Json) -> Iterator[str]:
         rules.append([f"{profile}/{policy}", gpus, spread, *cells])
     yield _table("POLICY GPUS VALUE CONDITION STATE DETAIL", rules)
     limits = [
-        [number(row["index"]), number(row["power_watts"], " W"),
-         number(row["clock_megahertz"], " MHz"), number(row.get("enforced_watts"), " W"),
-         row.get("limited_by") or "-"]
+        [
+            number(row["index"]),
+            number(row["power_watts"], " W"),
+            number(row["clock_megahertz"], " MHz"),
+            number(row.get("enforced_watts"), " W"),
+            row.get("limited_by") or "-",
+        ]
         for row in status["limits"]
-    ]  # fmt: skip
+    ]
     yield _table("GPU POWER_LIMIT CLOCK_LIMIT IN_FORCE SET_BY", limits, 0, 1, 2, 3)
     nodes = [
-        [node["name"], node["state"], _mode_name(node["mode"]), _firing(node.get("firing")),
-         node["detail"]]
+        [
+            node["name"],
+            node["state"],
+            _mode_name(node["mode"]),
+            _firing(node.get("firing")),
+            node["detail"],
+        ]
         for node in status["nodes"] or ()
-    ]  # fmt: skip
+    ]
     yield _table("NODE CLUSTER_PROFILES MODE FIRING DETAIL", nodes)
 
 
 def history_sections(history: Json) -> Iterator[str]:
     """Render the revisions."""
     rows = [
-        [item["name"], item["source"], str(item["revision"]), item["at"],
-         "in force" if item["is_in_force"] else "superseded" if item["text"] else "deleted",
-         item["by"]]
+        [
+            item["name"],
+            item["source"],
+            str(item["revision"]),
+            item["at"],
+            "in force" if item["is_in_force"] else "superseded" if item["text"] else "deleted",
+            item["by"],
+        ]
         for item in history["revisions"]
-    ]  # fmt: skip
+    ]
     yield _table("PROFILE SOURCE REVISION TIME STATE BY", rows, 2) or "No revisions."
 
 
 def efficiency_sections(report: Json) -> Iterator[str]:
     """Render the efficiency report."""
-    node, jobs = report["node"], report["jobs"]
+    node = report["node"]
+    jobs = report["jobs"]
     yield labelled(
         [
             ("Node draw", figure_text(node["power_watts"], " W", 0)),
@@ -141,7 +170,8 @@ def efficiency_sections(report: Json) -> Iterator[str]:
         *figures, slowdown = (column.write(job, Units.AUTO) for column in WORKLOAD_COLUMNS)
         saved = figure_text(job["saved_ratio"], "%", 1, 100)
         state = (job["detail"] or job["optimizer"]) if job["is_running"] else "job ended"
-        name, gpu_count = job["name"] or job["id"], str(len(job["gpus"]))
+        name = job["name"] or job["id"]
+        gpu_count = str(len(job["gpus"]))
         rows.append([name, gpu_count, *figures, saved, slowdown, state])
     header = "JOB GPUS DRAW GPU_ENERGY CAPPED TOKENS/J SAVED PER_UNIT SLOWDOWN OPTIMIZER"
     yield _table(header, rows, *range(1, 9)) or "No jobs are using the GPUs."
@@ -162,7 +192,9 @@ def _mode_name(mode: str | None) -> str:
 
 
 def _change(change: Json) -> tuple[str, str]:
-    name, before, after = change["name"], change["before"], change["after"]
+    name = change["name"]
+    before = change["before"]
+    after = change["after"]
     if before and after:
         was = "see `esnode policy diff`" if before == after else f"was: {before}"
         return "~", f"{name}: {after}\n      {was}"

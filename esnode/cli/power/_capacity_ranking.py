@@ -38,7 +38,8 @@ def rank_racks(
     label: str, racks: Iterable[str], describe: Callable[[str], dict[str, Any]]
 ) -> dict[str, Any]:
     """Return the document of all racks. A rack that cannot be predicted has a reason instead."""
-    found, skipped = [], []
+    found = []
+    skipped = []
     for rack in racks:
         try:
             found.append(describe(rack))
@@ -119,7 +120,9 @@ def _notes(document: Document) -> Iterator[str]:
 
 
 def _row(rack: Document) -> list[str]:
-    read, outlook, chosen = rack["recording"], rack["outlook"], _chosen(rack)
+    read = rack["recording"]
+    outlook = rack["outlook"]
+    chosen = _chosen(rack)
     setup = "budget too low" if outlook["rows"][0]["missing_watts"] else "no gain"
     if rack.get("is_part_assumed"):
         setup = "row or feed binds"

@@ -50,7 +50,8 @@ def duration(seconds: float) -> str:
 
 def gain_range(gain: Document) -> str:
     """Format a gain's range over the measured speed curves."""
-    low, high = round(gain["low_points"]), round(gain["high_points"])
+    low = round(gain["low_points"])
+    high = round(gain["high_points"])
     return " to ".join(f"{one:+}" if one else "0" for one in sorted({low, high}))
 
 
@@ -124,7 +125,8 @@ def _growth(outlook: Document) -> Iterator[str]:
 def recommendation(document: Document) -> Iterator[str]:
     """Yield the nodes that can be added, and the set-up to choose or why there is none."""
     outlook = document["outlook"]
-    row, chosen = outlook["rows"][0], outlook.get("recommendation")
+    row = outlook["rows"][0]
+    chosen = outlook.get("recommendation")
     if not (row["missing_watts"] or document.get("is_part_assumed")):
         yield from _growth(outlook)
     if row["missing_watts"]:
@@ -204,8 +206,11 @@ def comparisons(document: Document) -> Iterator[str]:
             f"{percent(row['worst_job_speed_ratio'])}."
         )
     for gain in outlook.get("gains", ()):
-        ours, theirs, points = gain["method"], gain["against"], round(gain["points"])
-        subject, other = f"With {_counted(row['nodes'], 'node')}, {NAMES[ours]}", NAMES[theirs]
+        ours = gain["method"]
+        theirs = gain["against"]
+        points = round(gain["points"])
+        subject = f"With {_counted(row['nodes'], 'node')}, {NAMES[ours]}"
+        other = NAMES[theirs]
         spread = f"Range: {gain_range(gain)}."
         if points > GAIN_POINTS_MIN:
             yield f"{subject} is {points} points faster than {other}. {spread}"

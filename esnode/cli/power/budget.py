@@ -142,7 +142,8 @@ def set_(
     if spread and (circuit is None or circuit.phases != 3):
         fail("--spread needs --breaker with --phases 3", code=EXIT_USAGE)
     requested_watts = _read_budget(watts, circuit)
-    peak_watts, is_stderr = _read_peak(peak, circuit, requested_watts), as_json or not dry_run
+    peak_watts = _read_peak(peak, circuit, requested_watts)
+    is_stderr = as_json or not dry_run
     fallback_watts = _read_fallback(fallback)
     if circuit:
         echo(f"{circuit.arithmetic()}\n", err=is_stderr)
@@ -152,17 +153,30 @@ def set_(
     plan: FirstBudgetPlan | BudgetChangePlan | DomainGrowthPlan
     if racks is None:
         plan = operator.plan_budget(
-            rack, requested_watts, peak_watts=peak_watts, if_changed=if_changed, keep_cut=keep_cut,
-            min_nodes=min_nodes, fallback_watts=fallback_watts, feeds=feeds or (),
-        )  # fmt: skip
+            rack,
+            requested_watts,
+            peak_watts=peak_watts,
+            if_changed=if_changed,
+            keep_cut=keep_cut,
+            min_nodes=min_nodes,
+            fallback_watts=fallback_watts,
+            feeds=feeds or (),
+        )
     elif min_nodes:
         fail("--min-nodes applies to a rack's first budget, not to --racks", code=EXIT_USAGE)
     else:
         plan = operator.plan_domain(
-            rack, racks, requested_watts, peak_watts=peak_watts, if_changed=if_changed,
-            keep_cut=keep_cut, fallback_watts=fallback_watts, feeds=feeds or (),
-        )  # fmt: skip
-    endpoint, context = operator.agent.endpoint, plan.context
+            rack,
+            racks,
+            requested_watts,
+            peak_watts=peak_watts,
+            if_changed=if_changed,
+            keep_cut=keep_cut,
+            fallback_watts=fallback_watts,
+            feeds=feeds or (),
+        )
+    endpoint = operator.agent.endpoint
+    context = plan.context
     reader = endpoint if dry_run or not is_sure else None  # a cut must not wait for other racks
     rating_watts = circuit.rating_watts if circuit else None
     wiring = BreakerPlan(steps=())
@@ -189,7 +203,8 @@ def set_(
         echo("\n".join(wiring.steps), err=is_stderr)
         question = f"Record the breaker of {plan.config.domain_id}?"
     else:
-        config, text = plan.config, budget_text(plan.watts, plan.peak_watts)
+        config = plan.config
+        text = budget_text(plan.watts, plan.peak_watts)
         if plan.effect is None:
             for line in wiring.warnings:
                 note(f"! {line}")
@@ -219,7 +234,8 @@ def set_(
         echo(fitted(f"! {line}", indent=2), err=is_stderr)
     if not dry_run:
         confirm(question, is_sure=is_sure)
-        wait_seconds, step_seconds = seconds_of("--wait", wait), seconds_of("--timeout", TIMEOUT)
+        wait_seconds = seconds_of("--wait", wait)
+        step_seconds = seconds_of("--timeout", TIMEOUT)
         if wiring.steps:
             apply_plan(operator, wiring, as_json=as_json)
         apply_plan(

@@ -40,7 +40,8 @@ PATH = "/v1/control/calibration"
 RUN_SCHEMA = "esnode.calibration_run/1"
 _BOUND_RATIO_MAX = 1.1
 """An upper bound includes the meter's noise, so it can be a little above a correct reserve."""
-HOLD_SECONDS_MIN, HOLD_SECONDS_MAX = 2, 600
+HOLD_SECONDS_MIN = 2
+HOLD_SECONDS_MAX = 600
 POLL_SECONDS = 0.5
 RESTORE_SECONDS = 15.0
 DETACHED_SECONDS = 10.0
@@ -140,7 +141,8 @@ def calibrate(
         )
     if report and not os.access(report.parent, os.W_OK):
         fail(f"--report: {report.parent} is not a writable directory", code=EXIT_USAGE)
-    is_own_load, command = bool(command), command or shipped_load()
+    is_own_load = bool(command)
+    command = command or shipped_load()
     if shutil.which(command[0]) is None:
         fail(
             f"load command {command[0]!r} was not found or is not executable; give the program "
@@ -351,7 +353,8 @@ def _supervise(
 
 def _follow(renew: Callable[[], dict[str, Any]], exit_code: Callable[[], int | None]) -> str:
     """Print progress until the run ends. Return the error, or "" on success."""
-    shown, loaded_seconds = "", monotonic_seconds()
+    shown = ""
+    loaded_seconds = monotonic_seconds()
     while not ((run := renew())["result"] or run["error"]):
         if run["progress"] != shown:
             note(fitted(shown := run["progress"]))

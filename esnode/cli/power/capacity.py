@@ -121,10 +121,13 @@ def capacity(
     is_ranking = bool(by and not rack)
     with progress_line() as show:
         terms: dict[str, Any] = {
-            "budget_watts": watts, "peak_watts": peak_watts, "period_ms": period_ms,
-            "added": (added or 0) if is_ranking else added, "on_progress": show,
+            "budget_watts": watts,
+            "peak_watts": peak_watts,
+            "period_ms": period_ms,
+            "added": (added or 0) if is_ranking else added,
+            "on_progress": show,
             "fallback_watts": fallback_watts,
-        }  # fmt: skip
+        }
         if recording:
             if watts is None:
                 fail("pass --budget WATTS: the power that the nodes share", code=EXIT_USAGE)

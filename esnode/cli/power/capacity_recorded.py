@@ -119,7 +119,8 @@ def describe_recording(
     from esnode.recordings.series import SeriesSet
     from esnode.sdk import InvalidRequest
 
-    rack_options, label = _rack_options(options), by or "rack"
+    rack_options = _rack_options(options)
+    label = by or "rack"
     margin = _ratio("--margin", options["margin"], 0, MARGIN_PPM_MAX / MILLION)
     margin_ppm = MARGIN_PPM_DEFAULT if margin is None else round(margin * MILLION)
     codes = {SourceForbids: EXIT_NOT_ALLOWED, SourceUnreachable: EXIT_UNREACHABLE}
@@ -193,7 +194,8 @@ def _describe(
     from esnode.sdk._capacity_document import describe_capacity
     from esnode.sdk._demand import NodeReading
 
-    slots, readings = [], {}
+    slots = []
+    readings = {}
     for number, (name, node) in enumerate(recorded.nodes.items()):
         node_id = NodeId(number.to_bytes(16, "big"))
         slots.append(Slot(name=name, floor_watts=round(node.demand.floor_watts), node_id=node_id))

@@ -77,7 +77,9 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
     basis = (*verdict.what_was_read(document), *verdict.recorded_draw(document), *cautions)
     page.add("What this rests on", html.paragraphs(basis))
     page.add("With a feed lost", html.paragraphs(_fallback_lines(document)))
-    methods, legend, rows = _methods(document), _legend(document), document["outlook"]["rows"]
+    methods = _methods(document)
+    legend = _legend(document)
+    rows = document["outlook"]["rows"]
     setups = [
         [_HEADINGS[column], percent(rows[0][f"{name}_speed_ratio"]), text]
         for name, (column, text) in zip(methods, legend, strict=False)
@@ -130,7 +132,8 @@ def _answer_first(document: Mapping[str, Any]) -> list[str]:
     """Order the recommendation. It leads with the nodes that fit or, if none does, the gain."""
     lines = list(verdict.recommendation(document))
     outlook = document["outlook"]
-    added, chosen = outlook.get("added_nodes"), outlook.get("recommendation") or {}
+    added = outlook.get("added_nodes")
+    chosen = outlook.get("recommendation") or {}
     if added and not any(added.values()) and chosen.get("command") and lines[1:]:
         no_room, gain, *steps = lines
         return [gain, no_room, *steps]
@@ -164,7 +167,9 @@ def _draw_chart(document: Mapping[str, Any]) -> tuple[str, str]:
     def points(draws: list[dict[str, Any]]) -> html.Points:
         return [(parse_since(one["at"]), one["watts"]) for one in draws]
 
-    read, series, notes = document.get("recording"), {}, []
+    read = document.get("recording")
+    series = {}
+    notes = []
     if not read or any(node["estimated_ratio"] for node in document["demand"]):
         series["Without caps (sampled estimate)"] = (
             html.PALE_BLUE,
@@ -185,7 +190,8 @@ def _draw_chart(document: Mapping[str, Any]) -> tuple[str, str]:
 def _fallback_lines(document: Mapping[str, Any]) -> Iterator[str]:
     if not (fallback := document.get("fallback")):
         return
-    opening, room = f"With a feed lost ({fallback['watts']:,} W)", fallback["added_nodes_max"]
+    opening = f"With a feed lost ({fallback['watts']:,} W)"
+    room = fallback["added_nodes_max"]
     if room is None:
         yield f"{opening}, the floors do not fit: they need {fallback['lowest_watts']:,} W."
     else:
@@ -246,7 +252,8 @@ def _table(document: Mapping[str, Any]) -> tuple[list[str], list[list[str]]]:
 
 
 def _legend(document: Mapping[str, Any]) -> list[tuple[str, str]]:
-    outlook, methods = document["outlook"], _methods(document)
+    outlook = document["outlook"]
+    methods = _methods(document)
     peak = verdict.kilowatts(outlook["peak_watts"] or 0)
     legend = [(_COLUMNS[name], _MEANINGS[name].format(peak=peak)) for name in methods]
     shown = NAMES[outlook.get("method", methods[-1])]
@@ -259,12 +266,11 @@ def _legend(document: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def _demand_lines(document: Mapping[str, Any]) -> list[str]:
-    nodes, lines = document["demand"], []
+    nodes = document["demand"]
+    lines = []
     if recorded := [period for period in nodes if period["source"] == "history"]:
-        start, end = (
-            min(period["from"] for period in recorded),
-            max(period["to"] for period in recorded),
-        )
+        start = min(period["from"] for period in recorded)
+        end = max(period["to"] for period in recorded)
         lines.append(f"Recorded demand of {len(recorded)}/{len(nodes)} nodes, {start} to {end}.")
         lines += verdict.short_record_warning(start, end)
     else:

@@ -54,7 +54,8 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     endpoint = query_endpoint(ctx) if is_remote else control_endpoint(ctx, socket_path)
     line = last_printed = ""
     while True:
-        asked_at, previous = monotonic_seconds(), line
+        asked_at = monotonic_seconds()
+        previous = line
         seconds = max(0.1 if previous else _SHORT_REQUEST_SECONDS, ends - asked_at)
         is_open, line = query_gate(endpoint, seconds)
         if is_open:

@@ -126,6 +126,7 @@ def _print_proposal(ctx: click.Context, rack: str | None, budget: str | None) ->
     cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
     power = read_power(endpoint)
     with parsing_response(endpoint.shown):
-        machines, own = read_machines(cluster), read_local_bounds(power)
+        machines = read_machines(cluster)
+        own = read_local_bounds(power)
     proposal = propose(rack or str(power["rack"]), machines, own, budget_watts=watts)
     echo(write_proposal(proposal), nl=False)

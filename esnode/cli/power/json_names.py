@@ -22,6 +22,7 @@ def with_plainer_names(value: Any) -> Any:
     copy = {key: with_plainer_names(item) for key, item in value.items()}
     copy |= {name: copy[key] for key, name in _PLAINER.items() if key in copy}
     if "share_watts" in copy:  # the SHARE column excludes the floor
-        share, floor = copy["share_watts"], copy.get("floor_watts")
+        share = copy["share_watts"]
+        floor = copy.get("floor_watts")
         copy["above_floor_watts"] = None if share is None or floor is None else share - floor
     return copy

@@ -103,7 +103,8 @@ def add(
 
     if bool(racks) == is_all:
         fail("name the racks to limit, or pass --all, but not both", code=EXIT_USAGE)
-    target, ramp_seconds = _target(to, reduce), int(seconds_of("--ramp", ramp))
+    target = _target(to, reduce)
+    ramp_seconds = int(seconds_of("--ramp", ramp))
     plan_periods(start, until, duration, is_daily=is_daily, now=now_unix_seconds())  # checks --for
     operator = open_operator(ctx, keys)
     plan = operator.plan_limit(

@@ -42,7 +42,8 @@ def preview_limit(
                 session.endpoint, context.machines, one.config, one.watts, is_mean=terms.is_mean
             )
             row.append("none" if terms.is_mean else _parked(session, context, one))
-    budget, total = sum(one.config.budget_watts for one in targets), total_watts(targets)
+    budget = sum(one.config.budget_watts for one in targets)
+    total = total_watts(targets)
     draw = None if None in draws else sum(filter(None, draws))
     if len(rows) > 1:
         rows.append(_cells("total", budget, draw, total) + [""] * (len(head) - 5))
@@ -72,7 +73,8 @@ def _cells(name: str, budget: int, draw: float | None, watts: int) -> list[str]:
 
 
 def _draw_watts(context: PowerContext, target: RackTarget) -> float | None:
-    rack, holders = target.rack, set(target.config.holders)
+    rack = target.rack
+    holders = set(target.config.holders)
     draws = [
         node.draw_watts for node in context.machines if node.rack == rack or node.node_id in holders
     ]
@@ -93,7 +95,8 @@ def _parked(session: Session, context: PowerContext, target: RackTarget) -> str:
 
 
 def _schedule(session: Session, terms: LimitAdded) -> str:
-    (start, seconds, days), ramp = terms.periods[0], terms.ramp_seconds
+    (start, seconds, days) = terms.periods[0]
+    ramp = terms.ramp_seconds
     delay = start - int(unix_seconds())
     rows = [
         ("from", utc_text(start), f"in {duration(delay)}" if delay > 0 else "now"),

@@ -95,7 +95,8 @@ def report(
     if limit is None:
         if not records:
             find_limit(known, limit_id)  # exits
-        limit, racks = _describe_discarded(records), [rack for rack in racks if rack["record"]]
+        limit = _describe_discarded(records)
+        racks = [rack for rack in racks if rack["record"]]
     if day is not None and not records:
         fail(f"no node has a record of limit {limit_id} on {day.date()}", code=EXIT_DEGRADED)
     if limit["state"] == "scheduled" and not records:
@@ -153,7 +154,8 @@ def _read_rack(
     from esnode.sdk._context import read_rack_power
     from esnode.sdk._demand import node_reader
 
-    records, problems = [], []
+    records = []
+    problems = []
     nodes = [node for node in machines if node.rack == rack]
     if ":" in rack:
         domains = read_domains(read_rack_power(endpoint, rack, ""))

@@ -68,11 +68,13 @@ def join(
     from esnode.cli.power.previews import preview_change, preview_join
     from esnode.cli.power.slowdown import _newcomer_warnings, change_slowdown
 
-    floor_watts, seconds = watts_or_none("--floor", floor), seconds_of("--timeout", timeout)
+    floor_watts = watts_or_none("--floor", floor)
+    seconds = seconds_of("--timeout", timeout)
     operator = open_operator(ctx, keys)
     slot = _default_slot(operator, node) if slot is None else slot
     plan = operator.plan_join(node, slot, floor_watts=floor_watts, domain=currency)
-    context, layout = plan.context, plan.layout
+    context = plan.context
+    layout = plan.layout
     for above in plan.above:
         echo(preview_join(above.command, plan.machine.name), err=as_json or not dry_run)
         for line in above.warnings:

@@ -13,7 +13,8 @@ Document = Mapping[str, Any]
 
 def render_meters(document: Document, look: TableStyle) -> str:
     """Render the rack total, PUE and each meter; empty without meters."""
-    rack, pue = document.get("rack_meter"), document.get("pue")
+    rack = document.get("rack_meter")
+    pue = document.get("pue")
     local = document.get("meters") or ()
     rows = [{**meter, "role": "rack"} for meter in rack["meters"]] if rack else []
     for domain in document.get("currencies", ()):
@@ -51,7 +52,8 @@ def _row(meter: Document, style: TableStyle) -> tuple[str, ...]:
 
 
 def _rack_facts(rack: Document, style: TableStyle) -> list[tuple[str, str, str]]:
-    missing, static = rack["nodes_missing_count"], rack["static_watts"]
+    missing = rack["nodes_missing_count"]
+    static = rack["static_watts"]
     unaccounted = long_watts(rack["unaccounted_watts"], style.units)
     is_divided = unaccounted == UNKNOWN and None not in (rack["watts"], rack["nodes_watts"])
     return [
@@ -79,9 +81,7 @@ def _rack_facts(rack: Document, style: TableStyle) -> list[tuple[str, str, str]]
 def _pue_fact(pue: Document, style: TableStyle) -> tuple[str, str, str]:
     if pue["ratio"] is None:
         return "PUE", UNKNOWN, cell_text(pue["reason"])
-    facility, it = (
-        long_watts(pue["facility_watts"], style.units),
-        long_watts(pue["it_watts"], style.units),
-    )
+    facility = long_watts(pue["facility_watts"], style.units)
+    it = long_watts(pue["it_watts"], style.units)
     source = "IT meters" if pue["it_source"] == "meters" else "this cluster"
     return "PUE", f"{pue['ratio']:.2f}", f"facility {facility}, {source} {it}"

@@ -76,7 +76,8 @@ def _emptiness(slot: "GenesisSlot") -> str:
 
 def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: str = "") -> str:
     """Preview the cap changes and the nodes that would be parked."""
-    old, new = plan.old_watts, plan.new_watts
+    old = plan.old_watts
+    new = plan.new_watts
     peaks = (plan.command.peak_watts, plan.old_peak_watts)
     peak, old_peak = ("none" if watts is None else watts_text(watts) for watts in peaks)
     sums = figures(

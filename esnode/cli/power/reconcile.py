@@ -20,7 +20,8 @@ from esnode.sdk._progress import Progress
 from esnode.sdk._reconciler import Reconciler
 from esnode.sdk._text import budget_text
 
-_QUICK_PASSES, _QUICK_SECONDS = 10, 1.0
+_QUICK_PASSES = 10
+_QUICK_SECONDS = 1.0
 """Passes that follow a signature at a short interval, because most changes take several records."""
 
 
@@ -56,7 +57,8 @@ def reconcile(
         return
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     session.on_progress = _print
-    reconciler, quick_passes = Reconciler(session, racks, site), 1
+    reconciler = Reconciler(session, racks, site)
+    quick_passes = 1
     while True:
         quick_passes = _QUICK_PASSES if reconciler.step() else quick_passes - 1
         time.sleep(_QUICK_SECONDS if quick_passes >= 0 else seconds)

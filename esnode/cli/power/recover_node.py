@@ -103,7 +103,8 @@ def recover(
         confirm(f"Confirm that {names} is powered off, and recover?", is_sure=is_sure)
         with message_on_interrupt("the recovery is incomplete; run the command again"):
             document = final_document(operator, plan, timeout_seconds=seconds, on_progress=_print)
-    jobs, errors = document["jobs"], document["power_errors"]
+    jobs = document["jobs"]
+    errors = document["power_errors"]
     if as_json:
         echo(json.dumps(document, indent=2))
     elif not dry_run:

@@ -73,7 +73,8 @@ def reset(
 
 
 def _preview(context: "PowerContext", record: "RetireCommand", reports: "Reports") -> str:
-    names, slots = context.names, dict(record.added)
+    names = context.names
+    slots = dict(record.added)
     lines = [f"RESET LEDGERS of {record.domain_id}", ""]
     for node_id in (*record.signers, *record.retired):
         if node_id in record.retired:

@@ -80,10 +80,8 @@ def _own(document: NodePowerStatus, style: TableStyle) -> str:
         f"NODE {cell_text(document['node'])}  {style.paint(label, STATE_WORDS.get(state, state))}",
     ]
     if is_governed:
-        draw, in_force = (
-            long_watts(cap.get("draw_watts"), style.units),
-            long_watts(cap.get("in_force_watts"), style.units),
-        )
+        draw = long_watts(cap.get("draw_watts"), style.units)
+        in_force = long_watts(cap.get("in_force_watts"), style.units)
         reason = f" ({cell_text(cap['reason'])})" if cap.get("reason") else ""
         bound = "at most " if cap.get("draw_source") == "bound" else ""
         is_uncapped = in_force == UNKNOWN and state != "enforcing"
@@ -117,7 +115,8 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
     if domain.get("is_shadow"):
         shown = style.paint(f"grade {grade}", "warning")
     observed = {slot["slot"] for slot in domain["slots"] if slot.get("is_observing")}
-    budget, draw = figure(domain["budget_watts"]), figure(domain["draw_watts"])
+    budget = figure(domain["budget_watts"])
+    draw = figure(domain["draw_watts"])
     slots = domain["slots"]
     telling = [slot for slot in slots if slot["state"] not in ("empty", "off", "static")]
     is_part = (figure(domain.get("draw_known_count")) or 0) < len(telling)
@@ -135,7 +134,8 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
     if modelled := domain.get("draw_modelled_count"):
         reporting += f", {count(modelled)} by a model that can be far too low"
     if bound is not None and (metered := figure(domain.get("metered_watts"))) is not None:
-        headroom, basis = long_watts(bound - metered, style.units), f"{name} less metered draw"
+        headroom = long_watts(bound - metered, style.units)
+        basis = f"{name} less metered draw"
     elif modelled:
         basis += "; not measured, and possibly much less"
     facts = [
@@ -286,7 +286,8 @@ def _who(row: Row) -> str:
 
 def _share(row: Row) -> float | None:
     """Return the watts above the floor; `share_watts` includes the floor."""
-    worth, floor = figure(row.get("share_watts")), figure(row.get("floor_watts"))
+    worth = figure(row.get("share_watts"))
+    floor = figure(row.get("floor_watts"))
     return None if worth is None or floor is None else worth - floor
 
 
@@ -315,7 +316,8 @@ def _slots(domain: DomainStatus, style: TableStyle) -> str:
         units=style.units,
         paint=lambda text, word: style.paint(text, STATE_WORDS.get(word.partition(",")[0], word)),
     )
-    columns, notes = list(SLOT_COLUMNS), _reasons(domain["slots"])
+    columns = list(SLOT_COLUMNS)
+    notes = _reasons(domain["slots"])
     if "prediction" in domain:
         columns.insert(4, _watts_column("PREDICTED", "predicted_cap_watts", keeps=18))
         notes.append(" PREDICTED: the cap at the present load, if every node enforced the budget")
@@ -369,7 +371,8 @@ def _devices(devices: Sequence[Row], style: TableStyle) -> str:
 
 def _settle(cap: Mapping[str, Any]) -> str:
     """Compare the measured settle time with the configured one."""
-    configured, seen = figure(cap.get("settle_seconds")), cap.get("settle_seen")
+    configured = figure(cap.get("settle_seconds"))
+    seen = cap.get("settle_seen")
     if configured is None or not isinstance(seen, Mapping):
         return ""
     return (

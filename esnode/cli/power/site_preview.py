@@ -69,7 +69,8 @@ def plan_document(
 
 def render_plan(document: SitePlanDocument) -> str:
     """Render the steps in order, then the warnings."""
-    steps, lines = document["steps"], ["Nothing to change."]
+    steps = document["steps"]
+    lines = ["Nothing to change."]
     if steps:
         rows = [
             [str(number), cell_text(one["line"]), _acknowledgers(one), _slowdown(one)]

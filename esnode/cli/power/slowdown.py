@@ -116,7 +116,8 @@ def _fallback_effect(
     socket: AgentEndpoint, machines: Sequence[InventoryNode], layout: Layout, watts: int
 ) -> str:
     """Describe the caps and the slowdown while a fallback applies."""
-    present, setting = known_demands(read_slots(socket, machines, layout)), Setting(layout, watts)
+    present = known_demands(read_slots(socket, machines, layout))
+    setting = Setting(layout, watts)
     if not any(node.gpus for node in present.values()):
         return "Caps with a feed lost are unknown: no node reports GPUs with a power limit."
     rows = []

@@ -33,10 +33,20 @@ BAD_STATES = ("parked", "quarantined", "unavailable")
 @click.option("--rack", metavar="RACK", help="The same as the argument.")
 @click.option("--gpus", "has_gpus", is_flag=True, help="Also show this node's devices.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power/1).")
-@click.option("--watch", "-w", is_flag=False, flag_value="2s", metavar="[TIME]",
-              help="Refresh every TIME (default 2s).")  # fmt: skip
-@click.option("--units", type=click.Choice([unit.value for unit in Units]),
-              default=Units.AUTO.value, help="Unit of power values.")  # fmt: skip
+@click.option(
+    "--watch",
+    "-w",
+    is_flag=False,
+    flag_value="2s",
+    metavar="[TIME]",
+    help="Refresh every TIME (default 2s).",
+)
+@click.option(
+    "--units",
+    type=click.Choice([unit.value for unit in Units]),
+    default=Units.AUTO.value,
+    help="Unit of power values.",
+)
 @click.pass_context
 @exits_on_error
 def status(

@@ -9,7 +9,10 @@ import click
 
 HINTS_MAX = 3
 WORDS_MAX = 4
-NAME, OPTION, SUMMARY, HELP = 8.0, 4.0, 3.0, 1.0
+NAME = 8.0
+OPTION = 4.0
+SUMMARY = 3.0
+HELP = 1.0
 """The weight of a word, by where the command has it."""
 SYNONYMS = (
     "estimate predict forecast", "unfreeze thaw", "resume unpause continue",
@@ -44,7 +47,8 @@ def entries(ctx: click.Context, group: click.Group, path: tuple[str, ...] = ()) 
         is_replaced = name in getattr(group, "replaced", ())
         if is_replaced or not (command := group.get_command(ctx, name)) or command.hidden:
             continue
-        own, summary = (*path, name), command.get_short_help_str(200)
+        own = (*path, name)
+        summary = command.get_short_help_str(200)
         flags = [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
         options = {stem: flag for one in flags for flag in one.opts for stem in stems(flag)}
         values = [str(v) for one in command.params for v in getattr(one.type, "choices", ())]

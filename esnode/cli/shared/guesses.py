@@ -91,11 +91,13 @@ _ADVICE = {
 
 def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageError:
     """Return the error with the right command in place of a guess at a typo, if one is known."""
-    names, ctx = list[str](), error.ctx
+    names = list[str]()
+    ctx = error.ctx
     while ctx is not None and ctx.parent is not None:
         names.insert(0, ctx.command.name or "")
         ctx = ctx.parent
-    known, message = _ADVICE.get(" ".join(names), {}), error.format_message()
+    known = _ADVICE.get(" ".join(names), {})
+    message = error.format_message()
     has_extra = type(error) is click.UsageError and any(f"({word}" in message for word in words)
     if names in (["cluster", "drain"], ["cluster", "undrain"]) and has_extra:
         hint = "name several nodes as one host list, such as n2,n3 or 'gpu-[01-04]'"

@@ -5,13 +5,15 @@ import click
 from cluster.base import system
 from esnode.cli.shared.context import EXIT_USAGE, fail
 
-_COMMANDS = frozenset({
-    "esnode.cli.demo:demo",
-    "esnode.cli.node:node",
-    "esnode.cli.power.calibrate:calibrate",
-    "esnode.cli.power_helper:power_helper",
-    "esnode.cli.simulated:simulated",
-})  # fmt: skip
+_COMMANDS = frozenset(
+    {
+        "esnode.cli.demo:demo",
+        "esnode.cli.node:node",
+        "esnode.cli.power.calibrate:calibrate",
+        "esnode.cli.power_helper:power_helper",
+        "esnode.cli.simulated:simulated",
+    }
+)
 
 
 def require_linux(ctx: click.Context, advice: str = "run it on a node") -> None:

@@ -31,7 +31,8 @@ class ProgressPrinter:
         self, *, as_json: bool = False, prints_records: bool = True, prints_steps: bool = True
     ) -> None:
         self._prints_steps = prints_steps
-        self._as_json, self._prints_records = as_json, prints_records
+        self._as_json = as_json
+        self._prints_records = prints_records
         self._is_line_open = False
         self.kinds: set[str] = set()
         """The kinds of the reports so far."""

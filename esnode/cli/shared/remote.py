@@ -98,7 +98,8 @@ def connecting() -> Iterator[None]:
 
 def exiting_endpoint(endpoint: "AgentEndpoint") -> "AgentEndpoint":
     """Return an endpoint whose lost connection ends the command with exit code 3."""
-    request, stream = endpoint.relay, endpoint.relay_stream
+    request = endpoint.relay
+    stream = endpoint.relay_stream
     if request is None or stream is None:
         return endpoint
 

@@ -241,7 +241,8 @@ def _limit_command(context: click.Context, gpu: str, watts: int, path: Path | No
     """
 
     def limit(chosen: Gpu) -> LimitSet:
-        lowest, highest = _lowest_limit_watts(chosen), PARTS[chosen.part].limit_max_watts
+        lowest = _lowest_limit_watts(chosen)
+        highest = PARTS[chosen.part].limit_max_watts
         if not lowest <= watts <= highest:
             raise click.UsageError(f"WATTS must be from {lowest:g} to {highest:g}")
         return LimitSet(gpu=chosen.uuid, watts=watts)

@@ -33,7 +33,8 @@ def play_trace(store: Store, file: Path, node: str | None, load: Load) -> None:
             f"start the agent with --hardware simulated:h100x{max(columns) + 1}",
             code=EXIT_USAGE,
         )
-    step, started = trace.step_seconds, monotonic_seconds()
+    step = trace.step_seconds
+    started = monotonic_seconds()
     duration = step * len(trace.rows)
     echo(f"playing {duration:.0f} s of demand on {len(columns)} GPUs; Ctrl-C stops it", err=True)
     try:
@@ -63,7 +64,8 @@ def _load_changes(watts: Mapping[int, float], load: Load, machine: Machine) -> l
     changes = []
     for gpu in machine.gpus:
         if gpu.index in watts:
-            idle, full = board(gpu)[1].idle_watts, full_demand_watts(gpu, load.kind)
+            idle = board(gpu)[1].idle_watts
+            full = full_demand_watts(gpu, load.kind)
             ratio = (watts[gpu.index] - idle) / max(1.0, full - idle)
             wanted = replace(load, ratio=round(min(1.0, max(0.0, ratio)), 3))
             if wanted != gpu.load:

@@ -81,7 +81,8 @@ def _why_off(status: NodeStatus) -> str:
 
 def page(view: View) -> Page:
     """Incidents, risk scores and hardware events."""
-    status, query = view.status, view.of_node(EVENTS)
+    status = view.status
+    query = view.of_node(EVENTS)
     incidents = status.get("rca_events") or []
     steps = [f"Next step: {_next_step(row)}" for row in incidents[:1] if _next_step(row)]
     causes = Table(

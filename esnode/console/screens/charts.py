@@ -17,7 +17,8 @@ from esnode.display.fields import byte_rate
 from esnode.display.text import UNKNOWN, number, size
 from esnode.readings.schemas.status import NodeStatus
 
-HOUR, DAY = 3600, 86400
+HOUR = 3600
+DAY = 86400
 RANGES = (0, DAY, HOUR)
 """Chart ranges in seconds, in reverse order of the `h` key."""
 _POINTS = 120
@@ -89,14 +90,16 @@ def history(view: View, signal: Signal, seconds: int, points: int = _POINTS) -> 
     document = view.get(view.of_node(query))
     if not document.get("series"):
         return []
-    start, step = document["from_ms"], document["step_ms"]
+    start = document["from_ms"]
+    step = document["step_ms"]
     scale = 100 if signal.metric.endswith("_ratio") else 1
     buckets = defaultdict(list)
     for series in document["series"]:
         for at, value in series["points"]:
             if value is not None:
                 buckets[(at - start) // step].append(scale * value)
-    combine, count = signal.per_gpu or fmean, min(points, (document["to_ms"] - start) // step) + 1
+    combine = signal.per_gpu or fmean
+    count = min(points, (document["to_ms"] - start) // step) + 1
     return [combine(buckets[at]) if at in buckets else None for at in range(count)]
 
 
@@ -115,7 +118,8 @@ def _caps(view: View, signal: Signal, seconds: int) -> list[float | None]:
     if signal not in (GPU_DRAW, NODE_DRAW):
         return []
     cap = _GPU_CAP if signal is GPU_DRAW else _NODE_CAP
-    opened, cluster = view.route.node, view.store.cluster
+    opened = view.route.node
+    cluster = view.store.cluster
     if cap is _GPU_CAP:
         live = view.store.sample(view.of_node(STATUS), cap.title, cap.read(view.status))
     else:  # only the members of a cluster have a node cap
@@ -147,7 +151,8 @@ def live_chart(
 
 def charts(view: View, *signals: Signal) -> list[Chart]:
     """Return a chart for each signal that has data."""
-    status, seconds = view.status, view.history_seconds
+    status = view.status
+    seconds = view.history_seconds
     result = []
     for at, signal in enumerate(signals):
         live = view.store.sample(view.of_node(STATUS), signal.title, signal.read(status))
@@ -160,7 +165,8 @@ def charts(view: View, *signals: Signal) -> list[Chart]:
         chart.write, chart.top = signal.write, _top(signal, status)
         chart.style = SERIES[at % len(SERIES)]
         if stored:
-            chart.values, chart.step_seconds = stored, seconds / _POINTS
+            chart.values = stored
+            chart.step_seconds = seconds / _POINTS
             legend = "─ cap, " if any(caps) else ""
             chart.caption = f"{legend}up to {seconds // HOUR} h"
         if any(value is not None for value in chart.values):
@@ -172,7 +178,8 @@ def _shown_racks(store: Store) -> list[Row]:
     """Return the racks that get a chart: overloaded ones first, then the own."""
     if not (cluster := store.cluster):
         return []
-    over, own = overloaded_racks(store), cluster["asked"]["rack"]
+    over = overloaded_racks(store)
+    own = cluster["asked"]["rack"]
     racks = sorted(cluster["racks"], key=lambda rack: (rack["id"] not in over, rack["id"] != own))
     return list(racks[:_RACK_CHARTS_MAX])
 
@@ -197,13 +204,15 @@ def sample_racks(store: Store) -> None:
 
 def rack_charts(view: View, only: str | None = None) -> list[Chart]:
     """Chart the draw of one rack, or of a few, against the budget."""
-    cluster, result = view.store.cluster, []
+    cluster = view.store.cluster
+    result = []
     racks: Sequence[Row] = cluster["racks"] if cluster and only else _shown_racks(view.store)
     for rack in racks:
         if only in (None, rack["id"]):
             draws, budgets = sample_power(view.store, rack, "budget")
             title = f"Rack {rack['id']} draw {long_watts(draws[-1])}"
             chart = live_chart(view, title, draws, budgets, "budget")
-            chart.style, chart.marks_excess = GREEN, True
+            chart.style = GREEN
+            chart.marks_excess = True
             result.append(chart)
     return result

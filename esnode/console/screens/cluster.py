@@ -64,7 +64,8 @@ _DRAIN_KEYS = (
 
 
 def _node_table(view: View, title: str, nodes: Sequence[Row], keys: Sequence[RowKey]) -> Table:
-    levels, offenders = alert_levels(view.store), cap_ignorers(view.store)
+    levels = alert_levels(view.store)
+    offenders = cap_ignorers(view.store)
     return Table(
         title,
         _NODE_COLUMNS,
@@ -86,7 +87,8 @@ def _power_bar(row: Row, *, is_over: bool) -> Graphic:
 def page(view: View) -> Page:
     """All racks and nodes, or those of the rack that the user has opened."""
     cluster = view.require_cluster()
-    racks, nodes = cluster["racks"], cluster["nodes"]
+    racks = cluster["racks"]
+    nodes = cluster["nodes"]
     if opened := view.route.subject:
         racks = [rack for rack in racks if rack["id"] == opened.id]
         nodes = [node for node in nodes if node["rack"] == opened.id]

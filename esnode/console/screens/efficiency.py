@@ -36,9 +36,11 @@ _RULES = (
 
 def page(view: View) -> Page:
     """Efficiency, savings per workload and the state of each policy."""
-    status, query = view.status, view.of_node(EFFICIENCY)
+    status = view.status
+    query = view.of_node(EFFICIENCY)
     savings = view.get(query)
-    rate, draw = status["app_tokens_per_sec"], status["node_power_watts"]
+    rate = status["app_tokens_per_sec"]
+    draw = status["node_power_watts"]
     per_watt = rate / draw if rate is not None and draw else None
     hint = "" if status["app"]["endpoints"] else " (no inference server is scraped)"
     output: list[Fact] = [

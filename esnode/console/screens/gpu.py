@@ -101,7 +101,8 @@ def _down_notes(status: NodeStatus) -> list[str]:
 
 def gpu_table(view: View) -> Table:
     """One row for each GPU."""
-    status, query = view.status, view.of_node(STATUS)
+    status = view.status
+    query = view.of_node(STATUS)
 
     def trend(gpu: Row) -> Graphic:
         return sparkline(view.store.sample(query, gpu["uuid"], gpu.get("util_percent")), 100)

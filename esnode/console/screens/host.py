@@ -63,7 +63,8 @@ def _root_disk(status: NodeStatus) -> Graphic:
 
 
 def _traffic(status: NodeStatus) -> str:
-    rx, tx = charts.RECEIVED.text(status), charts.SENT.text(status)
+    rx = charts.RECEIVED.text(status)
+    tx = charts.SENT.text(status)
     return f"{cell_text(status['primary_nic'])}  Rx {rx}  Tx {tx}"
 
 

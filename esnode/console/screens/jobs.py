@@ -127,7 +127,8 @@ def _migrations(view: View) -> Table:
         key=lambda n: (not n["is_asked"], not find(n, "jobs", "migrating"), n["rack"] != rack)
     )
     jobs = {job["id"]: job for job in view.watch(CLUSTER_JOBS).get("jobs", ())}
-    rows, answered = [], 0
+    rows = []
+    answered = 0
     for node in nodes[:MIGRATION_NODES_MAX]:
         read = view.get if node["is_asked"] or find(node, "jobs", "migrating") else view.watch
         document = read(MIGRATIONS._replace(node="" if node["is_asked"] else node["id"]))

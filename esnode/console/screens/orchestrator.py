@@ -81,7 +81,8 @@ def _device(device: GpuStatus, running: list[Row], control: Document) -> Row:
 
 
 def _exposure(view: View) -> Panel:
-    query, title = view.of_node(SETTINGS), "Control API over TCP"
+    query = view.of_node(SETTINGS)
+    title = "Control API over TCP"
     settings = view.get(query)
     if not settings:
         return Message(title, view.why_missing(query))

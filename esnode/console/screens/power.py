@@ -92,12 +92,14 @@ def _change(view: View, query: Query, key: str, cap: float | None) -> float | No
 
 def page(view: View) -> Page:
     """The own rack's budget above the tree of all racks. A standalone node shows its devices."""
-    cluster, notes = view.cluster, list[str]()
+    cluster = view.cluster
+    notes = list[str]()
     if not cluster:
         rows = list(_devices(view, "", "", theme.ACCENT, notes))
         return [[_table(view, rows, [view.why_missing(CLUSTER), *notes])]]
     own = cluster["asked"]["rack"]
-    rows, overloaded = [], overloaded_racks(view.store)
+    rows = []
+    overloaded = overloaded_racks(view.store)
     for rack in sorted(cluster["racks"], key=lambda rack: rack["id"] != own):
         is_open = (rack["id"] == own) != (rack["id"] in view.toggled)
         rows.append(_rack(rack, is_open=is_open, is_over=rack["id"] in overloaded))
@@ -160,7 +162,8 @@ def _chart(view: View, node: Row) -> Chart:
 
 def _rack_chart(view: View, rack: str) -> list[Chart]:
     """Chart the rack against the lower of its budget and a temporary limit."""
-    found, budget = charts.rack_charts(view, rack), _budget(view, rack)
+    found = charts.rack_charts(view, rack)
+    budget = _budget(view, rack)
     if found and budget:
         watts = _allowed_watts(budget)
         limits = view.store.sample(CLUSTER, f"allowed {rack}", watts)
@@ -194,10 +197,12 @@ def _rack(rack: Row, *, is_open: bool, is_over: bool) -> Document:
 
 def _nodes(view: View, rack: str, notes: list[str]) -> Iterator[Document]:
     slots: dict[str | None, Row] = {slot["node_id"]: slot for slot in _slots(view, rack)}
-    colors, offenders = _colors(view, rack), cap_ignorers(view.store)
+    colors = _colors(view, rack)
+    offenders = cap_ignorers(view.store)
     nodes = [node for node in view.require_cluster()["nodes"] if node["rack"] == rack]
     for node in nodes:
-        slot, style = slots.get(node["id"], {}), colors.get(node["id"], theme.ACCENT)
+        slot = slots.get(node["id"], {})
+        style = colors.get(node["id"], theme.ACCENT)
         style = theme.RED if node["name"] in offenders else style
         is_live = node["state"] in ("alive", "degraded")
         is_open = (len(nodes) <= EXPANDED_NODES_MAX) != (node["id"] in view.toggled)
@@ -286,7 +291,8 @@ def _colors(view: View, rack: str) -> dict[str | None, Style]:
 
 
 def _summary(view: View, rack: str) -> Facts:
-    budget, title = _budget(view, rack), f"Rack {rack}"
+    budget = _budget(view, rack)
+    title = f"Rack {rack}"
     if not budget:
         advice = f"none; create one with `esnode power budget set {rack} WATTS`"
         missing = view.why_missing(_rack_query(rack))
@@ -388,7 +394,8 @@ def _headroom_facts(budget: DomainStatus) -> Iterator[Fact]:
 def _meter_facts(view: View) -> Iterator[Fact]:
     if (power := view.power()) is None:
         return
-    total, pue = power.get("rack_meter"), power.get("pue")
+    total = power.get("rack_meter")
+    pue = power.get("pue")
     if total and total["watts"] is None:
         yield "Metered", marked(f"unknown: {total['reason']}", "warning")
     elif total:
@@ -408,7 +415,9 @@ def _shares(budget: DomainStatus, width: int, *, is_legend: bool) -> Line:
         for s in budget["slots"]
     ]
     scale = width / max(budget["budget_watts"], sum(caps))
-    line, start, total = [], 0, 0
+    line = []
+    start = 0
+    total = 0
     for at, (slot, cap) in enumerate(zip(budget["slots"], caps, strict=True)):
         total += cap
         cells = round(total * scale) - start

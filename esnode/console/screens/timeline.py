@@ -38,10 +38,12 @@ def _level(event: Row) -> str:
 
 def page(view: View) -> Page:
     """The events of all nodes, newest first. An older agent has only its own."""
-    document, caption = view.get(TIMELINE), "all nodes, newest first"
+    document = view.get(TIMELINE)
+    caption = "all nodes, newest first"
     if not document:
         query = OWN_EVENTS if view.store.entries[TIMELINE].error else TIMELINE
-        document, caption = view.require(query), "as seen by this node, newest first"
+        document = view.require(query)
+        caption = "as seen by this node, newest first"
     events = filter(MigrationFolder(document["events"]).is_shown, document["events"])
     rows = [row | {"id": (row.get("node"), row["id"])} for row in events][::-1]
     silent = [f"No events from {n}: {why}" for n, why in document.get("unreachable", {}).items()]

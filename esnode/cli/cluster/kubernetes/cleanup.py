@@ -44,7 +44,8 @@ def cleanup(ctx: click.Context) -> None:
 
 
 async def _clean_all(settings: KubernetesSettings, keys: Collection[str]) -> None:
-    lister, params = NodeApi(KubernetesClient(settings)), {"limit": str(PAGE_SIZE)}
+    lister = NodeApi(KubernetesClient(settings))
+    params = {"limit": str(PAGE_SIZE)}
     while True:
         page = await lister.request("GET", "/api/v1/nodes", params=params)
         for node in page["items"] or ():

@@ -89,7 +89,8 @@ def secrets(
     check_invite_lifetime(ttl_seconds)
     path, folder = load_operator_folder(keys["operator_dir"], keys["cluster_name"])
     authority = require_authority(path, folder, "it is required to invite nodes")
-    invites, session = invite_files(authority, names, founder, ttl_seconds, seeds), None
+    invites = invite_files(authority, names, founder, ttl_seconds, seeds)
+    session = None
     if founder is None:
         socket_path = keys["socket_path"] or f"kubernetes://{namespace}"
         session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], socket_path)
