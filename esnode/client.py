@@ -155,14 +155,16 @@ def request_document(
         AgentForbids: the caller lacks permission.
         AgentRefused: the status is not 200, or the schema does not match.
     """
-    is_order = order is not None
+    is_write = order is not None
     if endpoint.wrap is not None:
-        path, order, timeout_seconds = FORWARD_PATH, endpoint.wrap(path, order), FORWARD_SECONDS
+        order = endpoint.wrap(path, order)
+        path = FORWARD_PATH
+        timeout_seconds = FORWARD_SECONDS
     if endpoint.relay is not None:
         return endpoint.relay(
             {"path": path, "schema": schema, "order": order, "timeout_seconds": timeout_seconds}
         )
-    with _one_line_errors(endpoint, timeout_seconds, is_order=is_order):
+    with _one_line_errors(endpoint, timeout_seconds, is_write=is_write):
         response = _send(
             endpoint,
             "GET" if order is None else "POST",
@@ -188,7 +190,7 @@ def follow(
     """Yield server-sent events until the stream ends.
 
     Raises:
-        AgentUnreachable, AgentRefused: as `ask`, or the stream stalled.
+        AgentUnreachable, AgentRefused: as `request_document`, or the stream stalled.
     """
     if endpoint.relay_stream is not None:
         for fields in endpoint.relay_stream({"path": path, "last_event_id": last_event_id}):
@@ -255,11 +257,9 @@ def _client(endpoint: AgentEndpoint, remaining_seconds: Callable[[], float]) -> 
         parse_url(endpoint.base_url)  # an out-of-range port would pass httpx and wrap around
     except BadValue:
         raise httpx.UnsupportedProtocol(endpoint.base_url) from None
-    path = (
-        None
-        if endpoint.socket_path is None
-        else _probe_socket(endpoint, endpoint.socket_path, remaining_seconds())
-    )
+    path = None
+    if endpoint.socket_path is not None:
+        path = _probe_socket(endpoint, endpoint.socket_path, remaining_seconds())
     tls = _tls_context() if endpoint.base_url.startswith("https:") else None
     transport = DeadlineTransport(remaining_seconds, tls, path)
     # Ignore proxy environment variables.
@@ -309,29 +309,31 @@ def _tls_context() -> ssl.SSLContext:
 
 @contextmanager
 def _one_line_errors(
-    endpoint: AgentEndpoint, timeout_seconds: float, *, is_order: bool = False
+    endpoint: AgentEndpoint, timeout_seconds: float, *, is_write: bool = False
 ) -> Iterator[None]:
-    later = "; the request may still take effect" if is_order else ""
+    """Translate httpx's errors. A write that got no answer may have been executed all the same."""
+    write_caveat = "; the request may still take effect" if is_write else ""
     try:
         yield
     except httpx.TimeoutException:
         raise AgentUnreachable(
-            f"the agent at {endpoint.shown} did not answer within {timeout_seconds:g} s{later}"
+            f"the agent at {endpoint.shown} did not answer within {timeout_seconds:g} s"
+            f"{write_caveat}"
         ) from None
     except (httpx.InvalidURL, httpx.UnsupportedProtocol):
         raise AgentUnreachable(
             f"{endpoint.shown!r} is not the URL of an agent; write e.g. http://127.0.0.1:9100"
         ) from None
     except httpx.HTTPError as error:
-        raise _translate_error(endpoint, error, later) from None
+        raise _translate_error(endpoint, error, write_caveat) from None
 
 
 def _translate_error(
-    endpoint: AgentEndpoint, error: httpx.HTTPError, later: str
+    endpoint: AgentEndpoint, error: httpx.HTTPError, write_caveat: str
 ) -> AgentUnreachable:
     is_connected = not isinstance(error, httpx.ConnectError)
-    if endpoint.socket_path is not None or (is_connected and later):
-        detail = later if is_connected else ""
+    if endpoint.socket_path is not None or (is_connected and write_caveat):
+        detail = write_caveat if is_connected else ""
         return AgentUnreachable(
             f"the agent at {endpoint.shown} closed the connection ({error}){detail}"
         )
@@ -346,15 +348,16 @@ def _translate_error(
 
 def _system_error(error: BaseException) -> OSError | None:
     """Return the first `OSError` in an exception chain."""
-    at: BaseException | None = error
-    while at is not None:
-        if isinstance(at, OSError):
-            return at
-        at = at.__cause__ or at.__context__
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, OSError):
+            return cause
+        cause = cause.__cause__ or cause.__context__
     return None
 
 
 def _check_response(endpoint: AgentEndpoint, path: str, response: httpx.Response) -> None:
+    """Raise the error that a response reports, unless its status is 200."""
     status = response.status_code
     if status == 200:
         return
@@ -368,7 +371,7 @@ def _check_response(endpoint: AgentEndpoint, path: str, response: httpx.Response
         detail = f": {text[0][:200]}" if text else ""
         line = f"{endpoint.shown}{path} answered {status}{detail}"
         if status == 404:  # an agent's 404 is JSON
-            line = _another_program(endpoint)
+            line = _not_an_agent_text(endpoint)
     else:
         line = "".join(c if c.isprintable() else " " for c in line)[:_LINE_CHARACTERS_MAX]
         if not code:  # single-node routes have no error code
@@ -388,9 +391,9 @@ def _read_document(
     except (ValueError, KeyError, TypeError, RecursionError):
         actual_schema = ""
     if not str(actual_schema).startswith(schema):
-        raise AgentRefused(_another_program(endpoint))
+        raise AgentRefused(_not_an_agent_text(endpoint))
     return dict(document)
 
 
-def _another_program(endpoint: AgentEndpoint) -> str:
+def _not_an_agent_text(endpoint: AgentEndpoint) -> str:
     return f"the server at {endpoint.shown} is not an esnode agent; select one with --agent URL"

@@ -29,11 +29,10 @@ class Address(NamedTuple):
         texts = {name: text[:_TEXT_CHARACTERS_MAX] for name, text in query.items()}
         rack = fold_name(texts.get("rack", ""))
         measure = texts["map"] if texts.get("map") in MAP_MEASURES else MAP_MEASURES[0]
-        period = texts["period"] if texts.get("period") in CHART_SECONDS else "15m"
         if texts.get("view") == "usage":
-            return cls(
-                "usage", period=texts["period"] if texts.get("period") in USAGE_SECONDS else "7d"
-            )
+            period = texts["period"] if texts.get("period") in USAGE_SECONDS else "7d"
+            return cls("usage", period=period)
+        period = texts["period"] if texts.get("period") in CHART_SECONDS else "15m"
         if texts.get("view") == "jobs":
             return cls("jobs", rack=rack)
         if texts.get("job"):

@@ -20,9 +20,8 @@ class PowerBar(NamedTuple):
 
 def power_bar(domain: Mapping[str, Any]) -> PowerBar:
     """Scale a verdict, or the summary of a phase or row, to its largest figure."""
-    draw, caps, budget, peak, limit = figures = [
-        domain.get(f"{name}_watts") for name in ("draw", "caps", "budget", "peak", "limit")
-    ]
+    figures = [domain.get(f"{name}_watts") for name in ("draw", "caps", "budget", "peak", "limit")]
+    draw, caps, budget, peak, limit = figures
     scale = _OVERHANG_RATIO * max(watts or 0 for watts in figures)
 
     def position(watts: float | None) -> str | None:

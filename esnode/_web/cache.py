@@ -28,6 +28,7 @@ class ExpiringCache(Generic[T]):
         self, key: Hashable, build: Callable[[], Awaitable[T]], lifetime_seconds: float
     ) -> T:
         """Return the cached value, or build it."""
+        # Removing and inserting the entry again keeps the dictionary in order of last use.
         entry = self._entries.pop(key, None) or _Entry()
         self._make_room()
         self._entries[key] = entry

@@ -44,14 +44,14 @@ class Chart(NamedTuple):
 def time_chart(
     title: str,
     lines: Sequence[Line],
-    write: Callable[[float | None], str],
+    format_value: Callable[[float | None], str],
     note: str,
     *,
     top: float = 0.0,
 ) -> Chart:
     """Chart the lines that have a value, from zero up to at least `top`."""
     lines = [line for line in lines if any(value is not None for _, value in line.points)]
-    legend = [(line.label, line.style, write(line.points[-1][1])) for line in lines]
+    legend = [(line.label, line.style, format_value(line.points[-1][1])) for line in lines]
     times = [at for line in lines for at, _ in line.points]
     if not times or max(times) - min(times) < _SECONDS_MIN:
         return Chart(title, Markup(), legend, note)
@@ -73,7 +73,8 @@ def time_chart(
         xrange=(min(times), max(times)),
         x_labels=_time_labels(min(times), max(times) - min(times), _X_LABELS_COUNT),
         y_labels=[
-            {"value": tick, "label": _TRAILING_ZEROS.sub(r"\1", write(tick))} for tick in ticks
+            {"value": tick, "label": _TRAILING_ZEROS.sub(r"\1", format_value(tick))}
+            for tick in ticks
         ],
     )
     for line in lines:

@@ -1,4 +1,4 @@
-"""What every page shows around its content: who serves it, and whether it can be trusted."""
+"""What every page shows around its content: the serving node, and warnings about stale data."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -45,5 +45,6 @@ def _banners(scene: Scene, refresh_seconds: float) -> Iterator[tuple[str, str, s
         age_seconds = unix_seconds() - tick_ms / 1000
         if age_seconds > refresh_seconds + _LATE_SECONDS:
             yield "warning", f"The readings of {name} are {duration(age_seconds)} old.", ""
-    for freeze in (cluster["cluster"].get("freezes") or ()) if cluster else ():
-        yield "info", "", freeze_line(freeze)
+    if cluster:
+        for freeze in cluster["cluster"].get("freezes") or ():
+            yield "info", "", freeze_line(freeze)

@@ -66,15 +66,17 @@ def gpu_charts(
     scene: Scene, trends: Trends, gpus: Sequence[Row], since_unix_seconds: float = 0.0
 ) -> list[Chart]:
     """Chart the draw, the utilization and the temperature, with one line for each GPU."""
+    if not gpus:
+        return []
     charts = []
-    for measure in _MEASURES if gpus else ():
+    for measure in _MEASURES:
         history = history_of(scene, measure.metric)
         lines = []
-        for place, gpu in enumerate(gpus[:_LINES_MAX]):
+        for position, gpu in enumerate(gpus[:_LINES_MAX]):
             stored = stored_series(history, measure.metric, uuid=gpu["uuid"])
             points = trends.points((gpu["uuid"], measure.key), gpu[measure.key], stored)
-            points = [(at, value) for at, value in points if at >= since_unix_seconds]
-            lines.append(Line(f"GPU {number(gpu['index'])}", f"gpu{place}", points))
+            points = [(time, value) for time, value in points if time >= since_unix_seconds]
+            lines.append(Line(f"GPU {number(gpu['index'])}", f"gpu{position}", points))
         note = source_note(history)
         if len(gpus) > _LINES_MAX:
             note += f" Only the first {_LINES_MAX} GPUs are charted."

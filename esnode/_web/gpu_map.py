@@ -54,8 +54,11 @@ def gpu_map(scene: Scene, rack: str = "") -> GpuMap:
     """Map the cluster or one rack, as finely as its documents allow."""
     measure = scene.address.measure
     cluster = scene.cluster
-    nodes = [node for node in cluster["nodes"] if rack in ("", node["rack"])] if cluster else []
-    nodes = [node for node in nodes if node["state"] not in ("left", "removed")]
+    nodes = [
+        node
+        for node in (cluster["nodes"] if cluster else ())
+        if rack in ("", node["rack"]) and node["state"] not in ("left", "removed")
+    ]
     if cluster is None or "gpus" in scene.answers:
         meaning = {"draw": "Power draw", "heat": "Temperature", "use": "Utilization"}
         return GpuMap("GPU", _gpu_groups(scene, nodes), meaning[measure])
@@ -143,8 +146,11 @@ def _node_cell(node: Row, measure: str) -> Cell:
 def _rack_cell(rack: Row, measure: str) -> Cell:
     draw = _ratio(find(rack, "verdict", "draw_watts"), find(rack, "verdict", "budget_watts"))
     use = _ratio(rack["gpus"]["busy"], rack["gpus"]["total"])
-    readings = draw, find(rack, "temperature_max_celsius", "value"), use
-    text, shade = _reading(measure, *((None,) * 3 if rack["state"] == "dark" else readings))
+    celsius = find(rack, "temperature_max_celsius", "value")
+    if rack["state"] == "dark":  # its last readings would look current
+        text, shade = _reading(measure, None, None, None)
+    else:
+        text, shade = _reading(measure, draw, celsius, use)
     mark = "" if rack["state"] == "ok" else "fault"
     return Cell(text, shade, link(rack=rack["id"]), rack["id"], mark)
 
@@ -153,13 +159,14 @@ def _reading(
     measure: str, draw_ratio: float | None, celsius: float | None, use_ratio: float | None
 ) -> tuple[str, str]:
     """Return a cell's text and shade."""
-    ratio = draw_ratio if measure == "draw" else use_ratio
-    text = UNKNOWN if ratio is None else percent(ratio)
     if measure == "heat":
         text = number(celsius)
-        ratio = (
-            None if celsius is None else (celsius - _COOL_CELSIUS) / (_HOT_CELSIUS - _COOL_CELSIUS)
-        )
+        ratio = None
+        if celsius is not None:
+            ratio = (celsius - _COOL_CELSIUS) / (_HOT_CELSIUS - _COOL_CELSIUS)
+    else:
+        ratio = draw_ratio if measure == "draw" else use_ratio
+        text = UNKNOWN if ratio is None else percent(ratio)
     if ratio is None:
         return text, "none"
     return text, f"s{min(_SHADES - 1, max(0, int(ratio * _SHADES)))}"

@@ -38,16 +38,16 @@ def rack_headline(verdicts: Mapping[str, RackVerdict]) -> Headline:
         subject = "Both racks are" if len(names) == 2 else f"All {len(names):,} racks are"
     else:
         subject = f"{len(names):,} of {len(verdicts):,} racks are"
-    detail = (
-        _meaning(names[0], first)
-        if len(verdicts) == 1
-        else f"{protection_counts(verdicts.values())}."
-    )
-    text = f"{subject} {_PROBLEMS.get(worst, 'protected')}"
+    if len(verdicts) == 1:
+        detail = _meaning(names[0], first)
+    else:
+        detail = f"{protection_counts(verdicts.values())}."
     if worst == "no_budget":
-        text = (
-            f"{subject.rpartition(' ')[0]} {'has' if len(names) == 1 else 'have'} no power budget"
-        )
+        subject_without_verb = subject.rpartition(" ")[0]
+        verb = "has" if len(names) == 1 else "have"
+        text = f"{subject_without_verb} {verb} no power budget"
+    else:
+        text = f"{subject} {_PROBLEMS.get(worst, 'protected')}"
     return Headline(protection_level(first), text, detail)
 
 

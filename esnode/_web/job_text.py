@@ -35,10 +35,8 @@ def findings(job: Row) -> Iterator[tuple[str, str]]:
         source = limit_source_text(job["limited_by"]) if job.get("limited_by") else "a power limit"
         yield "info", f"{percent(slowdown)}% slower: capped by {source}"
     if job["why"]:
-        yield (
-            "warning" if job["state"] == "held" else "info",
-            job["why"][:1].upper() + job["why"][1:],
-        )
+        level = "warning" if job["state"] == "held" else "info"
+        yield level, job["why"][:1].upper() + job["why"][1:]
 
 
 def remark(job: Row) -> str:

@@ -62,7 +62,7 @@ def alerts_of(scene: Scene, is_wanted: Callable[[Alert], bool] = bool) -> Alerts
 
 
 def _describe(alerts: list[Alert]) -> AlertGroup:
-    """The text and the next step are those of the first alert, which the link leads to."""
+    """Describe a group by its first alert, which the link leads to."""
     first = alerts[0]
     href = link(node=first["node"]) if first["node"] else link(rack=first["rack"])
     return AlertGroup(
@@ -90,7 +90,9 @@ def events_of(scene: Scene) -> list[Event]:
     events = []
     # A migration reports each of its stages, which would push everything else off the list.
     latest = [
-        one for one in scene.document("events").get("events", ()) if one.get("step") != "moving"
+        event
+        for event in scene.document("events").get("events", ())
+        if event.get("step") != "moving"
     ]
     for event in reversed(latest[-EVENTS_MAX:]):
         day, _, time = utc_text(event["unix_seconds"]).partition("T")

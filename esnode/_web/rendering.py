@@ -84,7 +84,9 @@ def _quantity(value: object, is_last_known: bool = False, *, write: Callable[[fl
 
 def _total_watts(total: object) -> str:
     """A total that lacks some nodes is a lower bound."""
-    return "at least " * bool(_partial_count(total)) + quantity(total, long_watts)
+    is_partial = bool(_partial_count(total))
+    text = quantity(total, long_watts)
+    return f"at least {text}" if is_partial else text
 
 
 def _percent(ratio: float | None) -> str:

@@ -30,7 +30,11 @@ _NOTHING = Answer({})
 
 @dataclass
 class Scene:
-    """Fetches a page's documents, and answers the questions that several pages have."""
+    """The documents that one page is rendered from.
+
+    A page's `read` function fetches documents into `answers`, on the event loop. Its `describe`
+    function then runs in a thread, and uses the properties to look at them.
+    """
 
     address: Address
     documents: PublicDocuments

@@ -38,12 +38,15 @@ class Trends:
     ) -> list[Point]:
         """Note the present value. Return it after the stored points, or else after the samples."""
         now = unix_seconds()
+        # Removing and inserting the series again keeps the dictionary in order of last use.
         samples = self._series.pop(key, None) or deque(maxlen=_POINTS_MAX)
         self._series[key] = samples
         if len(self._series) > _SERIES_MAX:
             del self._series[next(iter(self._series))]
-        if samples and now < samples[-1][0]:  # the clock was set back
-            samples.clear()
+        if samples:
+            last_time, _ = samples[-1]
+            if now < last_time:  # the clock was set back
+                samples.clear()
         samples.append((now, value))
         if not stored.points:
             return list(_with_gaps(samples, _GAP_SECONDS))

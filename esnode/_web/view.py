@@ -59,7 +59,12 @@ class _Rendered(NamedTuple):
 
 
 class WebView:
-    """Renders pages from the public documents of `app`. Creating it reads files."""
+    """Renders pages from the public documents of `app`.
+
+    A request's address selects a page. The page reads its documents into a `Scene`, and describes
+    them as the values of its template. Browsers share a rendered page until the next refresh, whose
+    interval grows with the cluster. Creating a view reads files.
+    """
 
     def __init__(self, app: ASGIApp) -> None:
         folder = resources.files(__package__) / "assets"

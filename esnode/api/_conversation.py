@@ -22,7 +22,10 @@ LEFT_OVER_SECONDS = 1.0
 
 
 class Conversation:
-    """Serves one connection step by step: call `wait` and `answer` in turn."""
+    """Serves one connection step by step: call `wait` and `answer` in turn.
+
+    `HttpConnection` runs in a background task, and hands each request over through a channel.
+    """
 
     def __init__(
         self,

@@ -16,7 +16,11 @@ _Build = Callable[[], Awaitable[object]]
 
 
 class SharedDocument:
-    """Gives a build to the equal requests that waited for it, unless a record was signed since."""
+    """Builds a document once for all equal requests that wait for it.
+
+    Requests are equal if they have the same key and saw the same operator records, so a client that
+    has just submitted a record never gets a document from before it.
+    """
 
     def __init__(self, cluster: ClusterService) -> None:
         self._cluster = cluster
@@ -27,7 +31,7 @@ class SharedDocument:
         """In a large cluster, send the headers first, with the time that the body may take."""
         peer = self._cluster.running().peer
         records = (*peer.roster.log.heads, *peer.roster.limit_log.records)
-        key = key, frozenset(one.hash for one in records)
+        key = key, frozenset(record.hash for record in records)
         if not (seconds := read_seconds_max(peer.gossip.queries.members.racks_count)):
             pieces = await in_turns(json_pieces(await build()))
             return Response(b"".join((*pieces, b"\n")), media_type="application/json")
@@ -44,10 +48,12 @@ class SharedDocument:
         return Response(body(), headers=headers)
 
     async def _pieces(self, key: object, build: _Build) -> list[bytes]:
-        built = self._built  # what is finished from now on, while this request waits
+        # Requests that arrive during one build share this dictionary, and find the result in it.
+        built = self._built
         async with self._lock:
             if key not in built:
                 pieces = await in_turns(json_pieces(await build()))
-                built[key] = self._built[key] = pieces
-                self._built = {}
+                built[key] = pieces
+                self._built[key] = pieces
+                self._built = {}  # later requests get a new build
             return built[key]

@@ -58,15 +58,15 @@ class AuthPolicy:
                 403,
                 "foreign-host",
             )
-        if not self._is_right(request.headers.get("Authorization", "")):
+        if not self._has_valid_token(request.headers.get("Authorization", "")):
             response = error_response("the token is missing or wrong", 401, "bad-token")
             response.headers["WWW-Authenticate"] = "Bearer"
             return response
         return None
 
-    def _is_right(self, given: str) -> bool:
+    def _has_valid_token(self, authorization: str) -> bool:
         assert self.token is not None
-        scheme, _, token = given.partition(" ")
+        scheme, _, token = authorization.partition(" ")
         if scheme.lower() != BEARER:  # case-insensitive: RFC 9110, 11.1
             return False
         return hmac.compare_digest(token.encode(), self.token.encode())
@@ -108,7 +108,8 @@ def _is_loopback(address: str) -> bool:
 
 def _is_local_name(host: str) -> bool:
     """Return whether a Host header is a loopback name, which rules out DNS rebinding."""
-    name = host.rpartition(":")[0] if host.rpartition(":")[2].isdecimal() else host
+    before_port, _, port = host.rpartition(":")
+    name = before_port if port.isdecimal() else host
     name = name.strip("[]").lower()
     return name in _LOCAL_NAMES or _is_loopback(name)
 
@@ -118,21 +119,21 @@ class AuthMiddleware:
 
     def __init__(self, app: ASGIApp, policy: AuthPolicy) -> None:
         self._app = app
-        self._guard = policy
+        self._policy = policy
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass the request on, or reject it."""
-        if scope["type"] == "http" and _is_guarded(scope["method"], scope["path"]):
-            refusal = self._guard.refusal(Request(scope))
+        if scope["type"] == "http" and _needs_token(scope["method"], scope["path"]):
+            refusal = self._policy.refusal(Request(scope))
             if refusal is not None:
                 await refusal(scope, receive, send)
                 return
-            scope.setdefault("state", {})["caller"] = await self._guard.caller()
+            scope.setdefault("state", {})["caller"] = await self._policy.caller()
         await self._app(scope, receive, send)
 
 
-def _is_guarded(method: str, path: str) -> bool:
+def _needs_token(method: str, path: str) -> bool:
     """Job specs and logs may hold secrets; readiness stays public for load balancers."""
-    is_order = method not in ("GET", "HEAD", "OPTIONS")
-    is_of_job = path.startswith("/v1/jobs/") and path.split("/")[4:] != ["ready"]
-    return is_order or is_of_job or path.startswith("/orchestrator/")
+    is_write = method not in ("GET", "HEAD", "OPTIONS")
+    is_private_job_route = path.startswith("/v1/jobs/") and path.split("/")[4:] != ["ready"]
+    return is_write or is_private_job_route or path.startswith("/orchestrator/")

@@ -16,13 +16,13 @@ from esnode.runtime.user_directory import name_of
 PATH = "/v1/control/calibration"
 
 
-class _Start(msgspec.Struct, forbid_unknown_fields=True):
+class _StartRequest(msgspec.Struct, forbid_unknown_fields=True):
     hold_seconds: Annotated[float, msgspec.Meta(ge=2, le=600)]
     margin_ratio: Annotated[float, msgspec.Meta(ge=0, le=1)]
     self_test: bool = False
 
 
-class _LoadNews(msgspec.Struct):
+class _LoadReport(msgspec.Struct):
     load_mode: Annotated[str, msgspec.Meta(max_length=20)] = ""
     step_seconds: list[Annotated[float, msgspec.Meta(gt=0, le=1e6)]] = []
 
@@ -75,7 +75,7 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
     @app.post(f"{PATH}/start")
     async def start_calibration(request: Request) -> Response:
         user = await name_of(_authorize(request))
-        body = convert(parse_object(await request.body(), BadRequest), _Start, BadRequest)
+        body = convert(parse_object(await request.body(), BadRequest), _StartRequest, BadRequest)
         return describe(
             calibrator.start(
                 user,
@@ -90,10 +90,12 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
         _authorize(request)
         body = await json_body(request)
         cancels = body.get("cancel") is True
-        news = convert(parse_object(await request.body(), BadRequest), _LoadNews, BadRequest)
+        load_report = convert(
+            parse_object(await request.body(), BadRequest), _LoadReport, BadRequest
+        )
         run = calibrator.renew(required_string(body, "run"), cancels=cancels)
         if run.self_test:
-            run.self_test.record_load(news.load_mode, news.step_seconds)
+            run.self_test.record_load(load_report.load_mode, load_report.step_seconds)
         return describe(run, has_readings=body.get("readings") is True)
 
 

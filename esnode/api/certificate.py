@@ -28,7 +28,7 @@ class Certificate:
         """
         self._paths = (chain_path, key_path or chain_path)
         self._poll_seconds = look_seconds
-        self._seen = self._file_versions()
+        self._loaded_versions = self._file_versions()
         self.context = self._load()
         """Used for new connections; open connections keep their context."""
 
@@ -37,9 +37,9 @@ class Certificate:
         while True:
             await trio.sleep(self._poll_seconds)
             versions = await trio.to_thread.run_sync(self._file_versions, abandon_on_cancel=True)
-            if versions == self._seen:
+            if versions == self._loaded_versions:
                 continue
-            self._seen = versions
+            self._loaded_versions = versions
             try:
                 self.context = await trio.to_thread.run_sync(self._load, abandon_on_cancel=True)
             except TlsUnusable as error:

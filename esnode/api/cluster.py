@@ -31,7 +31,9 @@ KEEP_ALIVE_SECONDS = 15.0
 
 def add_cluster_routes(app: App, cluster_service: ClusterService, view: ClusterView) -> None:
     """Add the cluster, rack, event and operator log routes."""
-    whole, brief, targets = (SharedDocument(cluster_service) for _ in range(3))
+    full_status = SharedDocument(cluster_service)
+    brief_status = SharedDocument(cluster_service)
+    targets = SharedDocument(cluster_service)
 
     @app.get("/v1/cluster")
     async def cluster(request: Request) -> Response:
@@ -42,7 +44,8 @@ def add_cluster_routes(app: App, cluster_service: ClusterService, view: ClusterV
             if len(detailed) > _NAMED_MAX:
                 detailed = None
         build = partial(view.document, is_everybody_asked=is_all, detailed=detailed)
-        return await (whole if detailed is None else brief).respond((is_all, detailed), build)
+        shared = full_status if detailed is None else brief_status
+        return await shared.respond((is_all, detailed), build)
 
     @app.get("/v1/sd/prometheus")
     async def scrape_targets(request: Request) -> Response:
@@ -82,24 +85,34 @@ def add_cluster_routes(app: App, cluster_service: ClusterService, view: ClusterV
 
 
 def _log_steps(cluster_service: ClusterService, after: str | None) -> Steps[Document]:
-    """The document has bytes, which msgspec encodes as base64."""
+    """Build the document of the operator log, in steps.
+
+    `after` is the log position that the client has already; the records up to it are skipped. The
+    document contains bytes, which msgspec encodes as base64.
+    """
     roster = cluster_service.running().peer.roster
     log = roster.log
     voids = {record.hash for record in log.links}
     others = (*log.links, *log.waiting)
     shown = merge_records(log.records, others) if others else log.records
+    # A position starts with the number of records that it covers.
     count = (after or "").partition("-")[0][:12]
-    skipped = int(count) if count.isdecimal() and log_position(shown[: int(count)]) == after else 0
+    skipped = 0
+    if count.isdecimal() and log_position(shown[: int(count)]) == after:
+        skipped = int(count)
 
     def describe(signed: SignedRecord) -> Document:
         described: Document = {"payload": signed.payload, "signature": signed.signature}
         if after is None:
             line = record_line(signed, cluster_service.name_of, cluster_service.operator_of)
-            described["line"] = line + " (void)" * (signed.hash in voids)
+            described["line"] = f"{line} (void)" if signed.hash in voids else line
         return described
 
-    new = shown[skipped:]  # only the descriptions take long
-    records = (yield from mapped(describe, new)) if after is None else list(map(describe, new))
+    new = shown[skipped:]
+    if after is None:  # only then are records described in words, which takes long
+        records = yield from mapped(describe, new)
+    else:
+        records = list(map(describe, new))
     return {
         "schema": LOG_SCHEMA,
         "records": records,

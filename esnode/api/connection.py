@@ -47,7 +47,12 @@ class _Http1Only(H11Protocol):
 
 
 class HttpConnection:
-    """Serves requests until the client disconnects or stays idle for too long."""
+    """Serves requests until the client disconnects or stays idle for too long.
+
+    One task reads from the stream, and `run` feeds the bytes to hypercorn's protocol. The protocol
+    calls `_call_app` for each request and `_send` for each piece of output. Every timeout is the
+    deadline of one cancel scope, `_lifetime`.
+    """
 
     def __init__(
         self, stream: Connection, app: ASGIApp, *, client: Client, idle_seconds: float
@@ -61,8 +66,8 @@ class HttpConnection:
         self._app = app
         self._idle_seconds = idle_seconds
         self._context = WorkerContext(None)
-        self._open = trio.CancelScope(deadline=self.since_seconds + idle_seconds)
-        self._sending = trio.Lock()
+        self._lifetime = trio.CancelScope(deadline=self.since_seconds + idle_seconds)
+        self._send_lock = trio.Lock()
         self._is_closing = False
 
     async def run(self, state: Mapping[str, object]) -> None:
@@ -70,21 +75,21 @@ class HttpConnection:
         is_tls = isinstance(self._stream, trio.SSLStream)
         async with TaskGroup() as tasks:
             protocol = _Http1Only(
-                self._call_app,
+                self._call_app,  # type: ignore[arg-type]
                 _CONFIG,
                 self._context,
                 tasks,
-                ConnectionState(dict(state)),  # type: ignore[arg-type]
+                ConnectionState(dict(state)),
                 is_tls,
                 self.client,
                 None,
                 self._send,
             )
             # The protocol pauses during a response. Reading ahead notices a disconnect meanwhile.
-            read, unparsed = trio.open_memory_channel[bytes](1)
-            with self._open:
+            sender, unparsed = trio.open_memory_channel[bytes](1)
+            with self._lifetime:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._read, read)
+                    nursery.start_soon(self._read, sender)
                     async for data in unparsed:
                         await protocol.handle(RawData(data))
                     if self.requests_count or protocol.stream:  # half-closed: await the response
@@ -98,55 +103,55 @@ class HttpConnection:
         """Close the connection after the response in progress."""
         await self._context.terminated.set()
 
-    async def _read(self, read: trio.MemorySendChannel[bytes]) -> None:
-        with read, contextlib.suppress(*_DISCONNECTED, trio.TooSlowError):
+    async def _read(self, sender: trio.MemorySendChannel[bytes]) -> None:
+        with sender, contextlib.suppress(*_DISCONNECTED, trio.TooSlowError):
             while data := await self._stream.receive_some(BLOCK_BYTES):
                 if not self._is_closing:
                     with trio.fail_after(2 * LINGER_SECONDS):
-                        await read.send(bytes(data))
+                        await sender.send(bytes(data))
         self._close_soon()
 
     def _close_soon(self) -> None:
         """Record that one direction has ended; the second call closes at once."""
-        self._open.deadline = trio.current_time() + (0 if self._is_closing else LINGER_SECONDS)
+        self._lifetime.deadline = trio.current_time() + (0 if self._is_closing else LINGER_SECONDS)
         self._is_closing = True
 
     async def _send(self, event: Event) -> None:
         try:
             if isinstance(event, RawData) and event.data:
-                async with self._sending:
+                async with self._send_lock:
                     await self._stream.send_all(event.data)
             elif isinstance(event, Closed):
                 # Closing with unread input would reset the connection and discard the response.
                 self._close_soon()
-                async with self._sending:
+                async with self._send_lock:
                     if isinstance(self._stream, trio.SocketStream):
                         await self._stream.send_eof()
                     else:
                         await self._stream.aclose()
         except _DISCONNECTED:
-            self._open.cancel()
+            self._lifetime.cancel()
 
     async def _call_app(self, scope: Scope, receive: Any, send: Any, *_: object) -> None:
         if scope["type"] != "http":
             await send({"type": "websocket.close"})
             self._close_soon()
             return
-        self._count(+1)
+        self._count_request(+1)
         try:
             await self._app({**scope, BODY_TIMEOUT: self._idle_seconds}, receive, send)
         except Exception as error:  # clients can cause these; routes log their own faults
             log.debug("connection_failed", errors=[repr(error)])
-            self._open.cancel()
+            self._lifetime.cancel()
         finally:
-            self._count(-1)
+            self._count_request(-1)
 
-    def _count(self, change: int) -> None:
+    def _count_request(self, change: int) -> None:
         self.requests_count += change
         self.since_seconds = trio.current_time()
         if not self._is_closing:
             idle_until = self.since_seconds + self._idle_seconds
-            self._open.deadline = inf if self.requests_count else idle_until
+            self._lifetime.deadline = inf if self.requests_count else idle_until
 
 
 def client_of(stream: trio.SocketStream) -> Client:

@@ -49,16 +49,16 @@ def make_control_app(
 
     @app.post("/v1/control/cluster/join")
     async def join(request: Request) -> Response:
-        order = await json_body(request)
+        body = await json_body(request)
         keys, is_admitted = await cluster_service.join(
-            required_string(order, "token"), optional_string(order, "name")
+            required_string(body, "token"), optional_string(body, "name")
         )
-        return json_response(_joined(cluster_service, keys, is_admitted=is_admitted))
+        return json_response(_join_document(cluster_service, keys, is_admitted=is_admitted))
 
     @app.post("/v1/control/cluster/rejoin")
     async def rejoin(request: Request) -> Response:
         keys, is_admitted = await cluster_service.rejoin()
-        return json_response(_joined(cluster_service, keys, is_admitted=is_admitted))
+        return json_response(_join_document(cluster_service, keys, is_admitted=is_admitted))
 
     @app.post("/v1/control/cluster/leave")
     async def leave(request: Request) -> Response:
@@ -67,9 +67,9 @@ def make_control_app(
 
     @app.post("/v1/control/cluster/records")
     async def records(request: Request) -> Response:
-        order = await json_body(request)
+        body = await json_body(request)
         line = await cluster_service.submit_operator_record(
-            base64_field(order, "payload"), base64_field(order, "signature")
+            base64_field(body, "payload"), base64_field(body, "signature")
         )
         return json_response({"schema": "esnode.operator_record/1", "accepted": True, "line": line})
 
@@ -82,26 +82,30 @@ def _add_certificate_routes(app: App, cluster: ClusterService) -> None:
     @app.post("/v1/control/cluster/renew")
     async def renew(request: Request) -> Response:
         token = optional_string(await json_body(request), "token")
-        renewing = cluster.renewer
-        keys, is_admitted = await (renewing.by_token(token) if token else renewing.by_member())
+        renewer = cluster.renewer
+        keys, is_admitted = await (renewer.by_token(token) if token else renewer.by_member())
         return json_response(
             {
                 "schema": "esnode.cluster_renew/1",
                 "ends_at": utc_text(keys.identity.window.end_unix_seconds),
                 "node": {"id": keys.identity.node_id.hex(), "name": keys.identity.name},
                 "admitted": is_admitted,
-                "detail": "" if is_admitted else _not_yet(cluster, "accepted this certificate"),
+                "detail": ""
+                if is_admitted
+                else _why_not_accepted(cluster, "accepted this certificate"),
             }
         )
 
     @app.post("/v1/control/cluster/issuer")
     async def issuer(request: Request) -> Response:
-        made = await cluster.renewer.install(required_string(await json_body(request), "issuer"))
+        installed = await cluster.renewer.install(
+            required_string(await json_body(request), "issuer")
+        )
         return json_response(
             {
                 "schema": "esnode.cluster_issuer/1",
-                "racks": list(made.rights.racks),
-                "ends_at": utc_text(made.rights.window.end_unix_seconds),
+                "racks": list(installed.rights.racks),
+                "ends_at": utc_text(installed.rights.window.end_unix_seconds),
             }
         )
 
@@ -117,9 +121,9 @@ def _add_error_handlers(app: App) -> None:
     )
 
 
-def _joined(cluster: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> Document:
+def _join_document(cluster: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> Document:
     identity = keys.identity
-    detail = f"node {identity.name} is a member" if is_admitted else _not_yet(cluster)
+    detail = f"node {identity.name} is a member" if is_admitted else _why_not_accepted(cluster)
     return {
         "schema": "esnode.cluster_join/1",
         "cluster": {"id": identity.cluster_id.hex(), "name": keys.authority.name},
@@ -130,7 +134,7 @@ def _joined(cluster: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> Do
     }
 
 
-def _not_yet(cluster: ClusterService, what: str = "admitted this node") -> str:
+def _why_not_accepted(cluster: ClusterService, what: str = "admitted this node") -> str:
     """Explain why no member has accepted this node's certificate yet."""
     host = cluster.host
     if cluster.error:

@@ -65,7 +65,12 @@ SOCKET_WAIT_SECONDS = 5.0
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Endpoints:
-    """The agent's two HTTP endpoints."""
+    """The agent's two HTTP endpoints: the TCP server and the control socket.
+
+    Both serve the "views", which only read. The "controls" change something, and are served on the
+    control socket, where the kernel identifies the caller. Over TCP, only jobs can be controlled,
+    and only with the configured token.
+    """
 
     snapshots: SnapshotCache
     cluster_service: ClusterService
@@ -224,6 +229,7 @@ async def announce(
         except StateUnusable as error:
             if str(error) != last_logged:
                 log.warning("state_dir_unusable", detail=str(error))
+            # Only the first attempt reports the start.
             if not last_logged:
                 task_status.started()
             last_logged = str(error)

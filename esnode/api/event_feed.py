@@ -28,13 +28,13 @@ async def follow_feed(
     """Yield the events after an id as server-sent events, until `newer` returns none."""
     yield b"retry: 2000\n\n"
     while True:
-        new: Sequence[Document] = ()
-        with trio.move_on_after(keep_alive_seconds) as waiting:
-            new = await newer(after)
-        for event in new:
+        events: Sequence[Document] = ()
+        with trio.move_on_after(keep_alive_seconds) as timeout:
+            events = await newer(after)
+        for event in events:
             after = int(str(event["id"]))
             yield f"id: {after}\ndata: {json.dumps(event)}\n\n".encode()
-        if waiting.cancelled_caught:
+        if timeout.cancelled_caught:
             yield b": keep-alive\n\n"
-        elif not new:
+        elif not events:
             return

@@ -22,7 +22,7 @@ def add_event_views(app: App, watch: EventWatch) -> None:
         return [describe_event(event) for event in await watch.newer(after)]
 
     @app.get("/v1/events")
-    async def reported(request: Request) -> Response:
+    async def list_events(request: Request) -> Response:
         after, is_stream = feed_options(request)
         if not is_stream:
             shown = [describe_event(event) for event in watch.after(after)]
@@ -30,7 +30,7 @@ def add_event_views(app: App, watch: EventWatch) -> None:
         return event_stream(follow_feed(newer, after, KEEP_ALIVE_SECONDS))
 
     @app.get("/v1/events/{text}")
-    async def one_report(request: Request) -> Response:
+    async def show_event(request: Request) -> Response:
         text: str = request.path_params["text"]
         number = event_id(text)
         event = next((event for event in watch.after(number - 1) if event.id == number), None)

@@ -51,12 +51,14 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
     async def forward_request(request: Request) -> Response:
         envelope, inner = unseal(json.dumps(await json_body(request)).encode())
         uid = request_caller(request).uid
-        to = NodeId.parse(inner.to)
+        destination = NodeId.parse(inner.to)
         envelope = msgspec.structs.replace(envelope, uid=uid, user=await name_of(uid))
         try:
-            reply = await forward(peers, to, envelope)
+            reply = await forward(peers, destination, envelope)
         except PeerRequestFailed as failed:
-            message = _unreachable(peers.name_of(to), failed, is_write=inner.body is not None)
+            message = _unreachable(
+                peers.name_of(destination), failed, is_write=inner.body is not None
+            )
             return error_response(message, 502, "node-unreachable")
         return Response(reply.body, reply.status, media_type="application/json")
 

@@ -15,11 +15,11 @@ def add_gpu_controls(app: App, releasing: GpuReleaseManager) -> None:
     """Add the GPU release routes."""
 
     @app.get(PATH)
-    async def gpus_held(request: Request) -> Response:
+    async def release_status(request: Request) -> Response:
         return json_response(_document(releasing.held()))
 
     @app.post(f"{PATH}/release")
-    async def let_go_of_gpus(request: Request) -> Response:
+    async def release_gpus(request: Request) -> Response:
         seconds = (await json_body(request)).get("seconds")
         if seconds is None:
             seconds = math.inf
@@ -30,18 +30,18 @@ def add_gpu_controls(app: App, releasing: GpuReleaseManager) -> None:
         return json_response(_document(await releasing.let_go(seconds)))
 
     @app.post(f"{PATH}/resume")
-    async def take_up_gpus(request: Request) -> Response:
+    async def resume_gpus(request: Request) -> Response:
         return json_response(_document(await releasing.take_up()))
 
 
-def _document(held: GpuReleaseStatus) -> dict[str, object]:
-    left = held.left_seconds
+def _document(status: GpuReleaseStatus) -> dict[str, object]:
+    left_seconds = status.left_seconds
     return {
         "schema": "esnode.gpus_held/1",
-        "is_released": left is not None and not held.files,
-        "is_releasing": left is not None,
-        "left_seconds": None if left is None or math.isinf(left) else left,
-        "open_files": list(held.files),
-        "trouble": held.error,
+        "is_released": left_seconds is not None and not status.files,
+        "is_releasing": left_seconds is not None,
+        "left_seconds": None if left_seconds is None or math.isinf(left_seconds) else left_seconds,
+        "open_files": list(status.files),
+        "trouble": status.error,
         "pid": os.getpid(),
     }

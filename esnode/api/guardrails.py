@@ -24,25 +24,25 @@ def add_guardrail_controls(app: App, executor: ActionExecutor) -> None:
 
     @app.post(f"{PATH}/pause")
     async def pause(request: Request) -> Response:
-        order = await json_body(request)
-        feature = _feature_of(executor, order)
-        reason = optional_string(order, "reason") or ""
-        by = await _caller(request)
-        return _answer(executor, await executor.pause(feature, reason=reason, by=by))
+        body = await json_body(request)
+        feature = _feature_of(executor, body)
+        reason = optional_string(body, "reason") or ""
+        by = await _caller_name(request)
+        return _respond(executor, await executor.pause(feature, reason=reason, by=by))
 
     @app.post(f"{PATH}/resume")
     async def resume(request: Request) -> Response:
         feature = _feature_of(executor, await json_body(request))
-        return _answer(executor, await executor.resume(feature, by=await _caller(request)))
+        return _respond(executor, await executor.resume(feature, by=await _caller_name(request)))
 
     @app.post(f"{PATH}/undo")
     async def undo(request: Request) -> Response:
         lease = optional_string(await json_body(request), "lease")
         if lease is not None and lease not in {lease.id for lease in executor.leases.all}:
             raise BadRequest(f"lease: {lease[:40]!r} is not an active lease")
-        held = await executor.undo(lease, by=await _caller(request))
-        error = "; ".join(f"not reverted yet: {lease.description}" for lease in held)
-        return _answer(executor, error)
+        unreverted = await executor.undo(lease, by=await _caller_name(request))
+        error = "; ".join(f"not reverted yet: {lease.description}" for lease in unreverted)
+        return _respond(executor, error)
 
 
 def _document(executor: ActionExecutor) -> dict[str, object]:
@@ -52,21 +52,21 @@ def _document(executor: ActionExecutor) -> dict[str, object]:
     return {**document, **{name: describe() for name, describe in executor.status_sections.items()}}
 
 
-def _answer(executor: ActionExecutor, error: str) -> Response:
+def _respond(executor: ActionExecutor, error: str) -> Response:
     if error:
         return error_response(error, 500, "not-kept")
     return json_response(_document(executor))
 
 
-def _feature_of(executor: ActionExecutor, order: dict[str, object]) -> str:
+def _feature_of(executor: ActionExecutor, body: dict[str, object]) -> str:
     """Return the controller that a request names; empty means all."""
-    feature = optional_string(order, "feature") or ""
+    feature = optional_string(body, "feature") or ""
     if feature and feature not in executor.guardrails.features:
         choices = ", ".join(executor.guardrails.features)
         raise BadRequest(f"feature: unknown controller {feature[:40]!r}; choose from {choices}")
     return feature
 
 
-async def _caller(request: Request) -> str:
+async def _caller_name(request: Request) -> str:
     caller: object = request.scope.get("state", {}).get("caller")
     return await name_of(caller.uid) if isinstance(caller, Caller) else "somebody"

@@ -59,7 +59,12 @@ class _Export:
 
 
 class HistoryApi:
-    """Serves a recorder's history."""
+    """Serves a recorder's history, as JSON series and as a text export.
+
+    Storage is read in one worker thread, one series or one piece of text at a time. Each route
+    admits `QUERIES_MAX` requests at once. An export holds its slot while the client reads it, so a
+    stalled export can lose the slot to a waiting request.
+    """
 
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
@@ -114,7 +119,8 @@ class HistoryApi:
                     self._exports.remove(slowest)
                 else:
                     await trio.sleep(0.2)
-            self._exports.add(admitted := _Export())
+            admitted = _Export()
+            self._exports.add(admitted)
             return admitted
 
     async def _series(self, request: Request) -> Response:
@@ -172,7 +178,8 @@ def _explain(error: HistoryError) -> Response:
 def _similar(selector: str, query: Query) -> list[str]:
     """Suggest recorded metrics for a name that is not recorded."""
     name = selector.partition("{")[0].removeprefix("esnode_")[:100]
-    known = sorted(known.removeprefix("esnode_") for known in query.known_names)
+    known = sorted(metric.removeprefix("esnode_") for metric in query.known_names)
     if name in known:
         return []
-    return [other for other in known if name in other][:5] or difflib.get_close_matches(name, known)
+    containing = [other for other in known if name in other]
+    return containing[:5] or difflib.get_close_matches(name, known)

@@ -59,13 +59,18 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
         if not views and not is_job_id(job.lower()):  # load balancers probe every node
             raise JobRefused(f"no job {job[:40]!r} on this node", is_unknown=True)
         views = views or [workloads.view(id_of(job))]
-        whys = [await workloads.why_not_ready(job) for job in views]
-        is_ready = "" in whys
-        word = "ready" if is_ready else "draining" if any(v.stage for v in views) else "not ready"
+        reasons = [await workloads.why_not_ready(view) for view in views]
+        is_ready = "" in reasons
+        if is_ready:
+            state = "ready"
+        elif any(view.stage for view in views):
+            state = "draining"
+        else:
+            state = "not ready"
         document: dict[str, object] = {
             "schema": READY_SCHEMA,
-            "state": word,
-            "why": "" if is_ready else whys[0],
+            "state": state,
+            "why": "" if is_ready else reasons[0],
         }
         return json_response(document, 200 if is_ready else 503)
 
@@ -77,12 +82,12 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
 
     @app.post("/v1/jobs")
     async def submit(request: Request) -> Response:
-        order = await json_body(request)
-        spec = _spec_of(order.get("spec"))
+        body = await json_body(request)
+        spec = _spec_of(body.get("spec"))
         key = request.headers.get(IDEMPOTENCY_KEY)
         job_id: JobId | None = None
-        if order.get("job") is not None:
-            job_id = id_of(required_string(order, "job"))
+        if body.get("job") is not None:
+            job_id = id_of(required_string(body, "job"))
         elif key is not None:
             job_id = job_id_of_key(f"key {request_caller(request).uid} {key}")
         job = await workloads.submit(spec, await owner_of(request_caller(request)), job_id)
@@ -91,24 +96,22 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
 
     @app.get("/v1/jobs/{job}")
     async def show(request: Request) -> Response:
-        job: str = request.path_params["job"]
-        found = workloads.find(id_of(job))
-        await authorize(request, found.owner)
-        return json_response(describe_job(workloads.view(found.id)))
+        job = workloads.find(id_of(request.path_params["job"]))
+        await authorize(request, job.owner)
+        return json_response(describe_job(workloads.view(job.id)))
 
     @app.post("/v1/jobs/{job}/stop")
     async def stop(request: Request) -> Response:
-        job: str = request.path_params["job"]
-        order = await json_body(request)
-        requested = required_string(order, "purpose")
+        body = await json_body(request)
+        requested = required_string(body, "purpose")
         if requested not in STOP_PURPOSES:
             raise BadRequest(f"purpose: must be one of {', '.join(STOP_PURPOSES)}")
         purpose = StopPurpose(requested)
-        found = workloads.find(id_of(job))
-        by = await authorize(request, found.owner)
-        reason = required_string(order, "reason") if order.get("reason") else "asked to stop"
-        await workloads.stop(found.id, purpose, by=by, reason=reason)
-        return json_response(describe_job(workloads.view(found.id)))
+        job = workloads.find(id_of(request.path_params["job"]))
+        by = await authorize(request, job.owner)
+        reason = required_string(body, "reason") if body.get("reason") else "asked to stop"
+        await workloads.stop(job.id, purpose, by=by, reason=reason)
+        return json_response(describe_job(workloads.view(job.id)))
 
     @app.post("/v1/jobs/{job}/resume")
     async def resume(request: Request) -> Response:
@@ -122,32 +125,31 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
 
     @app.get("/v1/jobs/{job}/logs")
     async def logs(request: Request) -> Response:
-        job: str = request.path_params["job"]
-        groups = workloads.find(id_of(job))
-        await authorize(request, groups.owner)
+        job = workloads.find(id_of(request.path_params["job"]))
+        await authorize(request, job.owner)
         cursor = request.query_params.get("cursor", "")
         tail = request.query_params.get("tail", str(PIECE_BYTES_MAX))
         if not (tail.isdecimal() and len(tail) <= _DIGITS_MAX):
             raise BadRequest("tail: must be a number of bytes")
-        folder = workloads.folder_of(groups.id)
+        folder = workloads.folder_of(job.id)
         try:
             output = await trio.to_thread.run_sync(
-                lambda: read_output(folder, cursor, tail_bytes=int(tail), is_growing=groups.is_live)
+                lambda: read_output(folder, cursor, tail_bytes=int(tail), is_growing=job.is_live)
             )
         except OSError as error:
             return error_response(f"cannot read the job's log: {error.strerror}", 500, "unreadable")
         return json_response(
             {
                 "schema": LOGS_SCHEMA,
-                "job": groups.id,
+                "job": job.id,
                 "text": output.text,
                 "epoch": await trio.to_thread.run_sync(last_epoch, folder),
                 "cursor": output.cursor,
                 "is_more": output.is_more,
                 "has_gap": output.has_gap,
-                "is_live": groups.is_held,
-                "phase": str(groups.phase),
-                "to_node": groups.to_name or groups.to_node or None,
+                "is_live": job.is_held,
+                "phase": str(job.phase),
+                "to_node": job.to_name or job.to_node or None,
             }
         )
 

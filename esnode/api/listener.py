@@ -13,7 +13,7 @@ WRITE_STALL_SECONDS = 30
 """The kernel drops a connection whose client has not read for this long."""
 
 
-_NOT_HERE = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+_ADDRESS_UNAVAILABLE = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """Tolerated for some addresses of a name, such as ``localhost`` with IPv6 disabled."""
 
 
@@ -38,11 +38,11 @@ def open_sockets(address: Address) -> list[socket.socket]:
     opened: list[socket.socket] = []
     missing: list[OSError] = []
     try:
-        for family, kind, protocol, _, where in dict.fromkeys(infos):
+        for family, kind, protocol, _, socket_address in dict.fromkeys(infos):
             try:
-                opened.append(_open_one(family, kind, protocol, where))
+                opened.append(_open_socket(family, kind, protocol, socket_address))
             except OSError as error:
-                if error.errno not in _NOT_HERE:
+                if error.errno not in _ADDRESS_UNAVAILABLE:
                     raise
                 missing.append(error)
         if not opened:
@@ -54,14 +54,14 @@ def open_sockets(address: Address) -> list[socket.socket]:
     return opened
 
 
-def _open_one(family: int, kind: int, protocol: int, where: object) -> socket.socket:
+def _open_socket(family: int, kind: int, protocol: int, socket_address: object) -> socket.socket:
     sock = socket.socket(family, kind, protocol)
     try:
         system.prepare_listener(sock, write_stall_seconds=WRITE_STALL_SECONDS)
         if family == socket.AF_INET6:
             # Make [::] accept IPv4 too.
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        sock.bind(where)  # type: ignore[arg-type]  # as getaddrinfo gave it
+        sock.bind(socket_address)  # type: ignore[arg-type]  # as getaddrinfo gave it
         sock.listen(BACKLOG)
         sock.setblocking(False)
     except OSError:

@@ -25,22 +25,22 @@ def with_metrics(board: SnapshotCache, rest: ASGIApp) -> ASGIApp:
 async def answer_metrics(board: SnapshotCache, scope: Scope, send: Send) -> None:
     """Serve one scrape."""
     if scope["method"] not in ("GET", "HEAD"):
-        await _answer(send, 405, b"only GET and HEAD\n", [(b"allow", b"GET, HEAD")])
+        await _send_text(send, 405, b"only GET and HEAD\n", [(b"allow", b"GET, HEAD")])
         return
     try:
         selection = parse_selection(scope["query_string"])
-    except BadQuery as bad:
-        await _answer(send, 400, f"{bad}\n".encode())
+    except BadQuery as error:
+        await _send_text(send, 400, f"{error}\n".encode())
         return
-    posted = await board.first()
-    if posted is None:
-        await _answer(send, 503, b"the agent is stopping\n")
+    cached = await board.first()
+    if cached is None:
+        await _send_text(send, 503, b"the agent is stopping\n")
         return
     if _header(scope, b"x-prometheus-scrape-timeout-seconds"):  # not sent by curl or the console
         board._scraped_at_seconds = trio.current_time()
     is_openmetrics = wants_openmetrics(_header(scope, b"accept"))
     is_gzip = wants_gzip(_header(scope, b"accept-encoding"))
-    body = posted.exposition.body(
+    body = cached.exposition.body(
         is_openmetrics=is_openmetrics, is_gzip=is_gzip, selection=selection
     )
     headers = [
@@ -70,7 +70,7 @@ def _header(scope: Scope, header_name: bytes) -> str:
     )
 
 
-async def _answer(
+async def _send_text(
     send: Send, status: int, body: bytes, extra: list[tuple[bytes, bytes]] | None = None
 ) -> None:
     headers = [

@@ -83,31 +83,31 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         assert moves.scheduler.checker is not None
         result = await moves.scheduler.checker.check(spec, owner, is_fresh=True)
         verdict = {"is_impossible": result.is_impossible, "reason": result.reason}
-        verdict["asked"] = asked = moves.scheduler.local_scheduler.node().name
-        verdict["is_program_missing"] = result.unable.get(asked) == NO_PROGRAM
+        own_name = moves.scheduler.local_scheduler.node().name
+        verdict["asked"] = own_name
+        verdict["is_program_missing"] = result.unable.get(own_name) == NO_PROGRAM
         return json_response({"schema": "esnode.job_check/1", **verdict, **asdict(result)})
 
     @app.post("/v1/jobs/{job}/move")
     async def move(request: Request) -> Response:
-        job: str = request.path_params["job"]
-        order = await json_body(request)
-        to = optional_string(order, "to")
-        is_dry_run = order.get("dry_run", False)
+        body = await json_body(request)
+        to = optional_string(body, "to")
+        is_dry_run = body.get("dry_run", False)
         if not isinstance(is_dry_run, bool):
             raise BadRequest("dry_run: must be true or false")
-        found = workloads.find(id_of(job))
-        by = await authorize(request, found.owner)
+        job = workloads.find(id_of(request.path_params["job"]))
+        by = await authorize(request, job.owner)
         if is_dry_run:
-            only = None if to is None else moves.find_node(to).node_id.hex()
+            only_node = None if to is None else moves.find_node(to).node_id.hex()
             options = [
                 option
-                for option in await moves.rank_nodes(found, only or "")
-                if only in (None, option.node)
+                for option in await moves.rank_nodes(job, only_node or "")
+                if only_node in (None, option.node)
             ]
             return json_response(
-                describe_options(found.id, options, moves.outbound.refusal_reason(found))
+                describe_options(job.id, options, moves.outbound.refusal_reason(job))
             )
-        migration = await moves.send(found, to, by=by)
+        migration = await moves.send(job, to, by=by)
         return json_response(
             {"schema": MOVES_SCHEMA, "migrations": [_describe(migration, workloads)]}
         )
@@ -116,30 +116,29 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
 
     @app.get("/v1/jobs/{job}/options")
     async def options(request: Request) -> Response:
-        job: str = request.path_params["job"]
-        found = workloads.find(id_of(job))
-        looked = moves.scheduler.looked_for(found.id)
-        reason = moves.outbound.refusal_reason(found)
-        if looked is None:
-            return json_response(describe_options(found.id, (), reason))
+        job = workloads.find(id_of(request.path_params["job"]))
+        search = moves.scheduler.looked_for(job.id)
+        reason = moves.outbound.refusal_reason(job)
+        if search is None:
+            return json_response(describe_options(job.id, (), reason))
         document = describe_options(
-            found.id,
-            looked.options,
+            job.id,
+            search.options,
             reason,
-            silent=looked.silent,
-            not_asked_count=looked.not_asked_count,
-            age_seconds=moves.scheduler.clock() - looked.at_seconds,
+            silent=search.silent,
+            not_asked_count=search.not_asked_count,
+            age_seconds=moves.scheduler.clock() - search.at_seconds,
         )
         return json_response(document)
 
     @app.get("/v1/migrations/held/{node}")
-    async def staying(request: Request) -> Response:
+    async def blocked_jobs(request: Request) -> Response:
         node = _node_of(request.path_params["node"])
         try:
             blocked = await moves.staying.at(node)
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
-        rows = [{"job": job.job, "name": job.name, "reason": job.reason} for job in blocked]
+        rows = [{"job": row.job, "name": row.name, "reason": row.reason} for row in blocked]
         return json_response({"schema": BLOCKED_JOBS_SCHEMA, "node": node.hex(), "jobs": rows})
 
     @app.get("/v1/cluster/drain-plan/{node}")
@@ -165,18 +164,16 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
 
     @app.get("/v1/jobs/{job}/whereabouts")
     async def whereabouts(request: Request) -> Response:
-        job: str = request.path_params["job"]
-        found = workloads.find(id_of(job))
-        records = await moves.ownership.whereabouts(found.id)
+        job = workloads.find(id_of(request.path_params["job"]))
+        records = await moves.ownership.whereabouts(job.id)
         local_node = moves.peers.own()
-        return json_response(describe_whereabouts(found, local_node, records, moves.peers))
+        return json_response(describe_whereabouts(job, local_node, records, moves.peers))
 
     @app.get("/v1/jobs/{job}/trace")
-    async def follow(request: Request) -> Response:
-        job: str = request.path_params["job"]
-        found = workloads.find(id_of(job))
-        await authorize(request, found.owner)
-        return json_response(describe_trace(found, await trace(found, moves.ownership)))
+    async def job_trace(request: Request) -> Response:
+        job = workloads.find(id_of(request.path_params["job"]))
+        await authorize(request, job.owner)
+        return json_response(describe_trace(job, await trace(job, moves.ownership)))
 
 
 def _rack_of(request: Request) -> str:

@@ -67,6 +67,7 @@ def parse_selection(query: bytes) -> Selection:
         pairs = parse_qsl(query.decode("ascii"), keep_blank_values=True, strict_parsing=True)
     except ValueError:
         raise BadQuery("the query is not NAME=VALUE pairs") from None
+    # Dictionaries serve as ordered sets.
     named: dict[str, dict[str, None]] = {"collect[]": {}, "exclude[]": {}}
     profile = EVERYTHING
     for name, value in pairs:
@@ -82,7 +83,8 @@ def parse_selection(query: bytes) -> Selection:
             raise BadQuery(
                 f"unknown parameter {name!r}; use collect[]=NAME, exclude[]=NAME or profile=NAME"
             )
-    wanted, unwanted = named.values()
+    wanted = named["collect[]"]
+    unwanted = named["exclude[]"]
     if wanted and unwanted:
         raise BadQuery("collect[] and exclude[] cannot be combined; use one of them")
     if not wanted and not unwanted:

@@ -99,10 +99,10 @@ def add_status_routes(app: App, board: SnapshotCache, power: PowerController | N
     @app.get("/status")
     @app.get("/v1/status")
     async def status(request: Request) -> Response:
-        posted = await board.first()
-        if posted is None:
+        cached = await board.first()
+        if cached is None:
             return error_response("the agent is stopping", 503)
-        return Response(posted.status, media_type="application/json")
+        return Response(cached.status, media_type="application/json")
 
     @app.get("/events")
     async def events(request: Request) -> Response:
@@ -125,9 +125,9 @@ def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | Non
 
     @app.get("/readyz")
     async def readyz(request: Request) -> Response:
-        late = stale_sources(snapshots.latest) if snapshots.latest else ["agent"]
-        if late:
-            return json_response({"status": "stale", "stale": late}, 503)
+        stale = stale_sources(snapshots.latest) if snapshots.latest else ["agent"]
+        if stale:
+            return json_response({"status": "stale", "stale": stale}, 503)
         if power is not None and request.query_params.get("gate") in ("1", "true"):
             is_open, reason = power_gate_of(power)
             if not is_open:
@@ -177,17 +177,17 @@ async def stream(board: SnapshotCache, last_event_id: str | None) -> AsyncGenera
         if last_event_id:
             last_number = board.number_of(last_event_id)
             number = -1 if last_number is None else last_number
-            for posted in board.after(number):
-                number = posted.number
-                yield _event(board, posted)
+            for cached in board.after(number):
+                number = cached.number
+                yield _event(board, cached)
         while True:
             newer: CachedSnapshot | None = None
-            with trio.move_on_after(KEEP_ALIVE_SECONDS) as waiting:
+            with trio.move_on_after(KEEP_ALIVE_SECONDS) as timeout:
                 newer = await board.newer(number)
             if newer is not None:
                 number = newer.number
                 yield _event(board, newer)
-            elif waiting.cancelled_caught:
+            elif timeout.cancelled_caught:
                 yield b": keep-alive\n\n"
             else:
                 return
@@ -195,6 +195,6 @@ async def stream(board: SnapshotCache, last_event_id: str | None) -> AsyncGenera
         board.event_clients -= 1
 
 
-def _event(snapshots: SnapshotCache, posted: CachedSnapshot) -> bytes:
-    identity = snapshots.event_id(posted).encode()
-    return b"id: " + identity + b"\ndata: " + posted.status + b"\n\n"
+def _event(snapshots: SnapshotCache, cached: CachedSnapshot) -> bytes:
+    event_id = snapshots.event_id(cached).encode()
+    return b"id: " + event_id + b"\ndata: " + cached.status + b"\n\n"

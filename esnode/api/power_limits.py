@@ -24,7 +24,7 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
     async def limits(request: Request) -> Response:
         roster = cluster.running().peer.roster
         document = describe_limits(roster.limit_log.limits, unix_seconds())
-        budgeted = domain_configs_of(roster.log)
+        budgeted_domains = domain_configs_of(roster.log)
         for limit, signed in zip(document["limits"], roster.limit_log.limits, strict=True):
             limit["departures_unix_seconds"] = {
                 domain_id: written
@@ -33,7 +33,7 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
             }
             racks = () if limit["state"] in OVER else limit["rack_watts"]
             limit["unenforced_racks"] = [
-                rack for rack in racks if domain_id_of(rack) not in budgeted
+                rack for rack in racks if domain_id_of(rack) not in budgeted_domains
             ]
         return json_response(document)
 
@@ -44,12 +44,14 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
         if not re.fullmatch("[0-9a-f]{8}", limit_id):
             return error_response("A limit ID has 8 hexadecimal digits.", 404, "no-limit")
         records = await recorder.occurrences(limit_id)
-        chosen = [one for one in records if utc_text(one.start_unix_seconds).startswith(day)]
+        matching = [
+            record for record in records if utc_text(record.start_unix_seconds).startswith(day)
+        ]
         return json_response(
             {
                 "schema": "esnode.power_limit/1",
                 "now_unix_seconds": unix_seconds(),
-                "record": msgspec.to_builtins(chosen[-1]) if chosen else None,
+                "record": msgspec.to_builtins(matching[-1]) if matching else None,
             }
         )
 

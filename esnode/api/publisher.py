@@ -50,7 +50,12 @@ class AgentCounters:
 
 
 class SnapshotPublisher:
-    """Renders snapshots according to the current configuration."""
+    """Turns each snapshot into a `CachedSnapshot`, according to the current configuration.
+
+    Publishing is cheap, because nothing is rendered until a client asks. The first scrape of a
+    snapshot gathers the counters of the other components through the `count_*` callbacks, and the
+    first status request builds the document.
+    """
 
     def __init__(
         self,
@@ -95,24 +100,26 @@ class SnapshotPublisher:
         self, snapshot: Snapshot, *, number: int, conditions: Sequence[Condition] = ()
     ) -> None:
         """Publish a snapshot; response bodies are rendered on first use."""
-        wall = unix_seconds()
+        now = unix_seconds()
+
+        def describe_status() -> Document:
+            status = describe(
+                snapshot,
+                hostname=self._hostname,
+                unix_seconds=now,
+                uptime_seconds=now - self._started_at,
+                dropped_series=self._dropped.now,
+            )
+            described_conditions = [condition.describe() for condition in conditions]
+            return {**status, "conditions": described_conditions, **self._more_status()}
+
         self._snapshots.post(
             CachedSnapshot(
                 number=number,
                 snapshot=snapshot,
-                unix_seconds=wall,
+                unix_seconds=now,
                 expose=lambda: self._expose(snapshot),
-                describe=lambda: (
-                    describe(
-                        snapshot,
-                        hostname=self._hostname,
-                        unix_seconds=wall,
-                        uptime_seconds=wall - self._started_at,
-                        dropped_series=self._dropped.now,
-                    )
-                    | {"conditions": [condition.describe() for condition in conditions]}
-                    | self._more_status()
-                ),
+                describe=describe_status,
             )
         )
 

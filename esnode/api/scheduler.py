@@ -32,12 +32,12 @@ def add_scheduler_controls(app: App, service: SchedulerService) -> None:
 
     @app.post("/v1/scheduler/migrate")
     async def migrate(request: Request) -> Response:
-        order = await json_body(request)
-        to = optional_string(order, "to") or ""
-        is_dry_run = order.get("dry_run", False)
+        body = await json_body(request)
+        to = optional_string(body, "to") or ""
+        is_dry_run = body.get("dry_run", False)
         if not isinstance(is_dry_run, bool):
             raise BadRequest("dry_run: must be true or false")
-        job = service.find(required_string(order, "job"))
+        job = service.find(required_string(body, "job"))
         caller = await authorize(request, Owner(uid=job.uid or 0, gid=0, user=job.user))
         with trio.move_on_after(CHECK_SECONDS) as deadline:
             await service.refresh_jobs(is_urgent=True)  # the job may have opted in just now

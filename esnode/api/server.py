@@ -29,12 +29,10 @@ RESERVED_FILES = 44
 
 def connections_max() -> int:
     """Return the connection limit, scaled to the open-file limit."""
-    soft = system.open_files_max()
-    return (
-        CONNECTIONS_MAX
-        if soft is None
-        else max(1, min(CONNECTIONS_MAX, soft // 2, soft - RESERVED_FILES))
-    )
+    files_max = system.open_files_max()
+    if files_max is None:
+        return CONNECTIONS_MAX
+    return max(1, min(CONNECTIONS_MAX, files_max // 2, files_max - RESERVED_FILES))
 
 
 CONTROL_CONNECTIONS_MAX = 32
@@ -48,7 +46,12 @@ FULL_SECONDS = 600.0
 
 
 class Server:
-    """Serves one ASGI application on listening sockets."""
+    """Serves one ASGI application on listening sockets.
+
+    Each accepted connection gets a task that runs an `HttpConnection`. `_open` holds them all, so
+    that a new connection can evict one at the limit, and `close` can end them. The control socket
+    passes `is_allowed` and `caller_of` to check and identify its callers.
+    """
 
     def __init__(
         self,
@@ -66,10 +69,10 @@ class Server:
         self._application = application
         self._keep_alive_seconds = keep_alive_seconds
         self._certificate = certificate
-        self._places = connections_max() if places is None else places
+        self._connections_max = connections_max() if places is None else places
         self._open: dict[Connection, HttpConnection] = {}
         self._accepting = trio.CancelScope()
-        self._all_gone = trio.Event()
+        self._all_closed = trio.Event()
         self._warned_full_seconds: float | None = None
 
     async def run(
@@ -87,7 +90,7 @@ class Server:
                         accepting.start_soon(self._certificate.keep_fresh)
                     task_status.started()
                     await trio.serve_listeners(
-                        self._serve_one, listeners, handler_nursery=connections
+                        self._serve_connection, listeners, handler_nursery=connections
                     )
 
     async def close(self, *, grace_seconds: float) -> None:
@@ -96,24 +99,26 @@ class Server:
         for connection, http in list(self._open.items()):
             await (http.finish() if http.requests_count else _abort(connection))
         if self._open:
-            self._all_gone = trio.Event()
+            self._all_closed = trio.Event()
             with trio.move_on_after(grace_seconds):
-                await self._all_gone.wait()
+                await self._all_closed.wait()
         for connection in list(self._open):
             await _abort(connection)
 
-    async def _serve_one(self, stream: trio.SocketStream) -> None:
+    async def _serve_connection(self, stream: trio.SocketStream) -> None:
         client = client_of(stream)
         connection = self._secure(stream)
-        least = self._find_least() if len(self._open) >= self._places else None
-        http = self._open[connection] = HttpConnection(
+        is_full = len(self._open) >= self._connections_max
+        evicted = self._choose_eviction() if is_full else None
+        http = HttpConnection(
             connection, self._application, client=client, idle_seconds=self._keep_alive_seconds
         )
+        self._open[connection] = http
         try:
-            if least is not None:
-                del self._open[least]
-                await _abort(least)
-            if not await self._may_ask(stream):
+            if evicted is not None:
+                del self._open[evicted]
+                await _abort(evicted)
+            if not await self._is_caller_allowed(stream):
                 http = HttpConnection(connection, _forbid, client=client, idle_seconds=1.0)
                 await http.finish()
             await http.run(self._state_of(connection))
@@ -124,10 +129,10 @@ class Server:
         finally:
             self._open.pop(connection, None)
             if not self._open:
-                self._all_gone.set()
+                self._all_closed.set()
             await _abort(connection)
 
-    def _find_least(self) -> Connection:
+    def _choose_eviction(self) -> Connection:
         """Choose the connection to evict: the busiest client's oldest, preferring idle ones."""
         now = trio.current_time()
         last_warned_at = self._warned_full_seconds
@@ -153,7 +158,7 @@ class Server:
             return {}
         return {"caller": self._caller_of(connection.socket)}  # type: ignore[arg-type]  # wrapped
 
-    async def _may_ask(self, stream: trio.SocketStream) -> bool:
+    async def _is_caller_allowed(self, stream: trio.SocketStream) -> bool:
         if self._is_allowed is None:
             return True
         return await self._is_allowed(stream.socket)  # type: ignore[arg-type]  # trio's wraps it

@@ -34,7 +34,9 @@ def add_settings_view(app: App, current: Callable[[], LoadedConfig], *, shows_fi
         }
         if shows_file:
             document["overridden_keys"] = [
-                key for key, one in loaded.origins.items() if one.source not in ("default", "file")
+                key
+                for key, origin in loaded.origins.items()
+                if origin.source not in ("default", "file")
             ]
         return json_response(document)
 

@@ -71,14 +71,14 @@ class SnapshotCache:
         self.is_closed = False
         self.event_clients = 0
         self._events: deque[CachedSnapshot] = deque(maxlen=KEPT_EVENTS)
-        self._posts_unheard = KEPT_EVENTS
+        self._ticks_without_clients = KEPT_EVENTS
         """Ticks since an event stream client was last connected."""
         self._changed = trio.Event()
 
     def post(self, posted: CachedSnapshot) -> None:
         """Publish a snapshot and wake waiting readers."""
-        self._posts_unheard = 0 if self.event_clients else self._posts_unheard + 1
-        if self._posts_unheard > KEPT_EVENTS:
+        self._ticks_without_clients = 0 if self.event_clients else self._ticks_without_clients + 1
+        if self._ticks_without_clients > KEPT_EVENTS:
             self._events.clear()  # no client can resume any more; free the memory
         if not self._events or posted.number != self._events[-1].number:
             self._events.append(posted)

@@ -64,7 +64,7 @@ class Request:
         self.scope = scope
         self.method: str = scope.get("method", "GET")
         self.headers = Headers(
-            [(k.decode("latin-1"), v.decode("latin-1")) for k, v in scope["headers"]]
+            [(name.decode("latin-1"), value.decode("latin-1")) for name, value in scope["headers"]]
         )
         self.path_params: dict[str, str] = scope.get("path_params", {})
         query = scope.get("query_string", b"").decode("latin-1")
@@ -110,6 +110,8 @@ class Response(TrioResponse):
 
 
 class _RequestTask(TrioASGIHTTPConnection):
+    """Quart's task for one request, with other rules for a client that disconnects."""
+
     _is_answered = False
 
     async def __call__(self, receive: Any, send: Any) -> None:
@@ -134,7 +136,11 @@ class _RequestTask(TrioASGIHTTPConnection):
 
 
 class App:
-    """An ASGI application. In a route's path, `{name}` matches one segment."""
+    """An ASGI application. In a route's path, `{name}` matches one segment.
+
+    A thin layer over Quart: a route takes a `Request` and returns a `Response`. An exception that a
+    route raises is answered by the handler that `explain` registered for its nearest base class.
+    """
 
     def __init__(self) -> None:
         self.quart = QuartTrio(__name__, static_folder=None, template_folder=None)
@@ -194,9 +200,8 @@ class App:
         if isinstance(error, exceptions.HTTPException):
             allow = {name: value for name, value in error.get_headers() if name == "Allow"}
             error = HTTPException(error.code or 500, headers=allow)
-        return next(self._handlers[kind] for kind in type(error).__mro__ if kind in self._handlers)(
-            error
-        )
+        nearest = next(kind for kind in type(error).__mro__ if kind in self._handlers)
+        return self._handlers[nearest](error)
 
 
 def _internal_error(error: Exception) -> Response:

@@ -187,7 +187,8 @@ def _instances(document: NodeStatus) -> str:
                     f"{gpu['gpu'] or UNKNOWN}.{instance['gpu_instance']}",
                     instance["profile"],
                     number(None if busy is None else busy * 100, "%"),
-                    f"{size(instance['memory_used_bytes'])} / {size(instance['memory_total_bytes'])}",
+                    f"{size(instance['memory_used_bytes'])} / "
+                    f"{size(instance['memory_total_bytes'])}",
                     ", ".join(inner["uuid"] for inner in instance["compute_instances"]),
                 ]
             )

@@ -33,21 +33,27 @@ from esnode.runtime.clock import monotonic_seconds
 
 PROMPT_CHARACTERS_MAX = 200
 _HOTKEYS = {SCREENS[name].key: name for name in MENU} | {"9": "cluster", "0": "power"}
-_FAR = 10**9
+_ALL_LINES = 10**9
 _MOVES = {
     "up": -1,
     "down": 1,
     "pageup": -15,
     "pagedown": 15,
-    "home": -_FAR,
-    "g": -_FAR,
-    "end": _FAR,
-    "G": _FAR,
+    "home": -_ALL_LINES,
+    "g": -_ALL_LINES,
+    "end": _ALL_LINES,
+    "G": _ALL_LINES,
 }
 
 
 class Console(App[None]):
-    """The dashboard of one agent."""
+    """The dashboard of one agent.
+
+    The `Poller` fetches documents from the `Backend` into the `Store`. `Navigation` builds the open
+    page from them, and `_draw` puts that page, the sidebar and the banner on three canvases.
+    `_update` repeats those steps after every key and every response. A key on a table row yields an
+    `Intent`, which `_carry_out` executes.
+    """
 
     TITLE = "esnode console"
     ENABLE_COMMAND_PALETTE = False
@@ -81,10 +87,11 @@ class Console(App[None]):
         self._may_fall_back = backend.control is not None and not backend.is_remote
         self._prompt = ""
         """The line being typed, including its leading `/` or `:`."""
-        self._header, self._body, self._footer = (
-            Canvas(id=name) for name in ("header", "body", "footer")
-        )
-        self._banner_height = self._indent = 0
+        self._header = Canvas(id="header")
+        self._body = Canvas(id="body")
+        self._footer = Canvas(id="footer")
+        self._banner_height = 0
+        self._indent = 0
         self.navigation.build()
 
     def compose(self) -> ComposeResult:
@@ -126,7 +133,7 @@ class Console(App[None]):
         self.navigation.is_narrow = self.size.width < chrome.WIDE_CELLS
         self.navigation.build()
         route = self.navigation.route
-        opened = (one.id for one in (route.node, route.subject) if one)
+        opened = (subject.id for subject in (route.node, route.subject) if subject)
         names = sorted({*opened, *self.navigation.toggled})
         self._backend.opened = None if route.screen == "gpus" else names
         self.poller.subscribe(self.navigation.used)
@@ -144,8 +151,10 @@ class Console(App[None]):
         banner = chrome.alert_banner(self.store, width)
         banner += [[theme.span(" "), *line] for line in notes]
         self._banner_height = len(banner)
-        indent = self._indent = chrome.sidebar_width(width, is_focused=navigation.is_in_menu)
+        indent = chrome.sidebar_width(width, is_focused=navigation.is_in_menu)
+        self._indent = indent
         page = navigation.draw(width - indent, max(3, height - len(banner)))
+        # While the agent does not answer, its last data is dimmed.
         if self.store.entries[STATUS].error and MACHINE not in navigation.used:
             page = [list(Segment.apply_style(line, post_style=theme.MUTED)) for line in page]
         rows = zip_longest(chrome.sidebar(navigation, width), page, fillvalue=[theme.span("")])
@@ -168,7 +177,7 @@ class Console(App[None]):
         navigation = self.navigation
         key = {"J": "down", "K": "up"}.get(event.key, event.key)
         if self._prompt:
-            self._type(key, (event.character or "") if event.is_printable else "")
+            self._edit_prompt(key, (event.character or "") if event.is_printable else "")
         elif key in ("up", "down") and navigation.is_in_menu:
             navigation.switch(MENU[(MENU.index(navigation.menu_entry) + _MOVES[key]) % len(MENU)])
         elif key in _MOVES:
@@ -212,9 +221,11 @@ class Console(App[None]):
     def _table_key(self, table: Table, key: str) -> None:
         row = table.selected
         navigation = self.navigation
-        row_key = next((each for each in navigation.row_keys if each.key == key), None)
+        row_key = next(
+            (candidate for candidate in navigation.row_keys if candidate.key == key), None
+        )
         if row and row_key and (intent := row_key.intent(row)):
-            self._follow(intent)
+            self._carry_out(intent)
         elif row and key in ("enter", "i") and table is navigation.panel:
             cells = [(column.name, column.write(row, Units.AUTO)) for column in table.columns]
             self.push_screen(Dialog(table.title, labelled(cells)))
@@ -227,11 +238,16 @@ class Console(App[None]):
         if key in ("slash", "s", "r"):
             navigation.focus(table)
 
-    def _type(self, key: str, text: str) -> None:
+    def _edit_prompt(self, key: str, text: str) -> None:
         """Edit the prompt. An input widget would gain the focus too late for keys typed ahead."""
         kind = self._prompt[0]
         line = self._prompt[1:]
-        line = {"backspace": line[:-1], "ctrl+u": "", "escape": ""}.get(key, line + text)
+        if key == "backspace":
+            line = line[:-1]
+        elif key in ("ctrl+u", "escape"):
+            line = ""
+        else:
+            line += text
         line = line[:PROMPT_CHARACTERS_MAX]
         self._prompt = "" if key in ("enter", "escape") else kind + line
         if kind == "/" and self.navigation.table:
@@ -242,7 +258,7 @@ class Console(App[None]):
     def on_paste(self, event: events.Paste) -> None:
         """Paste into the prompt."""
         if self._prompt:
-            self._type("", " ".join(event.text.split()))
+            self._edit_prompt("", " ".join(event.text.split()))
             self._update()
 
     def _open(self, screen: str) -> None:
@@ -258,7 +274,7 @@ class Console(App[None]):
             try:
                 query = CLUSTER._replace(path=_problems_path(name))
                 nodes = (await in_background(partial(self._backend.fetch, query)))["nodes"]
-                self._follow(open_node({node["name"]: node for node in nodes}[name]))
+                self._carry_out(open_node({node["name"]: node for node in nodes}[name]))
             except Exception:  # no such node, or no cluster
                 self._toast(f"No screen or node {name!r}. Screens: {', '.join(MENU)}.")
         self._update()
@@ -290,7 +306,7 @@ class Console(App[None]):
             self.navigation.move(lines)
             self._draw()
 
-    def _follow(self, intent: Intent) -> None:
+    def _carry_out(self, intent: Intent) -> None:
         match intent:
             case Route():
                 self.navigation.trail.append(intent)
@@ -315,11 +331,11 @@ class Console(App[None]):
     def _confirm(self, question: str, text: str, action: Callable[[], str]) -> None:
         def answered(is_confirmed: bool | None) -> None:
             if is_confirmed:
-                self.run_worker(self._act(question.removesuffix("?"), action))
+                self.run_worker(self._run_action(question.removesuffix("?"), action))
 
         self.push_screen(Dialog(question, text, is_question=True), answered)
 
-    async def _act(self, name: str, action: Callable[[], str]) -> None:
+    async def _run_action(self, name: str, action: Callable[[], str]) -> None:
         self._toast(f"{name}: in progress…", seconds=3600)
         try:
             self._toast(await in_background(action))

@@ -95,12 +95,13 @@ class Backend:
         if query.node:
             path = f"/v1/control/nodes/{quote(query.node)}?path={quote(query.path)}"
             return request(self.socket("Details of other nodes"), path)
-        endpoint = self._endpoint = self._endpoint or self.locate()
+        self._endpoint = self._endpoint or self.locate()
+        endpoint = self._endpoint
         try:
             return request(endpoint, query.path)
         except Exception:
             if query == STATUS:
-                self._endpoint = None
+                self._endpoint = None  # the agent may have restarted on another address
             raise
 
     def socket(self, purpose: str) -> AgentEndpoint:
@@ -121,7 +122,10 @@ class Backend:
         return output
 
     def _start(self, arguments: Sequence[str]) -> "subprocess.Popen[str]":
-        """The last argument is a name that came from another node, so it must not be an option."""
+        """Start an `esnode` command.
+
+        The last argument is a name that came from another node, so it must not become an option.
+        """
         *words, name = arguments
         isolation = "-IB" if sys.flags.isolated else "-P"  # never import from the working directory
         with shared_connection(self.control) as inherited:

@@ -64,7 +64,7 @@ def header(store: Store, navigation: Navigation, width: int) -> Line:
         cluster = [] if status.error else _cluster_state(store, is_wide=width >= WIDE_CELLS)
     except MALFORMED:
         cluster = [span(" cluster unknown  ", theme.AMBER)]
-    readonly = span(" read-only  " * navigation.is_readonly, theme.MUTED)
+    readonly = span(" read-only  " if navigation.is_readonly else "", theme.MUTED)
     return spread(left, [*cluster, readonly, state], width)
 
 
@@ -72,20 +72,22 @@ def _cluster_state(store: Store, *, is_wide: bool) -> Line:
     status = store.cluster
     entry = store.entries[CLUSTER]
     if entry.error or not status:
-        word = "standalone" if entry.error_code == "no-cluster" else "cluster unknown"
-        return [span(f" {word}  " if entry.error else "", theme.MUTED)]
+        state = "standalone" if entry.error_code == "no-cluster" else "cluster unknown"
+        return [span(f" {state}  " if entry.error else "", theme.MUTED)]
     cluster = status["cluster"]
-    worst = next((a["severity"] for a in store.alerts), "info")
-    word = cluster["state"]
-    if word != "isolated" and (worst == "critical" or (worst, word) == ("warning", "healthy")):
-        word = "critical" if worst == "critical" else "degraded"
+    worst = next((alert["severity"] for alert in store.alerts), "info")
+    state = cluster["state"]
+    if worst == "critical" and state != "isolated":
+        state = "critical"
+    elif worst == "warning" and state == "healthy":
+        state = "degraded"
     name = f"cluster {cluster['name']}" if is_wide else "cluster"
     line = [
         span(f" {name} ", theme.MUTED),
-        span(word, theme.LEVELS.get(theme.level_of(word), theme.TEXT)),
+        span(state, theme.LEVELS.get(theme.level_of(state), theme.TEXT)),
     ]
     if freezes := cluster.get("freezes"):
-        is_whole = any(not (one["rack"] or one["except_racks"]) for one in freezes)
+        is_whole = any(not (freeze["rack"] or freeze["except_racks"]) for freeze in freezes)
         line.append(span(" FROZEN" if is_whole else " PARTLY FROZEN", theme.ACCENT))
     if is_wide:
         nodes = cluster["nodes"]
@@ -143,16 +145,21 @@ def warning(store: Store, navigation: Navigation, now: float) -> str:
     ]
     oldest = min(stale, key=lambda entry: entry.received_at, default=None)
     age = duration(now - oldest.received_at) if oldest else ""
+    age_text = f"Data is {age} old. " if age else ""
     if status.error and status.error_code == DISCONNECTED:
-        return f"Reconnecting. {age and f'Data is {age} old. '}{status.error}"
+        return f"Reconnecting. {age_text}{status.error}"
     if status.error:
-        return f"Agent unreachable, retrying. {age and f'Data is {age} old. '}n: node overview"
-    return f"Some data is {age} old: {oldest.error or 'waiting for a response'}" if oldest else ""
+        return f"Agent unreachable, retrying. {age_text}n: node overview"
+    if oldest:
+        return f"Some data is {age} old: {oldest.error or 'waiting for a response'}"
+    return ""
 
 
 def sidebar_width(width: int, *, is_focused: bool = True) -> int:
     """Return the sidebar's width. On a narrow terminal, it is shown only while it is focused."""
-    return 24 if width >= WIDE_CELLS else 14 if is_focused else 0
+    if width >= WIDE_CELLS:
+        return 24
+    return 14 if is_focused else 0
 
 
 def sidebar(navigation: Navigation, width: int) -> list[Line]:
@@ -179,18 +186,27 @@ def sidebar(navigation: Navigation, width: int) -> list[Line]:
 
 def row_hints(navigation: Navigation) -> list[tuple[str, str]]:
     """Return the name and label of each key for the selected row."""
-    return [(k.key.title() if len(k.key) > 1 else k.key, k.label) for k in navigation.row_keys]
+    return [
+        (row_key.key.title() if len(row_key.key) > 1 else row_key.key, row_key.label)
+        for row_key in navigation.row_keys
+    ]
 
 
 def footer(navigation: Navigation, width: int) -> Line:
     """Show as many of the applicable keys as fit."""
-    hints = [("↑↓", "Navigate"), ("→", "Select")] if navigation.is_in_menu else []
-    hints += [("←", "Screens")] if width < WIDE_CELLS and not navigation.is_in_menu else []
+    hints = []
+    if navigation.is_in_menu:
+        hints += [("↑↓", "Navigate"), ("→", "Select")]
+    elif width < WIDE_CELLS:
+        hints.append(("←", "Screens"))
     hints += row_hints(navigation)
-    hints += [("PgDn", "More")] if navigation.has_more else []
-    hints += [("Esc", "Back")] if len(navigation.trail) > 1 else []
-    hints += [("F5", "Refresh")]
-    hints += [("/", "Filter"), ("s", "Sort")] if navigation.table else []
+    if navigation.has_more:
+        hints.append(("PgDn", "More"))
+    if len(navigation.trail) > 1:
+        hints.append(("Esc", "Back"))
+    hints.append(("F5", "Refresh"))
+    if navigation.table:
+        hints += [("/", "Filter"), ("s", "Sort")]
     right = _hints([("?", "Keys"), ("Q/F3", "Quit")])
     while hints and Segment.get_line_length([*_hints(hints), *right]) > width:
         hints.pop()

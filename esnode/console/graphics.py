@@ -38,7 +38,8 @@ def bar(
     def draw(width: int) -> Line:
         if value is None or not scale:
             return [span(UNKNOWN, MUTED)]
-        solid, limit = (max(0, min(width, round(width * x / scale))) for x in (value, cap or 0))
+        solid = max(0, min(width, round(width * value / scale)))
+        limit = max(0, min(width, round(width * (cap or 0) / scale)))
         return [
             span("■" * solid, style),
             span("□" * (limit - solid), style),
@@ -58,7 +59,12 @@ def gauge(
 ) -> Graphic:
     """A bar with a caption. If it `warns`, it is amber above 70% and red above 80%."""
     ratio = value / scale if warns and value and scale else 0.0
-    level = "critical" if is_critical or ratio > 0.8 else "warning" if ratio > 0.7 else "ok"
+    if is_critical or ratio > 0.8:
+        level = "critical"
+    elif ratio > 0.7:
+        level = "warning"
+    else:
+        level = "ok"
     caption = span(text, STRONG) if level == "ok" else marked(text, level)
     if value is None or not scale:
         return lambda _: [span(UNKNOWN if value is None else text)]
@@ -98,19 +104,20 @@ def plot(
     for value, limit in zip(values, limits, strict=True):
         color = RED if marks_excess and value and limit and value > limit else style
         edge, fill, edge_on_fill, limit_on_fill, limit_on_edge = _shades(color)
+        # A cell has two halves. The value ends in the cell above `full` filled ones.
         full, is_upper = divmod(round(2 * height * (value or 0) / top) - 1, 2)
         column = [(" ", edge)] * height  # from the bottom
         if value is not None and full < 0:
             column[0] = "▁", edge
         elif value is not None:
-            column[: full + 1] = [("█", fill)] * full + [
-                ("▀", edge_on_fill) if is_upper else ("▄", edge)
-            ]
+            top_cell = ("▀", edge_on_fill) if is_upper else ("▄", edge)
+            column[: full + 1] = [("█", fill)] * full + [top_cell]
         if limit is not None:
-            at = height - 1 - limit_row(limit, top, height)
-            column[at] = "─", limit_on_fill if at < full else STRONG
-            if at == full:  # both in one cell: keep the limit on the correct side of the value
-                column[at] = "▁" if (value or 0) > limit else "▔", limit_on_edge
+            limit_cell = height - 1 - limit_row(limit, top, height)
+            if limit_cell == full:  # both in one cell: keep the limit on the correct side
+                column[limit_cell] = ("▁" if (value or 0) > limit else "▔", limit_on_edge)
+            else:
+                column[limit_cell] = ("─", limit_on_fill if limit_cell < full else STRONG)
         columns.append(column[::-1])
     return [
         [span(text * len(list(run)), color) for (text, color), run in groupby(row)]
@@ -141,11 +148,12 @@ def time_axis(seconds: float, width: int) -> str:
     step = next(steps, _TICK_SECONDS[-1])
     axis = "now".rjust(width)
     for age in range(step, int(seconds) + 1, step):
-        at = round((width - 1) * (1 - age / seconds))
-        unit, letter = next(u for u in ((3600, "h"), (60, "m"), (1, "s")) if age % u[0] == 0)
+        position = round((width - 1) * (1 - age / seconds))
+        units = ((3600, "h"), (60, "m"), (1, "s"))
+        unit, letter = next((size, letter) for size, letter in units if age % size == 0)
         label = f"-{age // unit}{letter}"
-        if not axis[at : at + len(label) + 1].strip():
-            axis = axis[:at] + label + axis[at + len(label) :]
+        if not axis[position : position + len(label) + 1].strip():
+            axis = axis[:position] + label + axis[position + len(label) :]
     return axis
 
 
@@ -159,4 +167,6 @@ def resampled(values: Sequence[float | None], width: int) -> list[float | None]:
     """Stretch or shrink a series to `width` points, keeping peaks and gaps."""
     bounds = ((i * len(values) // width, (i + 1) * len(values) // width) for i in range(width))
     buckets = (values[start : max(end, start + 1)] for start, end in bounds)
-    return [max((x for x in bucket if x is not None), default=None) for bucket in buckets]
+    return [
+        max((value for value in bucket if value is not None), default=None) for bucket in buckets
+    ]

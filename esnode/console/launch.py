@@ -14,8 +14,9 @@ def run_interactive(app: Console, *, has_mouse: bool) -> int:
 
     async def run() -> None:
         # Windows' event loop has no signal handlers; Textual reads Ctrl-C as a key.
-        for number in () if system.IS_WINDOWS else (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, app.exit, None, 128 + number)
+        if not system.IS_WINDOWS:
+            for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
+                asyncio.get_running_loop().add_signal_handler(number, app.exit, None, 128 + number)
         await app.run_async(mouse=has_mouse)
 
     gc.freeze()

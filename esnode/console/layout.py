@@ -33,42 +33,51 @@ def arrange(page: Page, width: int, height: int) -> list[Placement]:
     rows = [part for row in page if row for part in _wrapped(row, width)]
     bounds = [_bounds(row, width // len(row) - _BORDER_CELLS) for row in rows]
     heights = _share(bounds, height)
-    if tables := [at for at, row in enumerate(rows) if isinstance(row[0], Table)]:
+    if tables := [index for index, row in enumerate(rows) if isinstance(row[0], Table)]:
         heights[tables[-1]] += max(0, height - sum(heights))  # fill the screen
     placements = []
     y = 0
     for row, lines in zip(rows, heights, strict=True):
-        for at, panel in enumerate(row if lines else ()):
-            left = at * width // len(row)
-            right = (at + 1) * width // len(row)
+        for index, panel in enumerate(row if lines else ()):
+            left = index * width // len(row)
+            right = (index + 1) * width // len(row)
             placements.append(Placement(panel, left, y, right - left, lines))
         y += lines
     return placements
 
 
 def _wrapped(row: Sequence[Panel], width: int) -> list[Sequence[Panel]]:
-    count = max(1, width // (_CHART_CELLS_MIN if isinstance(row[0], Chart) else _PANEL_CELLS_MIN))
-    return [row[at : at + count] for at in range(0, len(row), count)]
+    """Split a row into as many rows as its panels need at this width."""
+    cells_min = _CHART_CELLS_MIN if isinstance(row[0], Chart) else _PANEL_CELLS_MIN
+    count = max(1, width // cells_min)
+    return [row[start : start + count] for start in range(0, len(row), count)]
 
 
 def _bounds(row: Sequence[Panel], width: int) -> tuple[int, int]:
-    least, most = map(max, zip(*(panel.heights(width) for panel in row), strict=True))
-    return least and least + _BORDER_LINES, most + _BORDER_LINES
+    """Return a row's minimum and preferred height. The minimum of an optional row is 0."""
+    heights = [panel.heights(width) for panel in row]
+    minimum = max(minimum for minimum, _ in heights)
+    preferred = max(preferred for _, preferred in heights)
+    return (minimum + _BORDER_LINES if minimum else 0), preferred + _BORDER_LINES
 
 
 def _share(bounds: list[tuple[int, int]], height: int) -> list[int]:
     """Grow the required rows evenly, then give the remaining lines to optional rows."""
-    heights = [least for least, _ in bounds]
+    heights = [minimum for minimum, _ in bounds]
 
     def grow() -> None:
         for _ in range(height - sum(heights)):
-            if short := [at for at, (_, most) in enumerate(bounds) if 0 < heights[at] < most]:
+            if short := [
+                index
+                for index, (_, preferred) in enumerate(bounds)
+                if 0 < heights[index] < preferred
+            ]:
                 heights[min(short, key=heights.__getitem__)] += 1
 
     grow()
-    for at, lines in enumerate(heights):
+    for index, lines in enumerate(heights):
         if not lines and sum(heights) + _OPTIONAL_LINES_MIN <= height:
-            heights[at] = _OPTIONAL_LINES_MIN
+            heights[index] = _OPTIONAL_LINES_MIN
     grow()
     return heights
 
@@ -86,22 +95,28 @@ def _framed(place: Placement, *, is_focused: bool) -> list[Line]:
     panel = place.panel
     width = place.width - _BORDER_CELLS
     height = place.height - _BORDER_LINES
-    style, glyphs = (theme.ACCENT, "┏┓┗┛━┃") if is_focused else (theme.FAINT, "╭╮╰╯─│")
+    style = theme.ACCENT if is_focused else theme.FAINT
+    glyphs = "┏┓┗┛━┃" if is_focused else "╭╮╰╯─│"
+    top_corners = glyphs[:2]
+    bottom_corners = glyphs[2:4]
+    horizontal = glyphs[4]
+    vertical = glyphs[5]
 
     def edge(corners: str, title: str, note: str) -> Line:
         title = title and f" {cut(title, width - 2)} "
         free_width = width - cell_len(title) - 2
         note = cut(note, free_width) if free_width >= min(len(note), 12) else ""
         note = note and f" {note} "
-        rule = span(glyphs[4] * (width - cell_len(title + note)), style)
+        rule = span(horizontal * (width - cell_len(title + note)), style)
         middle = fit([span(title, theme.TITLE), rule, span(note, theme.MUTED)], width)
-        return [span(corners[0] + glyphs[4], style), *middle, span(glyphs[4] + corners[1], style)]
+        return [span(corners[0] + horizontal, style), *middle, span(horizontal + corners[1], style)]
 
-    content = [*panel.draw(width, height, is_focused=is_focused), *[[]] * height][:height]
-    left = span(f"{glyphs[5]} ", style)
-    right = span(f" {glyphs[5]}", style)
+    blank_lines: list[Line] = [[]] * height
+    content = [*panel.draw(width, height, is_focused=is_focused), *blank_lines][:height]
+    left = span(f"{vertical} ", style)
+    right = span(f" {vertical}", style)
     return [
-        edge(glyphs[:2], panel.title, panel.caption),
+        edge(top_corners, panel.title, panel.caption),
         *([left, *fit(line, width), right] for line in content),
-        edge(glyphs[2:4], "", panel.position(height) if isinstance(panel, Table) else ""),
+        edge(bottom_corners, "", panel.position(height) if isinstance(panel, Table) else ""),
     ]

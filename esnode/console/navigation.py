@@ -15,7 +15,12 @@ MALFORMED = (LookupError, TypeError, AttributeError, ValueError, ArithmeticError
 
 
 class Navigation:
-    """Builds and draws the current page."""
+    """Tracks where the user is, and builds and draws that page.
+
+    `trail` is the stack of open screens, and its last entry is shown. A page is built anew from the
+    store after every change, so the focus, cursors and filters are stored here, by route and panel
+    title. Building also records in `used` which queries the page reads.
+    """
 
     def __init__(self, store: Store, screen: str, *, is_readonly: bool) -> None:
         self.is_readonly = is_readonly
@@ -73,7 +78,9 @@ class Navigation:
     @property
     def table(self) -> Table | None:
         """The focused table, or else the page's first."""
-        return next((p for p in (self.panel, *self._panels) if isinstance(p, Table)), None)
+        return next(
+            (panel for panel in (self.panel, *self._panels) if isinstance(panel, Table)), None
+        )
 
     @property
     def row_keys(self) -> list[RowKey]:
@@ -90,15 +97,15 @@ class Navigation:
 
     def cycle(self, step: int) -> None:
         """Focus the next or previous panel."""
-        at = self._panels.index(self.panel) + (0 if self.is_in_menu else step)
-        self.focus(self._panels[at % len(self._panels)])
+        index = self._panels.index(self.panel) + (0 if self.is_in_menu else step)
+        self.focus(self._panels[index % len(self._panels)])
 
     def move(self, lines: int) -> None:
         """Move within the focused panel and, from its end, into the adjacent panel."""
         self.is_in_menu = False
-        at = self._panels.index(self.panel) + (1 if lines > 0 else -1)
-        if not self.panel.move(lines) and 0 <= at < len(self._panels):
-            self.focus(self._panels[at])
+        index = self._panels.index(self.panel) + (1 if lines > 0 else -1)
+        if not self.panel.move(lines) and 0 <= index < len(self._panels):
+            self.focus(self._panels[index])
 
     def click(self, x: int, y: int) -> None:
         """Focus the panel at a position on the screen."""
@@ -139,9 +146,13 @@ class Navigation:
         focus = None if self.is_in_menu else self.panel
         self._placements = arrange(self._page, width, height)
         lines = draw_page(self._placements, focus)
-        place = next((p for p in self._placements if p.panel is focus), self._placements[0])
-        lowest = min(self._scroll, max(0, len(lines) - height))
-        self._scroll = min(place.y, max(lowest, place.y + place.height - height))
+        place = next(
+            (placement for placement in self._placements if placement.panel is focus),
+            self._placements[0],
+        )
+        # Scroll no further than needed to show the focused panel, and its top in any case.
+        scroll = min(self._scroll, max(0, len(lines) - height))
+        self._scroll = min(place.y, max(scroll, place.y + place.height - height))
         self.has_more = self._scroll + height < len(lines)
         return lines[self._scroll : self._scroll + height]
 

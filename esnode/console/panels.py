@@ -142,20 +142,19 @@ class Chart(Panel):
         known = [value for value in self.values if value is not None]
         if not known:
             return [[span(f"{UNKNOWN} no data", MUTED)]]
-        limits = [*[None] * len(self.values), *self.limits][-len(self.values) :]
+        limits = _last(self.limits, len(self.values))
         highest = max([*known, *filter(None, limits)])
         top = max(self.top or 1.25 * highest, highest) or 1
-        height -= bool(self.step_seconds)
+        if self.step_seconds:
+            height -= 1  # for the time axis
         labels = [span(text, MUTED) for text in (self.write(top), *[""] * (height - 2), "0")]
         if limits[-1]:
             labels[limit_row(limits[-1], top, height)] = span(self.write(limits[-1]), STRONG)
         indent = max(len(self.write(top)), *(label.cell_length for label in labels))
         cells = max(1, width - indent - 1)
         count = len(self.values) if self.is_stretched else cells
-        values, limits = (
-            resampled([*[None] * count, *series][-count:], cells)
-            for series in (self.values, limits)
-        )
+        values = resampled(_last(self.values, count), cells)
+        limits = resampled(_last(limits, count), cells)
         rows = plot(values, limits, top, height, style=self.style, marks_excess=self.marks_excess)
         lines = [
             [Segment(f"{label.text:>{indent}} ", label.style), *row]
@@ -165,3 +164,9 @@ class Chart(Panel):
             axis = time_axis(count * self.step_seconds, cells)
             lines.append([span(" " * (indent + 1) + axis, MUTED)])
         return lines
+
+
+def _last(series: Sequence[float | None], count: int) -> list[float | None]:
+    """Return the last `count` values, padded in front with unknown ones."""
+    padding: list[float | None] = [None] * count
+    return [*padding, *series][-count:]

@@ -90,5 +90,6 @@ class Poller:
             entry.error_code = error.code if isinstance(error, AgentRefused) else ""
             if isinstance(error, ConnectionFailed):
                 entry.error_code = DISCONNECTED
-        entry.is_pending = self._is_drawn = False
+        entry.is_pending = False
+        self._is_drawn = False
         self._wake.set()

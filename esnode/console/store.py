@@ -102,7 +102,9 @@ class Store:
     )
     watched: set[Query] = field(default_factory=set)
     """Queries that are polled less often."""
-    _alerts: tuple[Document | None, list[Alert]] = field(default=(None, []), init=False)
+    _alerts_source: Document | None = field(default=None, init=False)
+    """The document that `_alerts` was computed from."""
+    _alerts: list[Alert] = field(default_factory=list, init=False)
 
     @property
     def cluster(self) -> ClusterStatus | None:
@@ -116,18 +118,15 @@ class Store:
         """The cluster's alerts or, without a cluster status, the node's; worst first."""
         cluster = self.cluster
         source = self.entries[CLUSTER if cluster else STATUS].document or {}
-        if source is not self._alerts[0]:
-            name = source.get("hostname", "")
-            conditions = source.get("conditions") or ()
-            self._alerts = (
-                source,
-                (
-                    list_alerts(cluster)
-                    if cluster
-                    else standalone_alerts(name, conditions, unix_seconds())
-                ),
-            )
-        return self._alerts[1]
+        if source is not self._alerts_source:
+            if cluster:
+                self._alerts = list_alerts(cluster)
+            else:
+                name = source.get("hostname", "")
+                conditions = source.get("conditions") or ()
+                self._alerts = standalone_alerts(name, conditions, unix_seconds())
+            self._alerts_source = source
+        return self._alerts
 
     def sample(self, query: Query, name: str, value: float | None) -> list[float | None]:
         """Record a value of a query's latest document, and return its recent values."""
@@ -140,7 +139,8 @@ class Store:
         """Return when the query should be sent next."""
         entry = self.entries[query]
         interval = query.seconds or self.interval_seconds
-        interval *= _WATCH_INTERVALS if query in self.watched else 1
+        if query in self.watched:
+            interval *= _WATCH_INTERVALS
         return inf if entry.is_pending else entry.requested_at + interval
 
     def prune(self, now: float, used: set[Query]) -> None:
@@ -159,7 +159,12 @@ class Unavailable(Exception):
 
 @dataclass
 class View:
-    """The input of a screen. Reading a document subscribes to it."""
+    """The input of a screen. Reading a document subscribes to it.
+
+    A screen never sends a request. Each read notes its query in `used` or `watched`, and returns
+    the document that the store has now. The poller then fetches those queries, and the page is
+    built again.
+    """
 
     store: Store
     route: Route

@@ -90,10 +90,10 @@ def _agent_pid(control: AgentEndpoint) -> int:
             connection.settimeout(2)
             connection.connect(str(control.socket_path))
             peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        pid: int = _CREDENTIALS.unpack(peer)[0]
+        pid: int = _CREDENTIALS.unpack(peer)[0]  # pid, uid, gid
         if not pid:
             raise ActionFailed("The agent runs in another container; start the console there.")
-        os.kill(pid, 0)
+        os.kill(pid, 0)  # only checks the permission
     except PermissionError:
         raise ActionFailed("Only root and the agent's user may reload it; use sudo.") from None
     except OSError as error:

@@ -31,7 +31,13 @@ _COMPARISON = re.compile(r"\s*(?:not\s+)?([A-Za-z%]+)\s*(?:!=|[=<>~])")
 
 @dataclass(eq=False)
 class Table(Panel):
-    """Rows that can be selected, filtered and sorted."""
+    """Rows that can be selected, filtered and sorted.
+
+    A screen creates its tables anew on every refresh. `attach` then applies the user's filter,
+    order and selection, which last in the `PanelState`. `draw` takes the rows around the cursor,
+    fits the columns to the width (`_fit`), wraps long cells (`_wrap`), and gives the remaining
+    width to the graphics.
+    """
 
     columns: Sequence[Column]
     rows: Sequence[Row]
@@ -79,6 +85,7 @@ class Table(Panel):
         state.cursor = max(0, min(state.cursor, len(self.rows) - 1))
 
     def _cached(self, key: Hashable, derive: Callable[[Row], T]) -> Callable[[Row], T]:
+        """Return `derive` with a cache per row, which lasts until a refresh replaces the rows."""
         cache: dict[int, T] = self.state.cache.setdefault(key, {})
         return lambda row: cache.get(id(row)) or cache.setdefault(id(row), derive(row))
 
@@ -94,7 +101,7 @@ class Table(Panel):
 
         name = self._cached("name", lambda row: first.write(row, Units.AUTO).lower())
         rest = self._cached(
-            "text", lambda row: "\n".join([str(r(row) or "") for r in reads]).lower()
+            "text", lambda row: "\n".join([str(read(row) or "") for read in reads]).lower()
         )
         return lambda row: (pattern in name(row) or pattern in rest(row)) != is_inverted
 
@@ -124,8 +131,8 @@ class Table(Panel):
     def sort_next(self) -> None:
         """Sort by the next visible column; after the last, restore the original order."""
         names = ["", *self._widths]
-        at = names.index(self.state.sort) if self.state.sort in names else 0
-        self.sort_by(names[(at + 1) % len(names)])
+        index = names.index(self.state.sort) if self.state.sort in names else 0
+        self.sort_by(names[(index + 1) % len(names)])
 
     def click(self, x: int, y: int) -> None:
         """Select the row, or sort by the heading, at a position in the content."""
@@ -153,11 +160,16 @@ class Table(Panel):
         return max(1, fixed + min(_ROWS_MIN, len(self.rows))), max(1, fixed + lines)
 
     def _text_width(self, width: int) -> int:
-        return width - _GUTTER - _GRAPHIC_CELLS_MIN * self.needs_graphics
+        graphic_cells = _GRAPHIC_CELLS_MIN if self.needs_graphics else 0
+        return width - _GUTTER - graphic_cells
 
     def _wrap(self, cells: dict[str, str], lines_max: int) -> list[dict[str, str]]:
         """Split a row into lines by wrapping its last flexible cell."""
-        names = [c.name for c in self.columns if c.is_flexible and c.name in self._widths]
+        names = [
+            column.name
+            for column in self.columns
+            if column.is_flexible and column.name in self._widths
+        ]
         if not names or lines_max == 1 or len(cells[names[-1]]) <= self._widths[names[-1]]:
             return [cells]
         name = names[-1]
@@ -175,8 +187,10 @@ class Table(Panel):
         if len(self.rows) >= height:
             return least
         counts = [len(self._wrap(row, _WRAPPED_LINES_MAX)) for row in cells]
-        limits = range(_WRAPPED_LINES_MAX, least, -1)
-        return next((n for n in limits if sum(min(n, c) for c in counts) <= height), least)
+        for lines_max in range(_WRAPPED_LINES_MAX, least, -1):
+            if sum(min(lines_max, count) for count in counts) <= height:
+                return lines_max
+        return least
 
     def draw(self, width: int, height: int, *, is_focused: bool) -> list[Line]:
         """Draw the heading, the rows around the cursor, and the notes."""
@@ -185,6 +199,7 @@ class Table(Panel):
         if not self.rows:
             return notes
         free_rows = max(1, height - 1 - len(notes))
+        # Scroll only as far as needed to keep the cursor visible.
         state.offset = max(0, state.cursor - free_rows + 1, min(state.offset, state.cursor))
         if not state.is_wrapped:
             state.offset = min(state.offset, max(0, len(self.rows) - free_rows))
@@ -193,7 +208,7 @@ class Table(Panel):
         spare = width - _GUTTER - sum(self._widths.values()) - COLUMN_GAP * (len(self._widths) - 1)
         graphics = list(self.graphics)[: max(0, spare // _GRAPHIC_CELLS_MIN)]
         size = max(1, spare // max(1, len(graphics)) - COLUMN_GAP)
-        positions = {id(row): at for at, row in enumerate(rows)}
+        positions = {id(row): index for index, row in enumerate(rows)}
         lines_max = self._lines_per_row(cells, free_rows)
 
         def draw_row(row: Row, is_selected: bool = False) -> list[Line]:
@@ -205,16 +220,19 @@ class Table(Panel):
             lines = (line, *more, *self._footnote_lines(row, width))
             return [list(Segment.simplify(fit(line, width))) for line in lines]
 
-        blocks = list(map(self._cached((width, lines_max, *self._widths.items()), draw_row), rows))
-        at = state.cursor - state.offset
+        # A block is the lines of one row.
+        layout_key = (width, lines_max, *self._widths.items())
+        blocks = list(map(self._cached(layout_key, draw_row), rows))
+        selected = state.cursor - state.offset
         if is_focused:
-            blocks[at] = list(map(theme.highlighted, draw_row(rows[at], True)))
+            blocks[selected] = list(map(theme.highlighted, draw_row(rows[selected], True)))
         state.is_wrapped = any(len(block) > 1 for block in blocks)
-        while at and sum(map(len, blocks[: at + 1])) > free_rows:
+        # Wrapped rows above the cursor may push it out of view.
+        while selected and sum(map(len, blocks[: selected + 1])) > free_rows:
             blocks = blocks[1:]
-            at = at - 1
-            state.offset = state.offset + 1
-        self._line_rows = [n for n, block in enumerate(blocks, state.offset) for _ in block]
+            selected -= 1
+            state.offset += 1
+        self._line_rows = [index for index, block in enumerate(blocks, state.offset) for _ in block]
         lines = [line for block in blocks for line in block]
         return [self._heading(graphics, size), *lines[:free_rows], *notes]
 
@@ -231,13 +249,15 @@ class Table(Panel):
             "cells", lambda row: [column.write(row, Units.AUTO) for column in columns]
         )
         written = list(map(write, rows))
-        cells = {column.name: [row[at] for row in written] for at, column in enumerate(columns)}
+        cells = {
+            column.name: [row[index] for row in written] for index, column in enumerate(columns)
+        }
         widest = self.state.widest
         for name, texts in cells.items():
             known = (text for text in (widest.get(name, UNKNOWN), *texts) if text != UNKNOWN)
             widest[name] = max(known, key=len, default=UNKNOWN)
         self._widths = fit_columns(columns, {name: [widest[name]] for name in cells}, width)
-        return [{name: cells[name][at] for name in self._widths} for at in range(len(rows))]
+        return [{name: cells[name][index] for name in self._widths} for index in range(len(rows))]
 
     def _heading(self, graphics: Sequence[str], size: int) -> Line:
         names = [
@@ -268,11 +288,11 @@ class Table(Panel):
     def position(self, height: int) -> str:
         """Describe the filter, the order and, if rows are hidden, the cursor's position."""
         state = self.state
-        parts = (
-            state.filter and f"/{state.filter}",
-            state.sort and f"{state.sort} {'▼' if state.is_descending else '▲'}",
-            f"{state.cursor + 1}/{len(self.rows)}"
-            if max(len(self.rows), len(self._line_rows)) >= height or state.offset
-            else "",
-        )
-        return "  ".join(filter(None, parts))
+        parts = []
+        if state.filter:
+            parts.append(f"/{state.filter}")
+        if state.sort:
+            parts.append(f"{state.sort} {'▼' if state.is_descending else '▲'}")
+        if max(len(self.rows), len(self._line_rows)) >= height or state.offset:
+            parts.append(f"{state.cursor + 1}/{len(self.rows)}")
+        return "  ".join(parts)

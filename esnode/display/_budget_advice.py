@@ -10,7 +10,7 @@ from esnode.inputs.errors import shortened_list
 
 _NOTABLE_RATIO = 0.03
 """Of the budget. Releasing less would not change a job's speed noticeably."""
-_SHORT_WATTS = 25
+_SHORTFALL_WATTS = 25
 """A node that demands this much more than its cap is held back by it."""
 _Slot = Mapping[str, Any]
 
@@ -74,6 +74,7 @@ def _reserve_of_absent_nodes(domain: Mapping[str, Any]) -> _Reserve:
 def _reserves(
     domain: Mapping[str, Any], node: str, *, is_calibrated: bool | None
 ) -> Iterator[_Reserve]:
+    """Yield each kind of reserve in a budget, with its watts and its remedy."""
     name = domain_argument(domain["currency"])
     slots = domain["slots"]
     vacant = [slot for slot in slots if slot["state"] in ("empty", "off")]
@@ -91,9 +92,11 @@ def _reserves(
         if not slot["is_static"]
         and None not in (slot["draw_watts"], slot["cap_watts"], slot["demand_watts"])
     ]
-    short = [slot for slot in reporting if slot["demand_watts"] > slot["cap_watts"] + _SHORT_WATTS]
-    others = [slot for slot in reporting if slot not in short]
-    yield _reserve_of_busy_nodes(domain, short, node, is_calibrated=is_calibrated)
+    held_back = [
+        slot for slot in reporting if slot["demand_watts"] > slot["cap_watts"] + _SHORTFALL_WATTS
+    ]
+    others = [slot for slot in reporting if slot not in held_back]
+    yield _reserve_of_busy_nodes(domain, held_back, node, is_calibrated=is_calibrated)
     below_floor = [slot for slot in others if slot["draw_watts"] < slot["floor_watts"]]
     watts = sum(slot["floor_watts"] - slot["draw_watts"] for slot in below_floor)
     remedy = _CALIBRATE if is_calibrated is False else "A floor is never lent to other nodes."
@@ -102,12 +105,12 @@ def _reserves(
         f"{watts:,} W of the budget are in the floors of nodes that draw less: "
         f"{_names(below_floor)}. {remedy}",
     )
-    keeping = [slot for slot in others if _kept_watts(slot) > _SHORT_WATTS]
-    watts = sum(map(_kept_watts, keeping))
+    over_demanding = [slot for slot in others if _undrawn_demand_watts(slot) > _SHORTFALL_WATTS]
+    watts = sum(map(_undrawn_demand_watts, over_demanding))
     yield _Reserve(
         watts,
-        f"{_names(keeping)} asked for {watts:,} W more than is drawn there. A node keeps watts for "
-        "fans and CPUs, for a model server's bursts, and for a job that has paused; "
+        f"{_names(over_demanding)} asked for {watts:,} W more than is drawn there. A node keeps "
+        "watts for fans and CPUs, for a model server's bursts, and for a job that has paused; "
         "`esnode power explain NODE` says which.",
     )
 
@@ -118,10 +121,10 @@ _CALIBRATE = (
 
 
 def _reserve_of_busy_nodes(
-    domain: Mapping[str, Any], short: Sequence[_Slot], node: str, *, is_calibrated: bool | None
+    domain: Mapping[str, Any], held_back: Sequence[_Slot], node: str, *, is_calibrated: bool | None
 ) -> _Reserve:
     """A node that is held back, yet draws less than its cap, reserves the rest for other parts."""
-    watts = sum(max(0, slot["cap_watts"] - slot["draw_watts"]) for slot in short)
+    watts = sum(max(0, slot["cap_watts"] - slot["draw_watts"]) for slot in held_back)
     if domain.get("peak_watts"):  # the caps then exceed the budget by design
         watts = min(watts, domain["headroom"]["busy_reserve_watts"])
     remedy = f"The reserve of {node} is an uncalibrated default: {_CALIBRATE}"
@@ -137,7 +140,8 @@ def _reserve_of_busy_nodes(
     )
 
 
-def _kept_watts(slot: _Slot) -> int:
+def _undrawn_demand_watts(slot: _Slot) -> int:
+    """Return the watts that a node demands and holds, beyond both its draw and its floor."""
     asked = min(slot["demand_watts"], slot["cap_watts"])
     return int(asked - max(slot["draw_watts"], slot["floor_watts"]))
 

@@ -27,22 +27,27 @@ def folded_warnings(
 ) -> Iterator[ClusterWarning]:
     """Merge the warnings that differ only in their subject, and cut each code to a few lines."""
     codes: dict[tuple[str, str], dict[str, list[ClusterWarning]]] = {}
-    for one in warnings:
-        wordings = codes.setdefault((one["severity"], one["code"]), {})
-        wordings.setdefault(generic(one["text"], one["subject"]), []).append(one)
+    for warning in warnings:
+        wordings = codes.setdefault((warning["severity"], warning["code"]), {})
+        wordings.setdefault(generic(warning["text"], warning["subject"]), []).append(warning)
     for (_, code), wordings in codes.items():
         groups = list(wordings.items())
-        if rest := [one for _, group in groups[_WORDINGS_MAX:] for one in group]:
+        if rest := [warning for _, group in groups[_WORDINGS_MAX:] for warning in group]:
             groups[_WORDINGS_MAX:] = [(f"also {code}; see `esnode cluster alerts`", rest)]
         for text, group in groups:
-            subject = range_list((one["subject"] for one in group), runs_max)
-            oldest = max(group, key=lambda one: one["since_seconds"] or 0)
-            yield {**oldest, "subject": subject, "text": text} if group[1:] else oldest
+            subject = range_list((warning["subject"] for warning in group), runs_max)
+            oldest = max(group, key=lambda warning: warning["since_seconds"] or 0)
+            if len(group) == 1:
+                yield oldest
+            else:
+                yield {**oldest, "subject": subject, "text": text}
 
 
 def names_line(label: str, names: Sequence[str], runs_max: int = 8) -> str:
     """Return, for example, "healthy racks (3): r[01-03]"; empty without names."""
-    return f"{label} ({len(names):,}): {range_list(map(cell_text, names), runs_max)}" * bool(names)
+    if not names:
+        return ""
+    return f"{label} ({len(names):,}): {range_list(map(cell_text, names), runs_max)}"
 
 
 def summaries_note(cluster: Mapping[str, Any]) -> str:

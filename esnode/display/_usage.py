@@ -38,11 +38,11 @@ def usage_table(document: _Row) -> tuple[list[str], list[list[str]], range]:
     rows.append(["TOTAL", *[""] * (len(labels) - 1), *_figures(document["total"])])
     header = [*labels, *_FIGURES]
     if _has_latency(document):
-        at = header.index("CAPPED H") + 1
-        header[at:at] = _LATENCIES.values()
-        without_total: list[_Row] = [*document["rows"], {}]
-        for cells, row in zip(rows, without_total, strict=True):
-            cells[at:at] = (
+        position = header.index("CAPPED H") + 1
+        header[position:position] = _LATENCIES.values()
+        sources: list[_Row] = [*document["rows"], {}]  # the total has no latencies
+        for cells, row in zip(rows, sources, strict=True):
+            cells[position:position] = (
                 number(row.get(key) and 1000 * row[key], digits=0) for key in _LATENCIES
             )
     return header, rows, range(len(labels), len(header))
@@ -81,7 +81,8 @@ def figure_cells(row: _Row) -> dict[str, str]:
 
 def _figures(row: _Row) -> list[str]:
     def apportioned(key: str, unit: str = "") -> str:
-        return "~" * (row["is_estimated"] and row[key] is not None) + amount_text(row[key]) + unit
+        estimate_mark = "~" if row["is_estimated"] and row[key] is not None else ""
+        return estimate_mark + amount_text(row[key]) + unit
 
     slowdown = row["slowdown_ratio"]
     gained = row["gained_gpu_hours"]
@@ -95,7 +96,7 @@ def _figures(row: _Row) -> list[str]:
         amount_text(row["capped_gpu_hours"]),
         UNKNOWN if slowdown is None else f"{mark}{slowdown:.0%}",
         amount_text(row["saved_kilowatt_hours"]),
-        "+" * bool(gained and gained > 0) + amount_text(gained),
+        f"+{amount_text(gained)}" if gained and gained > 0 else amount_text(gained),
     ]
 
 
@@ -111,19 +112,21 @@ def usage_notes(document: _Row) -> Iterator[str]:
     total = document["total"]
     nodes = document["nodes"]
     first = min(filter(None, (node["recorded_since"] for node in nodes)), default="")
-    count = f"{len(nodes)}/{len(nodes) + len(document['unreachable'])}"
+    node_count = len(nodes) + len(document["unreachable"])
+    count = f"{len(nodes)}/{node_count}"
     start = max(first, document["since"])
     origin = " (the hour of the oldest record)" if start != document["since"] else ""
     yield f"GPU usage from {start}{origin} to {document['until']}; {count} nodes reporting."
     if late := [node["name"] for node in nodes if (node["recorded_since"] or "") > start]:
         yield f"The records of {shortened_list(late, _NAMES_SHOWN)} begin later."
     if total["idle_kilowatt_hours"] and document["by"] in ("node", "rack"):
-        idle = amount_text(total["idle_gpu_hours"]), amount_text(total["idle_kilowatt_hours"])
-        yield f"Idle GPUs account for {idle[0]} GPU-hours and {idle[1]} kWh of the total."
+        idle_hours = amount_text(total["idle_gpu_hours"])
+        idle_energy = amount_text(total["idle_kilowatt_hours"])
+        yield f"Idle GPUs account for {idle_hours} GPU-hours and {idle_energy} kWh of the total."
     if energies := [node for node in nodes if node.get("node_kilowatt_hours") is not None]:
-        mark = "~" * any(node["is_node_estimated"] for node in energies)
+        mark = "~" if any(node["is_node_estimated"] for node in energies) else ""
         amount = amount_text(sum(node["node_kilowatt_hours"] for node in energies))
-        who = "the node" if count == "1/1" else f"{len(energies)}/{count.partition('/')[2]} nodes"
+        who = "the node" if count == "1/1" else f"{len(energies)}/{node_count} nodes"
         yield f"The table covers only GPUs. With CPUs and the rest, {who} drew {mark}{amount} kWh."
     else:
         yield "The table covers only GPUs, without CPUs and the rest of each node."
@@ -164,7 +167,7 @@ def usage_warnings(document: _Row) -> Iterator[str]:
         if len(names) > _NAMES_SHOWN:
             yield f"{range_list(names, 32)} did not answer ({reason}); their usage is missing"
         else:
-            yield from (f"{one} did not answer ({reason}); its usage is missing" for one in names)
+            yield from (f"{name} did not answer ({reason}); its usage is missing" for name in names)
     for node in document["nodes"]:
         if node["error"]:
             yield f"{node['name']}: {node['error']}"

@@ -24,12 +24,16 @@ _PROTECTIONS = {
 
 def protection_text(verdict: RackVerdict) -> str:
     """Return one or two words. A newer agent's value is shown as it is."""
-    return _PROTECTIONS.get(verdict["protection"], (cell_text(verdict["protection"]),))[0]
+    if verdict["protection"] not in _PROTECTIONS:
+        return cell_text(verdict["protection"])
+    text, _ = _PROTECTIONS[verdict["protection"]]
+    return text
 
 
 def protection_level(verdict: RackVerdict) -> str:
     """Return ``ok``, ``info``, ``warning`` or ``critical``."""
-    return _PROTECTIONS.get(verdict["protection"], ("", "warning"))[1]
+    _, level = _PROTECTIONS.get(verdict["protection"], ("", "warning"))
+    return level
 
 
 def draw_text(verdict: RackVerdict, units: Units = Units.AUTO) -> str:
@@ -81,7 +85,8 @@ def slowdown_text(verdict: RackVerdict) -> str:
         text = f"{_counted(verdict, count, 'job')} capped"
         if (ratio := verdict["worst_slowdown_ratio"]) is not None:
             text += f", {'worst ' if count > 1 else ''}{percent(ratio)}% slower"
-            text += "" if verdict["is_slowdown_measured"] else " (estimated)"
+            if not verdict["is_slowdown_measured"]:
+                text += " (estimated)"
         if job := verdict["slowest_job"]:
             text += f": {_job_text(job)}"
         if source := verdict["limited_by"]:
@@ -129,7 +134,7 @@ def verdict_lines(
 
 def protection_counts(verdicts: Iterable[RackVerdict], paint: Painter = plain) -> str:
     """Count racks by their protection, the most severe first."""
-    counts = Counter((protection_level(one), protection_text(one)) for one in verdicts)
+    counts = Counter((protection_level(verdict), protection_text(verdict)) for verdict in verdicts)
     ordered = sorted(counts, key=lambda key: (LEVELS.index(key[0]), key[1]))
     return ", ".join(paint(f"{counts[level, text]:,} {text}", level) for level, text in ordered)
 

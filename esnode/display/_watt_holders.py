@@ -12,9 +12,9 @@ def binding_domain(power: Mapping[str, Any]) -> Mapping[str, Any] | None:
     """Return the entry of a node's own power document that sets its cap; None if unknown."""
     domains = power.get("currencies") or ()
     if name := (power.get("cap") or {}).get("binding_domain"):
-        return next((one for one in domains if one["currency"] == name), None)
+        return next((domain for domain in domains if domain["currency"] == name), None)
     # An older agent says only which domains hold any of their nodes back.
-    binding = [one for one in domains if one.get("is_binding") or len(domains) == 1]
+    binding = [domain for domain in domains if domain.get("is_binding") or len(domains) == 1]
     return binding[0] if len(binding) == 1 else None
 
 
@@ -30,7 +30,7 @@ def watt_holders(power: Mapping[str, Any]) -> str:
     if own is None or (own["demand_watts"] or 0) <= own["share_watts"]:
         return ""
     others = sorted(
-        (slot for slot in slots if slot is not own), key=lambda one: -one["share_watts"]
+        (slot for slot in slots if slot is not own), key=lambda slot: -slot["share_watts"]
     )
     named = [f"{slot['node']} ({slot['share_watts']:,} W)" for slot in others[:_HOLDERS_MAX]]
     if rest := others[_HOLDERS_MAX:]:

@@ -115,7 +115,12 @@ def _three_figures(value: float) -> str:
             break
     if not letter:
         return f"{scaled:.0f}"
-    digits = 0 if abs(scaled) >= 99.95 else 1 if abs(scaled) >= 9.995 else 2
+    if abs(scaled) >= 99.95:
+        digits = 0
+    elif abs(scaled) >= 9.995:
+        digits = 1
+    else:
+        digits = 2
     return f"{scaled:.{digits}f}{letter}"
 
 

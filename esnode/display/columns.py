@@ -33,7 +33,11 @@ ALWAYS = 99
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Column:
-    """One column of a table."""
+    """One column of a table.
+
+    `write` formats a row's cell, and `read` returns the value by which the row is sorted and
+    filtered.
+    """
 
     name: str
     write: Callable[[Row, Units], str]
@@ -170,7 +174,7 @@ def _is_silent(row: Row) -> bool:
     return row.get("state") in ("suspect", "failed", "left", "removed")
 
 
-def _seen(row: Row) -> str:
+def _last_seen_text(row: Row) -> str:
     """Format the time since the node's last message."""
     return "self" if row.get("is_asked") is True else short_duration(row.get("last_heard_seconds"))
 
@@ -180,7 +184,7 @@ def _as_last_known(row: Row, text: str) -> str:
     return f"{text}?" if _is_silent(row) and UNKNOWN not in text else text
 
 
-def _points(value: object) -> str:
+def _score_text(value: object) -> str:
     """Format a score with at most two decimals and no leading zero."""
     number = figure(value)
     if number is None:
@@ -201,7 +205,7 @@ def _flags(row: Row) -> list[str]:
     return [cell_text(flag) for flag in row.get("flags") or []] + accused + ended
 
 
-def _share(row: Row) -> float | None:
+def _budget_ratio(row: Row) -> float | None:
     """Return a rack's draw as a fraction of its budget."""
     draw = figure(find(_rack_quantity(row, "draw_watts", "draw_watts"), "value"))
     budget = whole_figure(find(row, "power", "budget_watts"))
@@ -211,20 +215,20 @@ def _share(row: Row) -> float | None:
 _MEMBER_STATES = ("alive", "degraded", "suspect", "failed")
 
 
-def _present(row: Row) -> float | None:
+def _responsive_count(row: Row) -> float | None:
     parts = [figure(find(row, "nodes", state)) for state in ("alive", "degraded")]
     known = [part for part in parts if part is not None]
     return sum(known) if known else None
 
 
-def _expected(row: Row) -> float | None:
+def _member_count(row: Row) -> float | None:
     """Count the nodes that have neither left nor been removed."""
     parts = [figure(find(row, "nodes", state)) for state in _MEMBER_STATES]
     known = [part for part in parts if part is not None]
     return sum(known) if known else None
 
 
-def _healthy(row: Row) -> float | None:
+def _healthy_gpu_count(row: Row) -> float | None:
     total = figure(find(row, "gpus", "total"))
     unhealthy = figure(find(row, "gpus", "unhealthy"))
     return None if total is None or unhealthy is None else total - unhealthy
@@ -249,7 +253,7 @@ NODE_COLUMNS: tuple[Column, ...] = (
     ),
     Column(
         name="SEEN",
-        write=lambda row, _: _seen(row),
+        write=lambda row, _: _last_seen_text(row),
         read=lambda row: figure(row.get("last_heard_seconds")),
         is_right=True,
         measure=SECONDS,
@@ -272,7 +276,7 @@ NODE_COLUMNS: tuple[Column, ...] = (
     _quantity("VRAM", percent, "gpus", "memory_used_ratio", scale=100.0, keeps=7),
     _quantity("TMAX", celsius, "gpus", "temperature_max_celsius", keeps=11),
     _reported("JOBS", count, "jobs", "running", keeps=9),
-    _reported("SCORE", _points, "score", keeps=5),
+    _reported("SCORE", _score_text, "score", keeps=5),
     Column(
         name="FLAGS",
         write=lambda row, _: ",".join(_flags(row)) or UNKNOWN,
@@ -294,7 +298,7 @@ NODE_COLUMNS: tuple[Column, ...] = (
     _number("EPOCH", count, "epoch", is_wide=True, keeps=1),
     _number("SEQ", count, "sequence", is_wide=True, keeps=1),
     _number("RTT", _milliseconds, "round_trip_seconds", measure=SECONDS, is_wide=True, keeps=2),
-    _number("FLAPS", _points, "flaps_ratio", is_wide=True, keeps=2),
+    _number("FLAPS", _score_text, "flaps_ratio", is_wide=True, keeps=2),
     _number("SINCE", short_duration, "state_seconds", measure=SECONDS, is_wide=True, keeps=2),
     _text("SOURCE", "power", "draw_watts", "source", is_wide=True, keeps=2),
     Column(
@@ -310,8 +314,8 @@ RACK_COLUMNS: tuple[Column, ...] = (
     _text("RACK", "id", keeps=ALWAYS),
     Column(
         name="NODES",
-        write=lambda row, _: of_total(_present(row), _expected(row)),
-        read=_present,
+        write=lambda row, _: of_total(_responsive_count(row), _member_count(row)),
+        read=_responsive_count,
         is_right=True,
         measure=PART,
         keeps=15,
@@ -320,8 +324,8 @@ RACK_COLUMNS: tuple[Column, ...] = (
     _rack_watts("BUDGET", "budget_watts", "budget_watts", keeps=17),
     Column(
         name="%",
-        write=lambda row, _: UNKNOWN if (share := _share(row)) is None else percent(share),
-        read=lambda row: None if (share := _share(row)) is None else 100 * share,
+        write=lambda row, _: UNKNOWN if (share := _budget_ratio(row)) is None else percent(share),
+        read=lambda row: None if (share := _budget_ratio(row)) is None else 100 * share,
         is_right=True,
         measure=PERCENT,
         keeps=7,
@@ -347,8 +351,8 @@ RACK_COLUMNS: tuple[Column, ...] = (
     _text("STATE", "state", keeps=ALWAYS),
     Column(
         name="GPUS",
-        write=lambda row, _: of_total(_healthy(row), find(row, "gpus", "total")),
-        read=_healthy,
+        write=lambda row, _: of_total(_healthy_gpu_count(row), find(row, "gpus", "total")),
+        read=_healthy_gpu_count,
         is_right=True,
         measure=PART,
         keeps=8,
@@ -380,7 +384,7 @@ MEMBER_COLUMNS: tuple[Column, ...] = (
     ),
     Column(
         name="SEEN",
-        write=lambda row, _: _seen(row),
+        write=lambda row, _: _last_seen_text(row),
         read=lambda row: figure(row.get("last_heard_seconds")),
         is_right=True,
         measure=SECONDS,

@@ -44,6 +44,7 @@ class MigrationFolder:
         self._reported = {_job(event) for event in known if event_code(event) in _OUTCOMES}
         self._moving: set[str] = set()
         self._stopped: set[str] = set()
+        """Jobs that a migration has stopped, so that their next start is one of its steps."""
 
     def is_shown(self, event: _Event) -> bool:
         """Return whether the event gets a line."""

@@ -43,4 +43,4 @@ def what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
     if kind == "rca":
         return f"slowdown: {cause_text(after)}", why
     change = cell_text(after) if before is None else f"{cell_text(before)} -> {cell_text(after)}"
-    return change if kind in ("member", "self") else f"{kind} {change}", why
+    return (change if kind in ("member", "self") else f"{kind} {change}"), why

@@ -61,8 +61,10 @@ def numeric(
 
 def seconds_since(moment: object) -> float | None:
     """Return the age of a Unix time or an ISO 8601 timestamp."""
-    at = datetime.fromisoformat(moment).timestamp() if isinstance(moment, str) else figure(moment)
-    return None if at is None else max(0.0, unix_seconds() - at)
+    if isinstance(moment, str):
+        moment = datetime.fromisoformat(moment).timestamp()
+    timestamp = figure(moment)
+    return None if timestamp is None else max(0.0, unix_seconds() - timestamp)
 
 
 def age(name: str, field: Field, **options: Any) -> Column:

@@ -16,7 +16,7 @@ from esnode.display.text import UNKNOWN
 
 Condition = Callable[[Row], bool]
 
-_WORD = re.compile(
+_TOKEN = re.compile(
     r"\s*(?:(?P<joint>and|or|not)(?=\s|$)"
     r"|(?P<name>[A-Za-z%]+)\s*(?P<sign>!=|<=|>=|=|<|>|~)\s*(?P<value>\"[^\"]*\"|'[^']*'|[^\s]+))",
     re.IGNORECASE,
@@ -67,7 +67,7 @@ def sort_rows(rows: Sequence[Row], order: SortOrder | None) -> list[Row]:
     if order is None:
         return list(rows)
     values = list(zip(map(order.column.read, rows), rows, strict=True))
-    known = [pair for pair in values if pair[0] is not None]
+    known = [(value, row) for value, row in values if value is not None]
     known.sort(key=itemgetter(0), reverse=order.is_descending)
     return [row for _, row in known] + [row for value, row in values if value is None]
 
@@ -78,15 +78,16 @@ def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
     Raises:
         BadExpression: the expression is invalid.
     """
+    # The filter holds if all conditions of any one alternative do.
     alternatives: list[list[Condition]] = [[]]
     is_negated = False
     wants_condition = True
-    at = 0
-    while text[at:].strip():
-        word = _WORD.match(text, at)
-        if word is None:
-            raise BadExpression(_syntax_error(text, at))
-        joint = (word["joint"] or "").lower()
+    position = 0
+    while text[position:].strip():
+        token = _TOKEN.match(text, position)
+        if token is None:
+            raise BadExpression(_syntax_error(text, position))
+        joint = (token["joint"] or "").lower()
         if joint == "not" and wants_condition:
             is_negated = not is_negated
         elif joint in ("and", "or") and not wants_condition:
@@ -94,16 +95,16 @@ def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
                 alternatives.append([])
             wants_condition = True
         elif not joint and wants_condition:
-            column = find_column(word["name"], columns)
-            condition = _condition(column, word["sign"], word["value"].strip("\"'"))
+            column = find_column(token["name"], columns)
+            condition = _condition(column, token["sign"], token["value"].strip("\"'"))
             alternatives[-1].append(_negated(condition) if is_negated else condition)
             is_negated = False
             wants_condition = False
         else:
-            raise BadExpression(_syntax_error(text, at))
-        at = word.end()
+            raise BadExpression(_syntax_error(text, position))
+        position = token.end()
     if wants_condition:
-        raise BadExpression(_syntax_error(text, at))
+        raise BadExpression(_syntax_error(text, position))
     return lambda row: any(all(condition(row) for condition in all_of) for all_of in alternatives)
 
 
@@ -111,8 +112,8 @@ def _negated(condition: Condition) -> Condition:
     return lambda row: not condition(row)
 
 
-def _syntax_error(text: str, at: int) -> str:
-    where = text[at:].strip()[:30]
+def _syntax_error(text: str, position: int) -> str:
+    where = text[position:].strip()[:30]
     before = f"at {where!r}" if where else "at its end"
     return f"--filter {before}: write e.g. 'rack=r01 and state!=alive', 'draw>3k or flags~stale'"
 

@@ -41,24 +41,10 @@ svg .series .line { stroke-width: 2px !important; stroke-opacity: 1 !important }
 _LABELS_COUNT = 7.5
 _DAY_SECONDS = 86400
 _TICKS_SECONDS = (
-    1,
-    2,
-    5,
-    10,
-    15,
-    30,
-    60,
-    120,
-    300,
-    600,
-    900,
-    1800,
-    3600,
-    7200,
-    10800,
-    21600,
-    43200,
-)
+    1, 2, 5, 10, 15, 30,
+    60, 120, 300, 600, 900, 1800,
+    3600, 7200, 10800, 21600, 43200,
+)  # fmt: skip
 _CODE = re.compile("`([^`]+)`")
 _CODE_HTML = r"<code>\1</code>"
 
@@ -68,9 +54,8 @@ class Page:
 
     def __init__(self, title: str, conclusion: Iterable[str], *, is_headline: bool = False) -> None:
         self._title = _text(title)
-        self._parts = [f'<div class="conclusion">{paragraphs(conclusion)}</div>']
-        if is_headline:
-            self._parts = [f'<div class="headline">{self._parts[0]}</div>']
+        block = f'<div class="conclusion">{paragraphs(conclusion)}</div>'
+        self._parts = [f'<div class="headline">{block}</div>' if is_headline else block]
 
     def add(self, heading: str, *blocks: str) -> None:
         """Add a section of blocks from this module, unless all are empty."""
@@ -99,27 +84,31 @@ def table(header: Sequence[str], rows: Iterable[Sequence[str]], right: Sequence[
     """Return a table; the columns in `right` hold numbers."""
 
     def line(tag: str, cells: Sequence[str]) -> str:
-        opened = (f'{tag} class="number"' if at in right else tag for at in range(len(cells)))
-        pairs = zip(opened, cells, strict=True)
-        return f"<tr>{''.join(f'<{start}>{_text(cell)}</{tag}>' for start, cell in pairs)}</tr>"
+        elements = []
+        for index, cell in enumerate(cells):
+            start = f'{tag} class="number"' if index in right else tag
+            elements.append(f"<{start}>{_text(cell)}</{tag}>")
+        return f"<tr>{''.join(elements)}</tr>"
 
     return f"<table>{line('th', header)}{''.join(line('td', row) for row in rows)}</table>"
 
 
 def _speed_bars(speeds: Sequence[tuple[str, int]]) -> str:
     """Chart percentages, each with its figure. The bars of esnode stand out."""
-    rows = (
-        f"<span>{_text(name)}</span>"
-        f'<div><div class="{"own" * name.startswith("esnode")}" style="width: {percent:d}%"></div>'
-        f"</div><b>{percent:d}%</b>"
-        for name, percent in speeds
-    )
+    rows = []
+    for name, percent in speeds:
+        style = "own" if name.startswith("esnode") else ""
+        rows.append(
+            f"<span>{_text(name)}</span>"
+            f'<div><div class="{style}" style="width: {percent:d}%"></div>'
+            f"</div><b>{percent:d}%</b>"
+        )
     return f'<div class="bars">{"".join(rows)}</div>' if speeds else ""
 
 
 def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:
     """Chart watts over Unix time. Each series has a colour and points."""
-    times = [at for _, points in series.values() for at, _ in points]
+    times = [time for _, points in series.values() for time, _ in points]
     if not times or min(times) == max(times):
         return ""
     first = min(times)
@@ -128,7 +117,7 @@ def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:
     in_kilowatts = {
         name: (
             colour,
-            [(at, None if watts is None else watts / 1000) for at, watts in _stepped(points)],
+            [(time, None if watts is None else watts / 1000) for time, watts in _stepped(points)],
         )
         for name, (colour, points) in series.items()
     }
@@ -138,18 +127,26 @@ def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:
 def _time_labels(first: float, seconds: float, count: float) -> list[dict[str, Any]]:
     """Return about `count` labels at round times of a period, in UTC."""
     days = _DAY_SECONDS * math.ceil(seconds / count / _DAY_SECONDS)
-    tick = next(one for one in (*_TICKS_SECONDS, days) if one >= seconds / count)
-    part = slice(5 if seconds > _DAY_SECONDS else 11, 16 if tick >= 60 else 19)
-    part = slice(10) if tick == days else part
+    tick = next(step for step in (*_TICKS_SECONDS, days) if step >= seconds / count)
+    # The part of "2025-01-31T12:00:00Z" that a label shows.
+    if tick == days:
+        part = slice(10)
+    else:
+        start = 5 if seconds > _DAY_SECONDS else 11
+        end = 16 if tick >= 60 else 19
+        part = slice(start, end)
     ticks = range(math.ceil(first / tick) * tick, int(first + seconds) + 1, tick)
-    return [{"value": at, "label": utc_text(at)[part].replace("T", " ")} for at in ticks]
+    return [{"value": time, "label": utc_text(time)[part].replace("T", " ")} for time in ticks]
 
 
 def _stepped(points: Points) -> Points:
     """Hold each value until the next point, so that a change of a limit is no ramp."""
     steps = list(points[:1])
-    for at, watts in points[1:]:
-        steps += [(at, steps[-1][1]), (at, watts)] if watts != steps[-1][1] else [(at, watts)]
+    for time, watts in points[1:]:
+        _, previous_watts = steps[-1]
+        if watts != previous_watts:
+            steps.append((time, previous_watts))
+        steps.append((time, watts))
     return steps
 
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from cluster.base.structs import replace
 from esnode.display import fields
 from esnode.display._training import is_stalled, overdue_text, rate_text, training_columns
+from esnode.display.cluster_text import Units
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.efficiency import joules_text
 from esnode.display.text import duration
@@ -16,9 +17,9 @@ SHORT = 8
 
 def job_state(job: Row) -> str:
     """Return a job's state for display. In JSON, a cancelled job is `stopped`."""
-    return (
-        "cancelled" if job["state"] == "stopped" and job.get("is_cancelled") else str(job["state"])
-    )
+    if job["state"] == "stopped" and job.get("is_cancelled"):
+        return "cancelled"
+    return str(job["state"])
 
 
 def _format_state(job: Row, template: str) -> str:
@@ -26,6 +27,18 @@ def _format_state(job: Row, template: str) -> str:
     state = job_state(job)
     reason = str(job["reason"] or state)
     return reason if reason.startswith(state) else template.format(state, reason)
+
+
+def _age_origin(job: Row) -> object:
+    is_started = job["state"] in LIVE_STATES or job.get("scheduler")
+    return job["started_at" if is_started else "submitted_at"]
+
+
+def _marked_speed(job: Row, units: Units) -> str:
+    """Format the speed with the marks that `_speed_notes` explains."""
+    assumed = "~" if job.get("is_demand_assumed") else ""
+    measured = "*" if job.get("is_speed_measured") else ""
+    return assumed + measured + _SPEED.write(job, units)
 
 
 JOB_COLUMNS = (
@@ -37,28 +50,14 @@ JOB_COLUMNS = (
     fields.text("USER", "user", keeps=5),
     fields.numeric("PRIO", "priority", keeps=1),
     fields.numeric("GPUS", "gpu_count", keeps=7),
-    fields.age(
-        "AGE",
-        lambda job: job[
-            "started_at" if job["state"] in LIVE_STATES or job.get("scheduler") else "submitted_at"
-        ],
-        write=duration,
-        keeps=6,
-    ),
+    fields.age("AGE", _age_origin, write=duration, keeps=6),
     fields.prose("REASON", "why", keeps=8),
 )
 _NODE = fields.text("NODE", "node_name")
 _SPEED = fields.ratio("SPEED", "speed_ratio", keeps=8)
 _POWER = (
     fields.watts("WATTS", "power_watts", keeps=8),
-    replace(
-        _SPEED,
-        write=lambda job, units: (
-            "~" * bool(job.get("is_demand_assumed"))
-            + "*" * bool(job.get("is_speed_measured"))
-            + _SPEED.write(job, units)
-        ),
-    ),
+    replace(_SPEED, write=_marked_speed),
 )
 _UNUSED = fields.seconds(
     "UNUSED", "unused_seconds", write=lambda seconds: duration(seconds) if seconds else "", keeps=8

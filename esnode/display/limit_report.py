@@ -37,17 +37,19 @@ def limit_page(report: LimitReport) -> "Page":
     from esnode.display import html_page as html
 
     racks = report["racks"]
-    (title, terms) = _head(report)
+    title, terms = _head(report)
     verdict = f"{sum(rack['is_met'] is True for rack in racks)} of {len(racks)} racks met the limit"
     summary = [f"{verdict} of {terms}.", *_causes(report), *_caveats(report)]
     page = html.Page(f"Power limit {title}", summary)
     for record in _records(report):
         draws: list[tuple[float, float | None]] = []
-        for at, _, watts in record["points"]:
-            if draws and at - draws[-1][0] > _longest_seconds(record):
-                draws.append((at, None))
-            draws.append((at, watts))
-        targets = [(at, watts) for at, watts, _ in record["points"]]
+        for time, _, watts in record["points"]:
+            if draws:
+                previous_time, _ = draws[-1]
+                if time - previous_time > _longest_seconds(record):
+                    draws.append((time, None))  # a gap in the line
+            draws.append((time, watts))
+        targets = [(time, watts) for time, watts, _ in record["points"]]
         chart = html.power_chart({"Draw": (html.BLUE, draws), "Target": (html.RED, targets)})
         page.add(f"Draw of rack {record['rack']}", chart)
     page.add("Result", html.table(_HEADER, _rows(report), right=_NUMBERS))
@@ -60,6 +62,7 @@ def _records(report: LimitReport) -> list[LimitRecord]:
 
 
 def _head(report: LimitReport) -> tuple[str, str]:
+    """Return the limit's title, and its terms: the watts and the period."""
     limit = report["limit"]
     records = _records(report)
     times = records[0] if records else limit
@@ -98,7 +101,9 @@ def _caveats(report: LimitReport) -> list[str]:
 
 def _legend(report: LimitReport) -> str:
     sources = sorted({record["draw_source"] for record in _records(report)} - {""})
-    return bool(sources) * (
+    if not sources:
+        return ""
+    return (
         f"Draw is from: {', '.join(sources)}. SHED is the baseline less the draw, and the baseline"
         "\nis the mean draw of the five minutes before caps were lowered."
     )
@@ -138,25 +143,20 @@ def _row(rack: RackLimitReport, watts: int) -> list[str]:
 def _energy(joules: float | None) -> str:
     if joules is None:
         return UNKNOWN
-    return (
-        number(round(joules / 3600), " Wh")
-        if abs(joules) < 3.6e6
-        else number(joules / 3.6e6, " kWh", 2)
-    )
+    if abs(joules) < 3.6e6:
+        return number(round(joules / 3600), " Wh")
+    return number(joules / 3.6e6, " kWh", 2)
 
 
 def _chart(records: Sequence[LimitRecord], width: int) -> str:
     """Chart the sum of the racks: the highest draw in each column, and the target as a line."""
-    times = [point[0] for record in records for point in record["points"]]
+    times = [time for record in records for time, _, _ in record["points"]]
     if not times:
         return ""
     first = min(times)
     seconds = max(times) - min(times) + 1
     by_rack = [_columns(record, first, seconds, width) for record in records]
-    sums = [
-        None if None in column else tuple(map(sum, zip(*filter(None, column), strict=True)))
-        for column in zip(*by_rack, strict=True)
-    ]
+    sums = [_column_sum(column) for column in zip(*by_rack, strict=True)]
     top = max((max(pair) for pair in sums if pair), default=0)
     if not top:
         return ""
@@ -173,6 +173,14 @@ def _chart(records: Sequence[LimitRecord], width: int) -> str:
     return "\n".join(lines)
 
 
+def _column_sum(pairs: Sequence[tuple[int, int] | None]) -> tuple[int, int] | None:
+    """Add the racks' draws and targets. The sum is unknown if any rack's is."""
+    known = [pair for pair in pairs if pair is not None]
+    if len(known) < len(pairs):
+        return None
+    return sum(draw for draw, _ in known), sum(target for _, target in known)
+
+
 def _columns(
     record: LimitRecord, first: int, seconds: int, width: int
 ) -> list[tuple[int, int] | None]:
@@ -180,9 +188,9 @@ def _columns(
     columns: list[tuple[int, int] | None] = [None] * width
     points = record["points"]
     longest = _longest_seconds(record)
-    for (at, target, draw), following in zip(points, [*points[1:], None], strict=True):
-        until = at + 1 if following is None else min(following[0], at + longest)
-        start = (at - first) * width // seconds
+    for (time, target, draw), following in zip(points, [*points[1:], None], strict=True):
+        until = time + 1 if following is None else min(following[0], time + longest)
+        start = (time - first) * width // seconds
         for index in range(start, max(start + 1, (until - first) * width // seconds)):
             if draw is not None:
                 columns[index] = max((draw, target), columns[index] or (0, 0))
@@ -192,6 +200,7 @@ def _columns(
 def _cell(pair: tuple[int, ...] | None, row: int, top: int) -> str:
     if pair is None:
         return " " if row else "·"
+    # Both as heights above the bottom of this row, in rows.
     draw, target = (_ROWS * watts / top - row for watts in pair)
     if draw > max(0, target) and target <= 1:
         return "▒"

@@ -17,17 +17,18 @@ def limit_table(limits: Sequence[LimitDocument]) -> str:
     """Render one row per limit."""
     rows = [
         [
-            one["id"],
-            one["state"] + (" (NOT enforced)" if one.get("unenforced_racks") else ""),
-            _racks(list(one["rack_watts"])),
-            long_watts(sum(one["rack_watts"].values())) + (" mean" if one.get("is_mean") else ""),
-            utc_text(one["start_unix_seconds"]),
-            duration(one["end_unix_seconds"] - one["start_unix_seconds"])
-            + (" daily" if one["repeats_until_unix_seconds"] else ""),
-            cell_text(one["operator"]),
-            cell_text(one["reason"]),
+            limit["id"],
+            limit["state"] + (" (NOT enforced)" if limit.get("unenforced_racks") else ""),
+            _racks(list(limit["rack_watts"])),
+            long_watts(sum(limit["rack_watts"].values()))
+            + (" mean" if limit.get("is_mean") else ""),
+            utc_text(limit["start_unix_seconds"]),
+            duration(limit["end_unix_seconds"] - limit["start_unix_seconds"])
+            + (" daily" if limit["repeats_until_unix_seconds"] else ""),
+            cell_text(limit["operator"]),
+            cell_text(limit["reason"]),
         ]
-        for one in limits
+        for limit in limits
     ]
     return table(["ID", "STATE", "RACKS", "LIMIT", "FROM", "FOR", "BY", "REASON"], rows, right=(3,))
 
@@ -42,26 +43,26 @@ def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     in_force = domain.get("limit") or {}
     facts = []
     limits = domain.get("limits") or ()
-    has_strict = any(one["state"] != "scheduled" and not one.get("is_mean") for one in limits)
-    for one in limits:
-        watts = one["rack_watts"][rack]
-        state = one["state"]
-        start = utc_text(one["start_unix_seconds"])
-        end = utc_text(one["end_unix_seconds"])
+    has_strict = any(limit["state"] != "scheduled" and not limit.get("is_mean") for limit in limits)
+    for limit in limits:
+        watts = limit["rack_watts"][rack]
+        state = limit["state"]
+        start = utc_text(limit["start_unix_seconds"])
+        end = utc_text(limit["end_unix_seconds"])
         label, when = {
             "scheduled": ("next limit", f"from {start}"),
             "ramping-down": ("limit", f"ramping down to {long_watts(watts)} by {start}"),
             "recovering": ("limit", f"ended at {end}; recovering from {long_watts(watts)}"),
         }.get(state, ("limit", f"until {end}"))
-        if one["id"] == in_force.get("id"):
+        if limit["id"] == in_force.get("id"):
             verdict = _VERDICTS[in_force["is_met"]]
             cause = f" ({in_force['cause']})" if in_force["cause"] else ""
             watts = in_force["watts"]
             when = f"{verdict}{cause}, {when}"
-        if one.get("is_mean"):
+        if limit.get("is_mean"):
             bound = "the caps, beside a strict limit" if has_strict else "each minute's mean"
             when = f"bounds {bound}; {when}"
-        facts.append((label, watts, cell_text(f"{when}: {one['reason']} [{one['id']}]")))
+        facts.append((label, watts, cell_text(f"{when}: {limit['reason']} [{limit['id']}]")))
     if fallback := domain.get("fallback"):
         state = f"lifted while {', '.join(fallback['feeds'])} work"
         if fallback["is_active"]:

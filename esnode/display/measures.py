@@ -29,13 +29,15 @@ class Measure:
         match = _FIGURE.fullmatch(text)
         if self.parse and not (match and match[2].lower() in self.units):
             try:
-                return float(self.parse(text.removeprefix("-"))) * (-1 if text[0] == "-" else 1)
+                sign = -1 if text.startswith("-") else 1
+                return sign * float(self.parse(text.removeprefix("-")))
             except BadValue:
                 return None
         if match is None:
             return None
-        size = self.units.get(match[2].lower(), None if match[2] else 1.0)
-        return None if size is None else float(match[1]) * size
+        figure, unit = match.groups()
+        factor = self.units.get(unit.lower(), None if unit else 1.0)
+        return None if factor is None else float(figure) * factor
 
 
 NUMBER = Measure(examples="2 or 0.5", units={})

@@ -18,7 +18,9 @@ class OverviewTable(NamedTuple):
 
 def _models(gpu: Row) -> str | None:
     models = gpu["models"]
-    return None if models is None else ", ".join(dict.fromkeys(models.values())) or "free"
+    if models is None:
+        return None
+    return ", ".join(dict.fromkeys(models.values())) or "free"
 
 
 TABLES = {

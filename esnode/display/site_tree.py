@@ -22,32 +22,47 @@ def site_rows(cluster: Mapping[str, Any], top: str | None = None) -> list[SiteRo
 
     Racks are listed once: a feed across rows that are shown already has no rows below it.
     """
-    above: dict[str, DomainSummary] = {one["id"]: one for one in cluster.get("domains", ())}
-    racks_of = {key: one["racks"] for key, one in above.items()}
-    # A phase or bank has no parts, and a large site has thousands of them.
-    racks_of = {key: racks for key, racks in racks_of.items() if racks}
-    parts = {key: above[key].get("parts") or infer_parts(key, racks_of) for key in racks_of}
-    known: dict[str, Any] = above | {
-        rack_domain_id(one["id"]): _rack(one) for one in cluster["racks"]
+    domains: dict[str, DomainSummary] = {
+        domain["id"]: domain for domain in cluster.get("domains", ())
     }
-    emptied = {rack for one in above.values() for rack in one["racks"]}
-    known = {rack_domain_id(rack): _rack_without_nodes(rack) for rack in emptied} | known
-    racks = {rack_tag(rack["id"]): rack_domain_id(rack["id"]) for rack in cluster["racks"]}
-    for key in above:
-        if rack_id := racks.get(rack_tag_in(key)):
-            parts.setdefault(rack_id, []).append(key)
-    inner = {part for some in parts.values() for part in some}
-    tops = sorted(known.keys() - inner, key=lambda key: (-len(known[key]["racks"]), key))
+    parts = _parts(cluster, domains)
+    racks_in_domains = {rack for domain in domains.values() for rack in domain["racks"]}
+    # Later entries win, so only a rack that the status does not list stays without nodes.
+    known: dict[str, Any] = {
+        **{rack_domain_id(rack): _rack_without_nodes(rack) for rack in racks_in_domains},
+        **domains,
+        **{rack_domain_id(rack["id"]): _rack(rack) for rack in cluster["racks"]},
+    }
+    children = {part for domain_parts in parts.values() for part in domain_parts}
+    roots = sorted(known.keys() - children, key=lambda key: (-len(known[key]["racks"]), key))
+    if top is not None:
+        roots = [_find(top, known)]
     shown: set[str] = set()
 
     def rows(key: str, depth: int) -> Iterator[SiteRow]:
         shown.add(key)
         yield known[key] | {"depth": depth}
-        for part in parts.get(key, ()) if depth < _DEPTH_MAX else ():
+        if depth >= _DEPTH_MAX:
+            return
+        for part in parts.get(key, ()):
             if part in known and part not in shown:
                 yield from rows(part, depth + 1)
 
-    return [row for key in (tops if top is None else [_find(top, known)]) for row in rows(key, 0)]
+    return [row for key in roots for row in rows(key, 0)]
+
+
+def _parts(
+    cluster: Mapping[str, Any], domains: Mapping[str, DomainSummary]
+) -> dict[str, list[str]]:
+    """Return the IDs directly below each domain. A rack's parts are its phases and banks."""
+    # A phase or bank has no parts, and a large site has thousands of them.
+    racks_of = {key: domain["racks"] for key, domain in domains.items() if domain["racks"]}
+    parts = {key: domains[key].get("parts") or infer_parts(key, racks_of) for key in racks_of}
+    racks_by_tag = {rack_tag(rack["id"]): rack_domain_id(rack["id"]) for rack in cluster["racks"]}
+    for key in domains:
+        if rack_id := racks_by_tag.get(rack_tag_in(key)):
+            parts.setdefault(rack_id, []).append(key)
+    return parts
 
 
 def _find(text: str, known: Mapping[str, object]) -> str:
@@ -102,17 +117,28 @@ def _fold_tree(rows: Sequence[SiteRow], rows_max: int) -> tuple[list[SiteRow], l
     first = {row["id"] for row in troubled[:TROUBLED_MAX]}
     shown: list[SiteRow] = []
     hidden: dict[str, list[str]] = {"More with problems": []}
+    # From the bottom up, so that the parents of a shown row are shown too.
     for row in reversed(rows):
         is_parent = bool(shown) and row["depth"] < shown[-1]["depth"]
         if row["depth"] < hidden_depth or row["id"] in first or is_parent:
             shown.append(row)
             continue
-        label = f"Grade {cell_text(row['grade'])}" if row["grade"] else "No budget"
-        label += ", limited" * bool(row["limit_watts"]) + ", cut" * bool(row.get("cut_from_watts"))
-        label += ", holding nodes back" * row["is_binding"]
-        label = "More with problems" if needs_attention(row) else label
-        hidden.setdefault(label, []).append(name_in_file(row["id"]))
+        hidden.setdefault(_folded_label(row), []).append(name_in_file(row["id"]))
     return shown[::-1], [names_line(label, names[::-1]) for label, names in hidden.items() if names]
+
+
+def _folded_label(row: SiteRow) -> str:
+    """Return the label of the line that names a hidden row."""
+    if needs_attention(row):
+        return "More with problems"
+    label = f"Grade {cell_text(row['grade'])}" if row["grade"] else "No budget"
+    if row["limit_watts"]:
+        label += ", limited"
+    if row.get("cut_from_watts"):
+        label += ", cut"
+    if row["is_binding"]:
+        label += ", holding nodes back"
+    return label
 
 
 def render_tree(rows: Sequence[SiteRow]) -> str:
@@ -125,18 +151,26 @@ def notes_of(row: SiteRow, watts_text: Callable[[int], str] = long_watts) -> str
     """Describe what an operator should know about a budget."""
     if row.get("has_no_nodes"):
         return "no node in the cluster"
-    notes = ["NOT enforced"] if row["grade"] == "C" and not row.get("is_shadow") else []
-    notes += [] if row["is_draw_complete"] else ["not every node reports"]
-    notes += ["holds nodes back"] if row["is_binding"] else []
-    notes += ["divided"] if row.get("parts") else []
-    notes += ["shadow mode"] if row.get("is_shadow") else []
-    notes += ["no budget"] if row["budget_watts"] is None and not row.get("problem") else []
+    notes = []
+    if row["grade"] == "C" and not row.get("is_shadow"):
+        notes.append("NOT enforced")
+    if not row["is_draw_complete"]:
+        notes.append("not every node reports")
+    if row["is_binding"]:
+        notes.append("holds nodes back")
+    if row.get("parts"):
+        notes.append("divided")
+    if row.get("is_shadow"):
+        notes.append("shadow mode")
+    if row["budget_watts"] is None and not row.get("problem"):
+        notes.append("no budget")
     for label, watts in (
         ("cut from", row.get("cut_from_watts")),
         ("peak", row["peak_watts"]),
         ("limited to", row["limit_watts"]),
     ):
-        notes += [f"{label} {watts_text(watts)}"] if watts else []
+        if watts:
+            notes.append(f"{label} {watts_text(watts)}")
     if row["grade"] != "C" and (problem := row.get("problem")):
         notes.append(shortened(cell_text(problem), 80))
     return "; ".join(notes)
@@ -174,9 +208,10 @@ def overview_rows(cluster: Mapping[str, Any]) -> list[SiteRow]:
 
 def _cells(row: SiteRow) -> list[str]:
     is_partial = row["draw_watts"] is not None and not row["is_draw_complete"]
+    draw = long_watts(row["draw_watts"])
     return [
         indented_name(row),
-        "~" * is_partial + long_watts(row["draw_watts"]),
+        f"~{draw}" if is_partial else draw,
         long_watts(row["caps_watts"]),
         long_watts(row["budget_watts"]),
         cell_text(row["grade"]) or UNKNOWN,

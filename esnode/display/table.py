@@ -57,9 +57,12 @@ def lay_out(
     cells = {column.name: [column.write(row, look.units) for row in rows] for column in columns}
     widths = fit_columns(columns, cells, look.width, is_fixed=is_fixed)
     visible = [column for column in columns if column.name in widths]
-    texts = [[cut(cells[c.name][i], widths[c.name]) for c in visible] for i in range(len(rows))]
-    right = [i for i, column in enumerate(visible) if column.is_right]
-    states = [i for i, column in enumerate(visible) if column.name.lower() == "state"]
+    texts = [
+        [cut(cells[column.name][index], widths[column.name]) for column in visible]
+        for index in range(len(rows))
+    ]
+    right = [index for index, column in enumerate(visible) if column.is_right]
+    states = [index for index, column in enumerate(visible) if column.name.lower() == "state"]
     paint = dict.fromkeys(states, lambda state: look.paint(state, state))
     text = table([column.name for column in visible], texts, right, paint=paint)
     left_out = tuple(column.name for column in columns if column not in visible)
@@ -84,23 +87,22 @@ def fit_columns(
 def _fitting(
     columns: list[Column], cells: dict[str, list[str]], natural: dict[str, int], width: int
 ) -> list[Column]:
+    """Hide columns until the others fit at their minimum widths."""
     visible = list(columns)
-    said_nothing = {name for name, texts in cells.items() if all(text == UNKNOWN for text in texts)}
-    while _least_total(visible, natural) > width:
-        may_go = [column for column in visible if column.keeps < ALWAYS]
-        if not may_go:
+    empty = {name for name, texts in cells.items() if all(text == UNKNOWN for text in texts)}
+    while _total_width_min(visible, natural) > width:
+        optional = [column for column in visible if column.keeps < ALWAYS]
+        if not optional:
             break  # the name is truncated instead
-        visible.remove(
-            min(may_go, key=lambda column: (column.name not in said_nothing, column.keeps))
-        )
+        visible.remove(min(optional, key=lambda column: (column.name not in empty, column.keeps)))
     return visible
 
 
-def _least_total(columns: Sequence[Column], natural: dict[str, int]) -> int:
-    return sum(_least(column, natural) for column in columns) + COLUMN_GAP * (len(columns) - 1)
+def _total_width_min(columns: Sequence[Column], natural: dict[str, int]) -> int:
+    return sum(_width_min(column, natural) for column in columns) + COLUMN_GAP * (len(columns) - 1)
 
 
-def _least(column: Column, natural: dict[str, int]) -> int:
+def _width_min(column: Column, natural: dict[str, int]) -> int:
     width = natural[column.name]
     return min(width, column.characters_min) if column.is_flexible else width
 
@@ -108,15 +110,16 @@ def _least(column: Column, natural: dict[str, int]) -> int:
 def _widths(
     columns: Sequence[Column], natural: dict[str, int], width: int | None
 ) -> dict[str, int]:
+    """Shrink the flexible columns, and then the first, until the table fits."""
     widths = {column.name: natural[column.name] for column in columns}
     if width is None:
         return widths
-    for column, least in (
+    for column, width_min in (
         *((column, column.characters_min) for column in columns if column.is_flexible),
         *((column, _NAME_CHARACTERS_MIN) for column in columns[:1]),
     ):
         excess = sum(widths.values()) + COLUMN_GAP * (len(columns) - 1) - width
         if excess > 0:
-            own = widths[column.name]
-            widths[column.name] = max(min(own, least), own - excess)
+            current = widths[column.name]
+            widths[column.name] = max(min(current, width_min), current - excess)
     return widths

@@ -61,10 +61,12 @@ def table(
     """
     rows = [[one_line(cell) for cell in row] for row in rows]
     widths = []
-    for i, name in enumerate(header):
-        most = (widest or {}).get(i, sys.maxsize)
-        widths.append(max(len(name), *(len(row[i]) for row in rows if len(row[i]) <= most), 0))
-    rows = [[(paint or {}).get(i, str)(cell) for i, cell in enumerate(row)] for row in rows]
+    for index, name in enumerate(header):
+        width_max = (widest or {}).get(index, sys.maxsize)
+        widths.append(
+            max(len(name), *(len(row[index]) for row in rows if len(row[index]) <= width_max), 0)
+        )
+    rows = [[(paint or {}).get(index, str)(cell) for index, cell in enumerate(row)] for row in rows]
     return "\n".join(table_row(row, widths, right) for row in (header, *rows))
 
 
@@ -85,10 +87,10 @@ def labelled(rows: Sequence[tuple[str, str]]) -> str:
 
 def wrapped(text: str, width: int, indent: int = 4) -> str:
     """Word-wrap text to `width`, not counting colour codes."""
-    return "\n".join(part for line in text.split("\n") for part in _broken(line, width, indent))
+    return "\n".join(part for line in text.split("\n") for part in _wrap_line(line, width, indent))
 
 
-def _broken(line: str, width: int, indent: int) -> Iterator[str]:
+def _wrap_line(line: str, width: int, indent: int) -> Iterator[str]:
     if len(click.unstyle(line)) <= width:
         yield line
         return

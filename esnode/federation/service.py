@@ -76,7 +76,16 @@ class NotInCluster(Exception):
 
 
 class ClusterService:
-    """Runs the agent's cluster membership."""
+    """Runs the agent's cluster membership.
+
+    `run` loops for the agent's lifetime. While an identity is on disk, each pass runs one
+    `ClusterHost`, which does the gossip and the peer RPCs; otherwise `error` says why there is
+    none. `join`, `rejoin` and `leave` change the identity on disk under the `changing` lock, and
+    wake the loop through `_changed`.
+
+    Other components get the host from `running`. The agent's tick calls `publish` with the node's
+    state. The host's effects go to the power controller and to `events`.
+    """
 
     def __init__(
         self,
@@ -124,31 +133,32 @@ class ClusterService:
             nursery.start_soon(self._versions.run, lambda: self.host)
             while True:
                 self._changed = trio.Event()
-                wait_seconds = await self._take_part()
+                wait_seconds = await self._run_incarnation()
                 with trio.move_on_after(wait_seconds):
                     await self._changed.wait()
 
-    async def _take_part(self) -> float:
+    async def _run_incarnation(self) -> float:
         """Run one host incarnation; return the maximum seconds to wait before the next."""
         folder = node_folder(self._folder)
         try:
             if not is_node(folder):
-                self._explain(_NO_CLUSTER)
+                self._set_error(_NO_CLUSTER)
                 return float("inf")
             keys = await trio.to_thread.run_sync(load_node, folder)
             if has_left(folder):
-                self._explain(
+                self._set_error(
                     f"this agent has left cluster {keys.authority.name}; run `esnode cluster "
                     "join` to rejoin"
                 )
                 return float("inf")
             await self._run_host(keys)
         except (BindError, StorageError, CredentialsError) as error:
-            self._explain(str(error), code=UNAVAILABLE, is_error=True)
+            self._set_error(str(error), code=UNAVAILABLE, is_error=True)
             return RETRY_SECONDS
         finally:
             is_removed = self.host is not None and self.host.withdrawn is not None
-            self.host, self.removed_host = None, self.host if is_removed else None
+            self.removed_host = self.host if is_removed else None
+            self.host = None
             if self._power is not None:
                 self._power.detach_host(self.error if self.trouble_code == UNAVAILABLE else "")
         # The task that stopped the host may have been cancelled before signalling: check again.
@@ -166,12 +176,12 @@ class ClusterService:
                 async with trio.open_nursery() as nursery:
                     try:
                         await nursery.start(host.run)
-                        self._begin(host)
+                        self._on_host_started(host)
                     except StorageError as error:  # the nursery would wrap it in a group
                         refused = error
             if refused is not None:
                 raise refused
-            self._end(host)
+            self._on_host_stopped(host)
         finally:
             for sock in sockets:
                 sock.close()
@@ -192,14 +202,16 @@ class ClusterService:
             unix_clock=unix_seconds,
             rng=random.Random(secrets.randbits(64)),
             on_effect=self._handle_effect,
-            rpc_handlers={kind: guarded(answer) for kind, answer in self._answers().items()},
+            rpc_handlers={
+                kind: guarded(answer) for kind, answer in self._all_rpc_handlers().items()
+            },
         )
 
-    def _answers(self) -> dict[str, MemberRpcHandler]:
-        own = {RACK: self.answer_rack, VIEW: self.answer_view, RENEWAL: self.renewer.answer}
-        return own | self.rpc_handlers
+    def _all_rpc_handlers(self) -> dict[str, MemberRpcHandler]:
+        built_in = {RACK: self.answer_rack, VIEW: self.answer_view, RENEWAL: self.renewer.answer}
+        return built_in | self.rpc_handlers
 
-    def _begin(self, host: ClusterHost) -> None:
+    def _on_host_started(self, host: ClusterHost) -> None:
         self.host = host
         if self._power is not None:
             self._power.attach_host(host)
@@ -215,18 +227,18 @@ class ClusterService:
         )
         self.events.begin(identity.name, f"started at {host.address}")
 
-    def _end(self, host: ClusterHost) -> None:
+    def _on_host_stopped(self, host: ClusterHost) -> None:
         if host.withdrawn is not None:
             line = f"{host.withdrawn}; run `esnode cluster join TOKEN` to rejoin with a new key"
-            self._explain(line, code="withdrawn", is_error=True)
+            self._set_error(line, code="withdrawn", is_error=True)
         else:
-            self._explain("this agent's cluster service is restarting", code="starting")
+            self._set_error("this agent's cluster service is restarting", code="starting")
 
     def explain_unusable(self, line: str) -> None:
         """Record that the agent cannot join a cluster because its state directory is unusable."""
-        self._explain(f"state_dir: {line}; clustering is disabled")
+        self._set_error(f"state_dir: {line}; clustering is disabled")
 
-    def _explain(self, line: str, *, code: str = "no-cluster", is_error: bool = False) -> None:
+    def _set_error(self, line: str, *, code: str = "no-cluster", is_error: bool = False) -> None:
         if is_error and line != self.error:
             log.warning("cluster_unavailable", detail=line)
         self.error = line
@@ -311,19 +323,24 @@ class ClusterService:
         summary = None
         if host.now >= self._summary_due_seconds and host.local_status().is_speaker:
             self._summary_due_seconds = host.now + SUMMARY_SECONDS
-            racks_count = host.peer.gossip.queries.members.racks_count
-            domains = None
-            if is_paced(racks_count) and self._power is not None:
-                status = power_status_of(self._power)
-                domains = [describe_domain(status, key) for key in status.domain_configs]
-                domains += _other_circuits_of(self._power, status)
-            rack = own_summary(host, state, self.rack_power, domains)
-            is_fixed = rack.rack in all_fixed_racks(host.peer.roster.log)
-            if self._summary_pace.take_turn(rack, racks_count, host.now) or is_fixed:
-                summary = encode_rack_state(rack)
+            summary = self._rack_summary(host, state)
         if self._is_stopping:
             state = replace(state, flags=(ConditionKind.AGENT_STOPPED.value, *state.flags))
         host.publish(encode_node_state(state), summary)
+
+    def _rack_summary(self, host: ClusterHost, state: NodeState) -> bytes | None:
+        """Return the encoded summary of this rack, or None if it is not yet its turn."""
+        racks_count = host.peer.gossip.queries.members.racks_count
+        domains = None
+        if is_paced(racks_count) and self._power is not None:
+            status = power_status_of(self._power)
+            domains = [describe_domain(status, key) for key in status.domain_configs]
+            domains += _other_circuits_of(self._power, status)
+        rack = own_summary(host, state, self.rack_power, domains)
+        is_fixed = rack.rack in all_fixed_racks(host.peer.roster.log)
+        if self._summary_pace.take_turn(rack, racks_count, host.now) or is_fixed:
+            return encode_rack_state(rack)
+        return None
 
     def publish_stop(self) -> None:
         """Mark this node's last states, so that peers can tell a clean stop from a failure."""
@@ -347,7 +364,7 @@ class ClusterService:
         Raises:
             PeerFault: this node is not an active member.
         """
-        return rack_reports(self._asked(), self.own_state)
+        return rack_reports(self._host_for_rpc(), self.own_state)
 
     async def answer_view(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
         """Handle a request for this node's membership view.
@@ -355,9 +372,9 @@ class ClusterService:
         Raises:
             PeerFault: this node is not an active member.
         """
-        return view_reports(self._asked())
+        return view_reports(self._host_for_rpc())
 
-    def _asked(self) -> ClusterHost:
+    def _host_for_rpc(self) -> ClusterHost:
         try:
             return self.running()
         except NotInCluster as error:
@@ -366,7 +383,7 @@ class ClusterService:
     def running(self) -> ClusterHost:
         """Return the running host, or raise `NotInCluster`."""
         if self.host is not None and self.host.withdrawn is not None:
-            self._end(self.host)  # the node has just been removed
+            self._on_host_stopped(self.host)  # the node has just been removed
         if self.host is None or self.host.withdrawn is not None:
             raise NotInCluster(self.error, self.trouble_code)
         return self.host
@@ -381,7 +398,7 @@ class ClusterService:
         invite = open_invite(parse_token(token))
         chosen = parse_node_name(fold_name(name or socket.gethostname()))
         async with self.changing:
-            self._make_room(invite)
+            self._archive_withdrawn_identity(invite)
             keys = enrol_node(
                 node_folder(self._folder),
                 invite,
@@ -450,17 +467,15 @@ class ClusterService:
         if host.withdrawn is not None:
             return f"{line} (this node itself was removed; members were notified)"
         error = None
-        with trio.move_on_after(PERSIST_TIMEOUT_SECONDS) as waiting:
+        with trio.move_on_after(PERSIST_TIMEOUT_SECONDS) as timeout:
             error = await host.wait_persisted()
-        if waiting.cancelled_caught:
+        if timeout.cancelled_caught:
             error = "the disk write timed out"
-        return (
-            line
-            if error is None
-            else f"{line} (sent to members, but not persisted locally: {error})"
-        )
+        if error is not None:
+            return f"{line} (sent to members, but not persisted locally: {error})"
+        return line
 
-    def _make_room(self, invite: OpenedInvite) -> None:
+    def _archive_withdrawn_identity(self, invite: OpenedInvite) -> None:
         """Archive a removed or revoked node's identity so that it joins with a new key."""
         host = self.host
         is_withdrawn = self.trouble_code == "withdrawn" or (host and host.withdrawn is not None)

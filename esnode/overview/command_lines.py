@@ -31,8 +31,10 @@ def engine_of(argv: Sequence[str]) -> str | None:
 
 def weights_of(argv: Sequence[str]) -> str | None:
     """Return the path or repository of the model's weights."""
-    own = {"vllm": ("serve",), "llama.cpp": ("-m", "-hf")}.get(engine_of(argv) or "", ())
-    return option_of(argv, "--model", "--model-path", "--model-id", "--model-repository", *own)
+    engine_options = {"vllm": ("serve",), "llama.cpp": ("-m", "-hf")}.get(engine_of(argv) or "", ())
+    return option_of(
+        argv, "--model", "--model-path", "--model-id", "--model-repository", *engine_options
+    )
 
 
 def model_of(argv: Sequence[str]) -> str | None:

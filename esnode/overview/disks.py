@@ -39,7 +39,7 @@ def start_disks(target: Target, probes: Probes) -> Callable[[], Section[Disk]]:
 
 
 def _measure(use: str, path: Path) -> Disk:
-    existing = next(each for each in (path, *path.absolute().parents) if each.exists())
+    existing = next(folder for folder in (path, *path.absolute().parents) if folder.exists())
     total, _, free = shutil.disk_usage(existing)
     if free < LOW_RATIO * total:
         return Disk(use, str(path), "low", free, total, level="warning")

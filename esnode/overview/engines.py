@@ -32,7 +32,8 @@ def read_engines(target: Target) -> Section[Engine]:
     for folder in _job_folders(target):
         try:
             if active := _read_active(folder):
-                section.rows.append(_engine(*active, boot_ids))
+                state, launch = active
+                section.rows.append(_engine(state, launch, boot_ids))
         except _UNREADABLE as error:
             section.notes.append(Note(f"Cannot read job {folder.name}: {error}", level="warning"))
     return section
@@ -43,7 +44,7 @@ def job_paths(target: Target) -> Iterator[tuple[str, Path]]:
     for folder in _job_folders(target):
         with suppress(*_UNREADABLE):  # `read_engines` reports the error
             if active := _read_active(folder):
-                launch = active[1]
+                _, launch = active
                 for path in (weights_of(launch["argv"]), launch["environment"].get("HF_HOME")):
                     if path and os.path.isabs(path):
                         yield "weights", Path(path)

@@ -30,6 +30,7 @@ def gather(target: Target, probes: Probes) -> dict[str, Any]:
     space = probes.start("disks", partial(disks.start_disks, target, probes))
     other_gpus = probes.start("GPU driver", partial(gpus.read_others, target))
     jobs = probes.start("state files", partial(engines.read_engines, target))
+    # The probes of peers and disks start further probes, and return a function that waits for them.
     sections: dict[str, Section[Any]] = {
         "agent": _merged(*checks),
         "peers": _merged(lambda: dials()()),
@@ -39,7 +40,11 @@ def gather(target: Target, probes: Probes) -> dict[str, Any]:
         "warnings": _merged(warnings),
     }
     _name_jobs(sections["gpus"].rows, sections["engines"].rows)
-    levels = {found.level for part in sections.values() for found in (*part.rows, *part.notes)}
+    levels = {
+        finding.level
+        for section in sections.values()
+        for finding in (*section.rows, *section.notes)
+    }
     return {
         "schema": SCHEMA,
         "hostname": socket.gethostname(),

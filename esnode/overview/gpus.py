@@ -31,7 +31,8 @@ _UNEXPECTED = "nvidia-smi: unexpected output"
 
 def read_nvidia() -> Section[Gpu]:
     """List the NVIDIA GPUs."""
-    return Section(parse_nvidia(run_tool("nvidia-smi", f"--query-gpu={_FIELDS}", _FORMAT)[0]))
+    output, _ = run_tool("nvidia-smi", f"--query-gpu={_FIELDS}", _FORMAT)
+    return Section(parse_nvidia(output))
 
 
 def parse_nvidia(output: str) -> list[Gpu]:
@@ -70,7 +71,7 @@ def _process_label(pid: int) -> str:
     """Name a process by its model. Model servers open the GPUs in child processes."""
     try:
         process = psutil.Process(pid)
-        models = (model_of(each.cmdline()) for each in (process, *process.parents()[:2]))
+        models = (model_of(candidate.cmdline()) for candidate in (process, *process.parents()[:2]))
         return next(filter(None, models), process.name())
     except psutil.Error:
         return "hidden process"
@@ -125,5 +126,7 @@ def _row(reading: GpuReading) -> Gpu:
         temperature_celsius=reading.temperature_celsius,
         draw_watts=reading.power_watts,
         cap_watts=reading.power_limit_enforced_watts,
-        models=None if processes is None else {p.pid: _process_label(p.pid) for p in processes},
+        models=None
+        if processes is None
+        else {process.pid: _process_label(process.pid) for process in processes},
     )

@@ -35,7 +35,8 @@ def read_warnings(target: Target) -> Section[LogWarning]:
     if path is None:
         return _read_journal(target.unit)
     with path.open("rb") as file:
-        skipped = file.seek(max(0, file.seek(0, os.SEEK_END) - OUTPUT_BYTES_MAX))
+        size = file.seek(0, os.SEEK_END)
+        skipped = file.seek(max(0, size - OUTPUT_BYTES_MAX))
         groups = _grouped(map(parse_line, file.read().decode(errors="replace").splitlines()))
     if skipped:
         groups.notes.append(Note(f"Searched the last {OUTPUT_BYTES_MAX >> 20} MiB of {path}."))
@@ -89,8 +90,8 @@ def _journal_entry(line: str) -> LogWarning | None:
         message = bytes(message).decode(errors="replace")
     is_fatal = message.startswith("esnode: ")  # printed before logging is set up
     if is_fatal or int(entry.get("PRIORITY", 6)) <= _SYSLOG_WARNING:
-        at = int(entry["__REALTIME_TIMESTAMP"]) / 1e6
-        return LogWarning(message, at, level="critical" if is_fatal else "warning")
+        timestamp = int(entry["__REALTIME_TIMESTAMP"]) / 1e6
+        return LogWarning(message, timestamp, level="critical" if is_fatal else "warning")
     return parse_line(message)
 
 
@@ -98,14 +99,16 @@ def parse_line(line: str) -> LogWarning | None:
     """Parse a text or JSON line of the agent's log; None unless it is a warning or an error."""
     try:
         if match := _TEXT_LINE.fullmatch(line):
-            at, level, message = match.groups()
+            timestamp, level, message = match.groups()
         else:
             fields = json.loads(line)
-            at = fields.pop("timestamp")
+            timestamp = fields.pop("timestamp")
             level = fields.pop("level")
             event = fields.pop("event")
             message = " ".join([event, *(f"{key}={value}" for key, value in fields.items())])
-        return LogWarning(message, datetime.fromisoformat(at).timestamp(), level=_LEVELS[level])
+        return LogWarning(
+            message, datetime.fromisoformat(timestamp).timestamp(), level=_LEVELS[level]
+        )
     except PARSE_ERRORS:
         return None
 
@@ -115,8 +118,10 @@ def _grouped(warnings: Iterable[LogWarning | None]) -> Section[LogWarning]:
     recent = (warning for warning in warnings if warning and warning.last_unix_seconds >= since)
     groups: dict[str, LogWarning] = {}
     for warning in sorted(recent, key=lambda warning: -warning.last_unix_seconds):
-        if groups.setdefault(warning.message, warning) is not warning:
+        if warning.message in groups:
             groups[warning.message].count += 1
+        else:
+            groups[warning.message] = warning
     more = len(groups) - SHOWN_MAX
     notes = [Note(f"{more} older messages are not shown.")] if more > 0 else []
     return Section(list(groups.values())[:SHOWN_MAX], notes)

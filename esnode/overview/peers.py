@@ -58,7 +58,9 @@ def _known_peers(target: Target) -> Section[Peer]:
         notes.append(Note(str(error), level="warning"))
     rows = [
         Peer(address, learned.get(address), "configured" if address in seeds else "learned")
-        for address in dict.fromkeys([*seeds, *sorted(learned, key=lambda at: learned[at] or "")])
+        for address in dict.fromkeys(
+            [*seeds, *sorted(learned, key=lambda address: learned[address] or "")]
+        )
     ]
     return Section(rows, notes)
 
@@ -66,9 +68,13 @@ def _known_peers(target: Target) -> Section[Peer]:
 def _learned(state_dir: Path) -> dict[str, str | None]:
     """Return the names of persisted members, by address."""
     addresses, records = ClusterStateStore(state_dir).peek_members()
-    certificates = (read_certificate(r.node_der) for r in records if isinstance(r, Chain))
+    certificates = (
+        read_certificate(record.node_der) for record in records if isinstance(record, Chain)
+    )
     names = {
-        NodeId.of_public_key(c.public_key): c.common_name for c in certificates if c.public_key
+        NodeId.of_public_key(certificate.public_key): certificate.common_name
+        for certificate in certificates
+        if certificate.public_key
     }
     return {address: names.get(node_id) for node_id, address in addresses.items()}
 

@@ -125,7 +125,7 @@ class Agent:
     @translated()
     def jobs(self, *, include_ended: bool = False) -> "JobListing":
         """Return the jobs of all nodes. The agent caches the listing for a second or more."""
-        path = "/v1/cluster/jobs?standalone=1" + "&all=1" * include_ended
+        path = "/v1/cluster/jobs?standalone=1" + ("&all=1" if include_ended else "")
         return cast(
             "JobListing",
             request_document(
@@ -201,7 +201,8 @@ class Agent:
         from esnode.sdk._predictions import predict_observed_racks
 
         period = _period_ms(since, until)
-        query = {"since": period[0] / 1000, "until": period[1] / 1000, "by": by, "job": job}
+        since_ms, until_ms = period
+        query = {"since": since_ms / 1000, "until": until_ms / 1000, "by": by, "job": job}
         path = f"/v1/report?{urlencode(query, errors='replace')}"
         report = request_document(
             self.endpoint, path, schema="esnode.report/", timeout_seconds=_REPORT_SECONDS

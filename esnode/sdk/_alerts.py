@@ -169,9 +169,9 @@ def _is_abridged(node: MemberStatus) -> bool:
     if node["is_asked"] or node["state"] not in ("alive", "degraded"):
         return False
     return _is_incomplete(node) or any(
-        one["kind"] not in ROUTINE_KINDS and one["message"] == traits.summary
-        for one in node["conditions"] or ()
-        if (traits := KIND_TRAITS.get(one["kind"]))
+        condition["kind"] not in ROUTINE_KINDS and condition["message"] == traits.summary
+        for condition in node["conditions"] or ()
+        if (traits := KIND_TRAITS.get(condition["kind"]))
     )
 
 
@@ -207,10 +207,12 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
     alerts.sort(key=_importance)
     unique: dict[object, Alert] = {}
     for alert in alerts:
-        is_rack = bool(alert["rack"] and not alert["node"])  # its nodes may word it differently
-        is_rack &= alert["code"] != WarningCode.RACK_CONDITION_UNMET  # one for each condition
+        # A rack's alert is listed once, although its nodes may word it differently. The exception
+        # is unmet conditions, which differ only in their message.
+        is_rack = bool(alert["rack"] and not alert["node"])
+        is_once = is_rack and alert["code"] != WarningCode.RACK_CONDITION_UNMET
         key = alert["code"], alert["node"], alert["rack"], alert["subject"]
-        unique.setdefault(key if is_rack else (*key, alert["message"]), alert)
+        unique.setdefault(key if is_once else (*key, alert["message"]), alert)
     return list(unique.values())
 
 
@@ -219,11 +221,13 @@ def standalone_alerts(
 ) -> list[Alert]:
     """Return one node's conditions as alerts, worst first, for when there is no cluster status."""
     alerts = []
-    for one in conditions:
-        since = one.get("since_unix_seconds")
-        code = warning_code_of(one["kind"])
+    for condition in conditions:
+        since = condition.get("since_unix_seconds")
+        code = warning_code_of(condition["kind"])
         age = None if since is None else max(0.0, now - since)
-        alert = _alert(one["severity"], code, name, None, one["subject"], one["text"], age)
+        alert = _alert(
+            condition["severity"], code, name, None, condition["subject"], condition["text"], age
+        )
         alert["next_step"] = _STANDALONE_STEPS.get(code, alert["next_step"])
         alerts.append(alert)
     return sorted(alerts, key=_importance)
@@ -270,7 +274,10 @@ def _alert(
 
 
 def _importance(alert: Alert) -> tuple[int, int, bool, str, float]:
+    """Sort key: by severity, then overloads first, racks before nodes, and oldest first."""
     rank = _SEVERITIES.index(alert["severity"]) if alert["severity"] in _SEVERITIES else 1
-    overload = (*_OVERLOAD_CODES, alert["code"]).index(alert["code"])
+    overload = len(_OVERLOAD_CODES)
+    if alert["code"] in _OVERLOAD_CODES:
+        overload = _OVERLOAD_CODES.index(alert["code"])
     age = alert["age_seconds"] or 0.0
     return rank, overload, alert["node"] is not None, alert["code"], -age

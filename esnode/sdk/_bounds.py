@@ -36,7 +36,9 @@ def pending_limits(
 ) -> Iterator[tuple[TemporaryLimit, int]]:
     """Yield the active and coming limits on a domain, with their watts."""
     for limit in context.log.limit_log.limits:
-        for name, watts in limit.terms.rack_watts if limit.is_pending(unix_seconds()) else ():
+        if not limit.is_pending(unix_seconds()):
+            continue
+        for name, watts in limit.terms.rack_watts:
             if name == domain_argument(config.domain_id):
                 yield limit, watts
 
@@ -128,12 +130,14 @@ def compare_bounds(session: Session, context: PowerContext, planned: Planned) ->
     before = list(bounds_of(context, planned, fallback))
     after = list(bounds_of(context, planned, planned.fallback or fallback))
     warnings = []
+    # Rule 1: no bound is lifted as a side effect.
     for bound in before:
         if bound.kind not in planned.lifts:
             continue
         if bound.kind not in planned.may_lift and _is_in_force(session, context, planned, bound):
             raise PowerCommandError(bound.refusal)
         warnings.append(f"{bound.name} is then not enforced ({planned.action})")
+    # Rule 2: a bound that is new, or that gets more floors to hold, can hold them.
     needed_before = config.layout.lowest_budget_watts if config else 0
     needed = planned.layout.lowest_budget_watts if planned.layout else needed_before
     for bound in after:
@@ -173,7 +177,11 @@ def _frozen_racks(context: PowerContext, config: DomainConfig) -> list[str]:
 
 def is_majority(nodes: Sequence[NodeId], absent: Collection[NodeId]) -> bool:
     """Whether most nodes are present. Of two halves, the one with the first node counts."""
-    return not absent or 2 * len(absent) + (nodes[0] in absent) <= len(nodes)
+    if not absent:
+        return True
+    if 2 * len(absent) == len(nodes):
+        return nodes[0] not in absent
+    return 2 * len(absent) < len(nodes)
 
 
 def minority_refusals(context: PowerContext) -> dict[PowerDomainId, str]:
@@ -186,7 +194,9 @@ def minority_refusals(context: PowerContext) -> dict[PowerDomainId, str]:
         leaves = leaves_of(whole, divided)
         nodes = [node for key in leaves if key in configs for node in configs[key].holders]
         absent = set(nodes) - reporting
-        for key in () if is_majority(nodes, absent) else leaves:
+        if is_majority(nodes, absent):
+            continue
+        for key in leaves:
             refusals.setdefault(
                 key,
                 f"{name_in_file(key)} cannot be raised while this node reaches only "
@@ -205,9 +215,9 @@ def check_division_holds(session: Session, context: PowerContext, config: Domain
         leaves = leaves_of(whole, divided)
         others = (configs[key] for key in leaves if key in configs and key != config.domain_id)
         lowered = [
-            one.domain_id
-            for one in others
-            if any(version.watts > one.version.watts for version in one.budgets)
+            other.domain_id
+            for other in others
+            if any(version.watts > other.version.watts for version in other.budgets)
         ]
         if config.domain_id not in leaves or not lowered:
             continue

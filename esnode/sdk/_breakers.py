@@ -30,14 +30,15 @@ def planned_wiring_conditions(
     context: PowerContext, rack: str, wiring: Wiring, layout: Layout, budget: tuple[int, int | None]
 ) -> list[UnmetCondition]:
     """Return what a rack's wiring would leave unmet, once its circuits follow the wiring."""
+    budget_watts, peak_watts = budget
     capped = {slot.node_id for slot in layout.slots if not slot.is_static}
     return wiring_conditions(
         WiringFacts(
             rack=rack,
             signed=SignedWiring(wiring, {}),
             layout=layout,
-            budget_watts=budget[0],
-            peak_watts=budget[1],
+            budget_watts=budget_watts,
+            peak_watts=peak_watts,
             nodes={
                 node.node_id: WiredNode(node.name, node.highest_watts)
                 for node in context.machines
@@ -69,7 +70,8 @@ def plan_breaker(
         return BreakerPlan(steps=())
     context = budget.context
     rack = domain_argument(domain.domain_id)
-    wiring = signed = wiring_of(context.log.log, rack)
+    signed = wiring_of(context.log.log, rack)
+    wiring = signed
     warnings = []
     if breaker is not None and signed.circuits_of(CircuitKind.PHASE):
         # The phases' budgets follow from the breaker, and only a site file changes them together.
@@ -91,10 +93,11 @@ def plan_breaker(
 
 
 def _has_same_rating(first: Breaker, second: Breaker | None) -> bool:
-    return second is not None and (first.phases, first.rating_watts, first.continuous_watts) == (
-        second.phases,
-        second.rating_watts,
-        second.continuous_watts,
+    return (
+        second is not None
+        and first.phases == second.phases
+        and first.rating_watts == second.rating_watts
+        and first.continuous_watts == second.continuous_watts
     )
 
 

@@ -97,8 +97,11 @@ class BudgetChangePlan(PlanWithFallback):
         if self.effect is not None:
             run.append_power("budget", self.effect.command, self.context)
         wanted = Budget(self.watts, self.peak_watts)
-        is_cut = wanted.at_most(budget_of(self.config)) == wanted
-        is_raise = not is_cut and wanted.at_most(budget_of(self.config)) == budget_of(self.config)
+        present = budget_of(self.config)
+        lower = wanted.at_most(present)
+        # A change that lowers the budget and raises the peak, or the reverse, is neither.
+        is_cut = lower == wanted
+        is_raise = not is_cut and lower == present
         return _confirm(run, self.config.domain_id, wanted, is_cut=is_cut, is_raise=is_raise)
 
 
@@ -186,7 +189,8 @@ def planned_setting(
 
     if isinstance(plan, FirstBudgetPlan):
         genesis = plan.effect.genesis
-        return genesis, Setting(plan._domain()[1], genesis.budget_watts, plan.peak_watts)
+        _, layout = plan._domain()
+        return genesis, Setting(layout, genesis.budget_watts, plan.peak_watts)
     return plan.config, Setting(occupied_layout(plan.config), plan.watts, plan.peak_watts)
 
 
@@ -228,18 +232,18 @@ def next_budget(
     raised, and `on_cut` is told so.
     """
     requested = (watts, peak_watts)
-    own = session.keys.operator_keys
     if on_cut is not None:
+        keys = session.keys.operator_keys
         watts, peak_watts = within_cut(
-            *requested, config=config, log=context.log.log, signer=own.operator if own else None
+            *requested, config=config, log=context.log.log, signer=keys.operator if keys else None
         )
         if (watts, peak_watts) != requested:
             on_cut(cut_advice(config, *requested))
     is_same = (config.budget_watts, config.peak_watts) == (watts, peak_watts)
     ends = context.unsettled_ends(config.domain_id)
-    if is_same and (
-        on_cut is not None or (if_changed and config.version.is_unanimous and not ends)
-    ):
+    # Signing the same value again still settles a disputed budget or a fork of the log.
+    is_settled = config.version.is_unanimous and not ends
+    if is_same and (on_cut is not None or (if_changed and is_settled)):
         return None
     _check_divisions(context, config, watts, peak_watts)
     if watts > config.budget_watts or (peak_watts or watts) > config.limit_watts:
@@ -301,8 +305,8 @@ def _peak_notes(
         return ()
     support = power.get("peak_support", {})
     if not is_rack_domain(domain_id):
-        found = (one for one in power["currencies"] if one["currency"] == domain_id)
-        support = next((one.get("nesting_support", {}) for one in found), {})
+        domains = (domain for domain in power["currencies"] if domain["currency"] == domain_id)
+        support = next((domain.get("nesting_support", {}) for domain in domains), {})
     return check_peak(
         domain_argument(domain_id),
         watts,
@@ -327,7 +331,7 @@ def _rack_report(session: Session, context: PowerContext, rack: str) -> dict[str
         return context.power
     if ":" in rack:
         return read_domain_power(session, context, PowerDomainId(rack))
-    nodes = (one for one in context.machines if one.rack == rack)
+    nodes = (node for node in context.machines if node.rack == rack)
     return session.fetch(f"node of {rack}", lambda: read_first_power(session.endpoint, nodes))
 
 
@@ -342,8 +346,8 @@ def _plan_first_budget(
 ) -> FirstBudgetPlan:
     """Plan the first budget of a rack from the figures that its nodes report."""
 
-    def reporting(now: PowerContext) -> list[InventoryNode]:
-        return [node for node in now.machines if node.rack == rack and node.is_reporting]
+    def reporting(snapshot: PowerContext) -> list[InventoryNode]:
+        return [node for node in snapshot.machines if node.rack == rack and node.is_reporting]
 
     peak_notes = _peak_notes(context, rack_domain_id(rack), watts, peak_watts, power)
     if (count := len(reporting(context))) < min_nodes:
@@ -352,7 +356,7 @@ def _plan_first_budget(
             "the others have joined"
         )
     context = poll_context(
-        session, context, lambda now: all(node.lowest_watts for node in reporting(now))
+        session, context, lambda snapshot: all(node.lowest_watts for node in reporting(snapshot))
     )
     proposal = propose(rack, context.machines, read_local_bounds(context.power), budget_watts=watts)
     guessed = [slot for slot in proposal.slots if slot.machine.lowest_watts is None]
@@ -380,7 +384,8 @@ def plan_custom_budget(
     domain_id = effect.genesis.domain_id
     watts = effect.genesis.budget_watts
     steps = [f"create a budget of {watts:,} W for {domain_id}, with {len(effect.slots)} slots"]
-    steps += [] if peak_watts is None else [f"set its peak to {peak_watts:,} W"]
+    if peak_watts is not None:
+        steps.append(f"set its peak to {peak_watts:,} W")
     return FirstBudgetPlan(
         steps=tuple(steps),
         warnings=(*context.warnings, *effect.notes),
@@ -467,10 +472,12 @@ def _check_current(
 ) -> DomainConfig:
     """Return the domain if it has this budget or, after a cut, a lower one."""
     config = domain_configs_of(log.log).get(domain_id)
-    now = "removed"
+    present_text = "removed"
     if config is not None:
         present = budget_of(config)
         if present == (present.at_most(budget) if is_cut else budget):
             return config
-        now = budget_text(*present)
-    raise LogChanged(f"another change replaced this one: the budget of {domain_id} is now {now}")
+        present_text = budget_text(*present)
+    raise LogChanged(
+        f"another change replaced this one: the budget of {domain_id} is now {present_text}"
+    )

@@ -55,21 +55,22 @@ def read_capacity(
     cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
     with parsing_response(endpoint.shown):
         machines = read_machines(cluster)
-        own = str(cluster["asked"]["rack"])
-        rack = (rack or own).removeprefix("rack:")
+        own_rack = str(cluster["asked"]["rack"])
+        rack = (rack or own_rack).removeprefix("rack:")
         domains = cluster.get("domains", ())
-        racks = sorted({node.rack for node in machines})
-        ids = [one["id"] for one in domains]
-        rack = resolve_name(rack, racks, ids)
-        racks = racks + ids
+        rack_names = sorted({node.rack for node in machines})
+        domain_ids = [summary["id"] for summary in domains]
+        rack = resolve_name(rack, rack_names, domain_ids)
+        racks = rack_names + domain_ids
         if rack not in racks:
             raise InvalidRequest(f"unknown rack {rack}; known racks: {', '.join(racks)}")
-        domain, has_budget = read_domain(endpoint, rack, is_own=rack == own)
+        domain, has_budget = read_domain(endpoint, rack, is_own=rack == own_rack)
         if has_budget and domain is None:
             advice = "see `esnode cluster status`"
             raise Rejected(f"no node of rack {rack} responded; {advice}")
         layout = layout_of(domain) if domain else _proposed_layout(rack, machines)
         problem = domain["grade_reason"] if domain and domain["grade"] == "C" else None
+        # Without a planned budget, predict the present one, or the part that a domain above leaves.
         if watts is None:
             if domain is None:
                 raise InvalidRequest(f"rack {rack} has no power budget; pass --budget WATTS")
@@ -110,13 +111,13 @@ def read_capacity(
         fallback_watts=fallback_watts,
         feeds=feeds,
     )
-    chosen = document["outlook"]["recommendation"]
+    recommendation = document["outlook"]["recommendation"]
     others = [name for name in _other_budgets(rack, domains) if name not in inner]
     if note:  # as a budget, the assumed part would be a cut, and gain nothing
-        chosen |= {"method": None, "gain": None, "command": None, "steps": []}
-    elif others and chosen["steps"]:
+        recommendation |= {"method": None, "gain": None, "command": None, "steps": []}
+    elif others and recommendation["steps"]:
         check = f"Check that the budgets of {shortened_list(others)} leave room for this set-up"
-        chosen["steps"].insert(0, f"{check}, with any peak: the gain assumes that they do.")
+        recommendation["steps"].insert(0, f"{check}, with any peak: the gain assumes that they do.")
     notes = [note] if note else []
     if inner:
         notes.append(
@@ -158,8 +159,8 @@ def circuits_note(rack: str, domains: Sequence[Mapping[str, Any]]) -> str:
 
 def _other_budgets(name: str, domains: Sequence[Mapping[str, Any]]) -> list[str]:
     """Return the racks and domains that share nodes with a rack or a domain."""
-    racks = next((set(one["racks"]) for one in domains if one["id"] == name), {name})
-    above = {one["id"] for one in domains if racks.intersection(one["racks"])}
+    racks = next((set(domain["racks"]) for domain in domains if domain["id"] == name), {name})
+    above = {domain["id"] for domain in domains if racks.intersection(domain["racks"])}
     return sorted((racks | above) - {name})
 
 
@@ -179,25 +180,24 @@ def read_domain(
     """Return the rack's entry of the power status if there is one, and whether it has a budget."""
     path = "/v1/power" if is_own else f"/v1/racks/{quote(rack)}/power"
     power = request_document(endpoint, path, schema="esnode.power")
-    found = next(
-        (one for one in power["currencies"] if one["currency"] == domain_id_of(rack)), None
-    )
-    return found, found is not None or bool(power.get("is_governed"))
+    domain_id = domain_id_of(rack)
+    entry = next((entry for entry in power["currencies"] if entry["currency"] == domain_id), None)
+    return entry, entry is not None or bool(power.get("is_governed"))
 
 
 def layout_of(domain: Mapping[str, Any]) -> Layout:
     """Return the slots of an entry of the power status."""
-    slots = (
-        Slot(
-            name=slot["slot"],
-            floor_watts=slot["floor_watts"],
-            is_static=slot["is_static"],
-            node_id=NodeId.parse(slot["node_id"])
-            if slot["node_id"] and slot["state"] != "off"
-            else None,
+    slots = []
+    for slot in domain["slots"]:
+        has_node = slot["node_id"] and slot["state"] != "off"
+        slots.append(
+            Slot(
+                name=slot["slot"],
+                floor_watts=slot["floor_watts"],
+                is_static=slot["is_static"],
+                node_id=NodeId.parse(slot["node_id"]) if has_node else None,
+            )
         )
-        for slot in domain["slots"]
-    )
     return Layout(margin_ppm=round(domain["margin_ratio"] * MILLION), slots=tuple(slots))
 
 
@@ -234,15 +234,16 @@ class DomainParts:
         """Return the budgets that lie within a rack or a domain: racks, rows, phases and banks."""
         if rack_tag_in(name):
             return {}
-        racks = next((set(one["racks"]) for one in domains if one["id"] == name), {name})
+        racks = next((set(domain["racks"]) for domain in domains if domain["id"] == name), {name})
         tags = set(map(rack_tag, racks))
         inner = {
-            one["id"]
-            for one in domains
-            if rack_tag_in(one["id"]) in tags or (one["racks"] and set(one["racks"]) < racks)
+            domain["id"]
+            for domain in domains
+            if rack_tag_in(domain["id"]) in tags
+            or (domain["racks"] and set(domain["racks"]) < racks)
         }
-        settings = {one: self._setting(one) for one in (racks | inner) - {name}}
-        return {one: setting for one, setting in settings.items() if setting is not None}
+        settings = {key: self._setting(key) for key in (racks | inner) - {name}}
+        return {key: setting for key, setting in settings.items() if setting is not None}
 
     def _part(
         self,
@@ -255,6 +256,7 @@ class DomainParts:
     ) -> Setting:
         whole = self._setting(domain["id"])
         others = [self._setting(name) for name in domain["racks"] if name != rack]
+        # Without all the budgets, fall back to a part in proportion to them.
         if whole is None or None in others:
             layout, watts, peak_watts = setting
             alone = {**cluster, "domains": [domain]}
@@ -284,11 +286,11 @@ def status_setting(domain: Mapping[str, Any]) -> Setting:
     return Setting(layout_of(domain), domain["budget_watts"], domain.get("peak_watts"))
 
 
-def _part_note(rack: str, own: Setting, domain: str, part: Setting) -> str:
-    bound = f"{own.budget_watts:,} W"
+def _part_note(rack: str, setting: Setting, domain: str, part: Setting) -> str:
+    bound = f"{setting.budget_watts:,} W"
     part_watts = part.budget_watts
-    if own.peak_watts and part.budget_watts == own.budget_watts:  # only the peak is lower
-        bound = f"{own.peak_watts:,} W peak"
+    if setting.peak_watts and part.budget_watts == setting.budget_watts:  # only the peak is lower
+        bound = f"{setting.peak_watts:,} W peak"
         part_watts = part.peak_watts or part.budget_watts
     return (
         f"{domain} binds before the {bound} of rack {rack}, so this assumes the "
@@ -305,7 +307,7 @@ def part_of_domains(
     Its part is in proportion to the racks' budgets, which is about what it gets if all are busy.
     """
     budgets = {
-        one["id"]: number_of(one, "power", "budget_watts", "value") for one in cluster["racks"]
+        row["id"]: number_of(row, "power", "budget_watts", "value") for row in cluster["racks"]
     }
     watts = budget_watts
     caps_watts = peak_watts or budget_watts

@@ -1,5 +1,6 @@
 """The document of `esnode power capacity`."""
 
+import math
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_args
@@ -18,6 +19,7 @@ from esnode.power.capacity._outlook import (
 )
 from esnode.power.capacity._track import RackDraw
 from esnode.power.capacity.comparison import FULL_SPEED_RATIO, Comparison, Method
+from esnode.power.capacity.model import NodeDemand
 from esnode.power.capacity.rack import (
     Demands,
     at_full_load,
@@ -62,7 +64,7 @@ def describe_capacity(
     feeds: Sequence[str] = (),
 ) -> dict[str, Any]:
     """Predict each number of nodes, up to `added` more or the first that does not fit."""
-    demands = {node_id: count.demand for node_id, count in readings.items() if count.demand}
+    demands = {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
     draws = list(zip(instants_ms, uncapped_watts(layout, demands), strict=False))
     demands = dict(thinned(demands))
@@ -75,7 +77,11 @@ def describe_capacity(
         if slot.node_id is not None
     ]
     expected = Comparison(
-        layout, budget_watts, peak_watts, demands, lambda n: on_progress(f"predicting {n} nodes")
+        layout,
+        budget_watts,
+        peak_watts,
+        demands,
+        lambda count: on_progress(f"predicting {count} nodes"),
     )
     busy = Comparison(layout, budget_watts, peak_watts, at_full_load(demands))
     best, outlook = _describe_outlook(
@@ -90,6 +96,10 @@ def describe_capacity(
         fallback_watts,
         feeds,
     )
+    fallback: object = fallback_watts
+    if fallback_watts:
+        lost_watts = min(fallback_watts, budget_watts)
+        fallback = _describe_fallback(best.layout, lost_watts, best.demands, added or 0)
     return {
         "schema": "esnode.power_capacity/1",
         "rack": rack,
@@ -100,20 +110,17 @@ def describe_capacity(
         "added_nodes_max": max(_fitting(layout, budget_watts), default=None),
         "is_full_load_assumed": is_idle,
         "enforcement_problem": enforcement_problem,
-        "demand": [_describe_node(count, draw) for count in nodes],
+        "demand": [_describe_node(reading, draw) for reading in nodes],
         **_describe_sizes(
             layout, budget_watts, expected, busy, added, "peak" if expected.has_peak else "strict"
         ),
         "fit_speed_ratio": FULL_SPEED_RATIO,
         "outlook": outlook,
-        "fallback": fallback_watts
-        and _describe_fallback(
-            best.layout, min(fallback_watts, budget_watts), best.demands, added or 0
-        ),
+        "fallback": fallback,
         "recording": draw and _describe_recording(draw, layout, budget_watts, nodes),
         "uncapped_draw": [
-            {"at": utc_text(at / 1000), "watts": round(watts)}
-            for at, watts in spread(draws, _DRAWS_MAX)
+            {"at": utc_text(time_ms / 1000), "watts": round(watts)}
+            for time_ms, watts in spread(draws, _DRAWS_MAX)
         ],
     }
 
@@ -139,6 +146,7 @@ def _describe_fallback(layout: Layout, watts: int, demands: Demands, added: int)
 
 
 def _fitting(layout: Layout, budget_watts: int) -> list[int]:
+    """Return the numbers of added nodes whose floors fit a budget."""
     return [
         count
         for count in range(SLOTS_MAX)
@@ -183,75 +191,93 @@ def _describe_outlook(
     Calibration is a premise only if the floors need it: the meters merely suggest its result.
     """
     prepare = at_full_load if is_idle else thinned
-    plain = {key: one.demand for key, one in readings.items() if one.demand}
-    kept = prepare(known_demands(readings))
+    as_recorded = {key: reading.demand for key, reading in readings.items() if reading.demand}
+    demands = prepare(known_demands(readings))
     uncalibrated = {
         key: node
-        for key, node in kept.items()
+        for key, node in demands.items()
         if readings[key].is_calibrated is False and not readings[key].follows_rack_meter
     }
 
-    lowest_watts = calibrated(layout, kept, uncalibrated)[0].lowest_budget_watts
+    calibrated_layout, _ = calibrated(layout, demands, uncalibrated)
+    lowest_watts = calibrated_layout.lowest_budget_watts
     can_calibrate = lowest_watts < layout.lowest_budget_watts
     must_calibrate = can_calibrate and budget_watts < layout.lowest_budget_watts
 
     def outlook(
-        demands: Demands, peak: int | None, *, is_calibrated: bool = must_calibrate
+        node_demands: Demands, peak: int | None, *, is_calibrated: bool = must_calibrate
     ) -> Outlook:
-        slots, nodes = calibrated(layout, demands, uncalibrated if is_calibrated else {})
+        slots, nodes = calibrated(layout, node_demands, uncalibrated if is_calibrated else {})
         return Outlook(
-            slots, budget_watts, peak, nodes, lambda n: on_progress(f"predicting {n} nodes")
+            slots, budget_watts, peak, nodes, lambda count: on_progress(f"predicting {count} nodes")
         )
 
-    best = outlook(lifted(kept), peak_watts)
+    best = outlook(lifted(demands), peak_watts)
     others = {}
     if must_calibrate:
-        others["uncalibrated"] = outlook(lifted(kept), best.peak_watts, is_calibrated=False)
+        others["uncalibrated"] = outlook(lifted(demands), best.peak_watts, is_calibrated=False)
     elif can_calibrate:
-        others["calibrated"] = outlook(lifted(kept), best.peak_watts, is_calibrated=True)
-    if any(
-        s.watts > gpu.ceiling_watts for one in kept.values() for gpu in one.gpus for s in gpu.steps
-    ):
-        others["limits_kept"] = outlook(kept, best.peak_watts)
-    if any(one.is_limit_guessed for one in readings.values()):
-        others["never_capped"] = outlook(prepare(plain), best.peak_watts)
-    if not is_metered(kept):
-        others["metered"] = outlook(with_meters(lifted(kept)), peak_watts)
-    if assumed := {
-        key: replace(one, meter=None) for key, one in kept.items() if readings[key].is_meter_assumed
-    }:
-        others["unmetered"] = outlook(lifted({**kept, **assumed}), best.peak_watts)
+        others["calibrated"] = outlook(lifted(demands), best.peak_watts, is_calibrated=True)
+    if any(map(_is_held_by_site_limits, demands.values())):
+        others["limits_kept"] = outlook(demands, best.peak_watts)
+    if any(reading.is_limit_guessed for reading in readings.values()):
+        others["never_capped"] = outlook(prepare(as_recorded), best.peak_watts)
+    if not is_metered(demands):
+        others["metered"] = outlook(with_meters(lifted(demands)), peak_watts)
+    unmetered = {
+        key: replace(node, meter=None)
+        for key, node in demands.items()
+        if readings[key].is_meter_assumed
+    }
+    if unmetered:
+        others["unmetered"] = outlook(lifted({**demands, **unmetered}), best.peak_watts)
+
     chosen = best.best_method()
     shown: Method = "peak" if peak_watts or chosen == "peak" else "strict"
     busy = Comparison(best.layout, budget_watts, best.peak_watts, at_full_load(best.demands))
     command = f"esnode power budget set {shlex.quote(rack or 'RACK')} {budget_watts}W"
     breaker_command = f"{command} --breaker AMPS --volts V --phases N --peak breaker"
-    command += f" --peak {best.peak_watts}W" * (chosen == "peak")
+    if chosen == "peak":
+        command += f" --peak {best.peak_watts}W"
     limit_watts = (chosen == "peak" and best.peak_watts) or budget_watts
-    lost_watts = min(fallback_watts or limit_watts, limit_watts)
-    if has_fallback := lost_watts < limit_watts:
+    lost_watts = min(fallback_watts or limit_watts, limit_watts)  # allowed with a feed lost
+    has_fallback = lost_watts < limit_watts
+    if has_fallback:
         fallback = f" --fallback {lost_watts}W --feeds {shlex.quote(','.join(feeds) or 'A,B')}"
-        command = command + fallback
-        breaker_command = breaker_command + fallback
+        command += fallback
+        breaker_command += fallback
     is_feasible = chosen and lost_watts >= best.layout.lowest_budget_watts
-    steps = {
-        f"Run {_CALIBRATION}": must_calibrate,
-        "Unless every node has a power meter, configure the rack's PDU as a meter with "
-        '`role = "rack"`. The prediction assumes one or the other.': chosen == "peak"
-        and bool(assumed),
-        "Configure a meter for each feed, and use their IDs for A,B below.": has_fallback
-        and not feeds,
-        f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
-        "the fallback applies.": limit_watts > BREAKER_RATIO * lost_watts,
-        f"Run `{command}`.": chosen != "peak",
-        f"Run `{breaker_command}`, with the figures of the circuit. The prediction needs a rating "
-        f"of {best.peak_watts:,} W or more; `--peak {best.peak_watts}W` in place of those options "
-        "sets exactly that.": chosen == "peak",
-        "On every node, set `power_raise_limits = true` along with "
-        '`power_control = "enforce"`.': "limits_kept" in others,
-        f"Later, to check the default reserve, run {_CALIBRATION}": can_calibrate
-        and not must_calibrate,
-    }
+
+    steps = []
+    if must_calibrate:
+        steps.append(f"Run {_CALIBRATION}")
+    if chosen == "peak" and unmetered:
+        steps.append(
+            "Unless every node has a power meter, configure the rack's PDU as a meter with "
+            '`role = "rack"`. The prediction assumes one or the other.'
+        )
+    if has_fallback and not feeds:
+        steps.append("Configure a meter for each feed, and use their IDs for A,B below.")
+    if limit_watts > BREAKER_RATIO * lost_watts:
+        steps.append(
+            f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
+            "the fallback applies."
+        )
+    if chosen == "peak":
+        steps.append(
+            f"Run `{breaker_command}`, with the figures of the circuit. The prediction needs a "
+            f"rating of {best.peak_watts:,} W or more; `--peak {best.peak_watts}W` in place of "
+            "those options sets exactly that."
+        )
+    else:
+        steps.append(f"Run `{command}`.")
+    if "limits_kept" in others:
+        steps.append(
+            'On every node, set `power_raise_limits = true` along with `power_control = "enforce"`.'
+        )
+    if can_calibrate and not must_calibrate:
+        steps.append(f"Later, to check the default reserve, run {_CALIBRATION}")
+
     return best, {
         "is_after_calibration": must_calibrate,
         "are_limits_lifted": "limits_kept" in others,
@@ -265,18 +291,22 @@ def _describe_outlook(
             "method": chosen,
             "gain": _describe_gain(best, chosen or "peak", "tuned_static"),
             "command": command if is_feasible else None,
-            "steps": [step for step, is_needed in steps.items() if is_feasible and is_needed],
+            "steps": steps if is_feasible else [],
         },
         "alternatives": [
             {
                 "case": case,
-                "missing_watts": max(0, one.layout.lowest_budget_watts - budget_watts),
-                **_speeds(one, 0),
-                "added_nodes": _added_nodes(one, lost_watts),
+                "missing_watts": max(0, other.layout.lowest_budget_watts - budget_watts),
+                **_speeds(other, 0),
+                "added_nodes": _added_nodes(other, lost_watts),
             }
-            for case, one in others.items()
+            for case, other in others.items()
         ],
     }
+
+
+def _is_held_by_site_limits(node: NodeDemand) -> bool:
+    return any(step.watts > gpu.ceiling_watts for gpu in node.gpus for step in gpu.steps)
 
 
 def _added_nodes(outlook: Outlook, fallback_watts: int) -> dict[str, int | None]:
@@ -286,13 +316,13 @@ def _added_nodes(outlook: Outlook, fallback_watts: int) -> dict[str, int | None]
     return {method: count and min(count, room) for method, count in counts.items()}
 
 
-def _describe_gain(outlook: Outlook, ours: Method, theirs: Method) -> dict[str, Any] | None:
-    if (gain := outlook.gain(ours, theirs)) is None:
+def _describe_gain(outlook: Outlook, method: Method, baseline: Method) -> dict[str, Any] | None:
+    if (gain := outlook.gain(method, baseline)) is None:
         return None
     by_curve = [round(points, 2) for points in gain.by_curve]
     return {
-        "method": ours,
-        "against": theirs,
+        "method": method,
+        "against": baseline,
         "points": round(gain.points, 2),
         "low_points": min(by_curve),
         "high_points": max(by_curve),
@@ -306,16 +336,17 @@ def _describe_recording(
     """Describe the whole period. Static loads count at their maximum."""
     static = sum(slot.floor_watts for slot in layout.slots if slot.is_static)
     watts = draw.watts
-    stride = -(-len(draw.watts) // _DRAWS_MAX)
-    read = [node.demand for node in nodes if node.demand and node.period_ms]
-    maxima = ((at, max(watts[at : at + stride])) for at in range(0, len(watts), stride))
+    stride = math.ceil(len(watts) / _DRAWS_MAX)
+    recorded = [node.demand for node in nodes if node.demand and node.period_ms]
+    maxima = ((step, max(watts[step : step + stride])) for step in range(0, len(watts), stride))
+    steps_above_budget = sum(value > max(0, budget_watts - static) for value in watts)
 
     def time(step: int) -> str:
         return utc_text((draw.start_ms + step * draw.step_ms) / 1000)
 
     return {
-        "nodes": len(read),
-        "gpus": sum(len(node.gpus) for node in read),
+        "nodes": len(recorded),
+        "gpus": sum(len(node.gpus) for node in recorded),
         "from": time(0),
         "to": time(len(watts)),
         "coverage_ratio": _rounded(sum(draw.coverage.values()) / len(nodes)),
@@ -323,19 +354,18 @@ def _describe_recording(
         "step_seconds": draw.step_ms // 1000,
         "highest_watts": round(static + max(watts)),
         "highest_at": time(watts.index(max(watts))),
-        "above_budget_seconds": sum(one > max(0, budget_watts - static) for one in watts)
-        * draw.step_ms
-        // 1000,
+        "above_budget_seconds": steps_above_budget * draw.step_ms // 1000,
         "highest_draws": [
-            {"at": time(at), "watts": round(static + one) if one else None} for at, one in maxima
+            {"at": time(step), "watts": round(static + highest) if highest else None}
+            for step, highest in maxima
         ],
     }
 
 
 def _describe_node(reading: NodeReading, draw: RackDraw | None) -> dict[str, Any]:
-    start, end = (
-        (utc_text(at / 1000) for at in reading.period_ms) if reading.period_ms else (None,) * 2
-    )
+    start = end = None
+    if reading.period_ms:
+        start, end = (utc_text(time_ms / 1000) for time_ms in reading.period_ms)
     gpus = reading.demand.gpus if reading.demand else ()
     return {
         "node": reading.name,

@@ -46,8 +46,10 @@ _RUN_AGAIN = "another command has changed {}; run this again"
 
 def refuse_circuit(context: PowerContext, domain_id: PowerDomainId, advice: str) -> None:
     """Refuse a change by hand to a circuit of a signed wiring, which the next apply would undo."""
-    for rack in context.rack_domains if rack_tag_in(domain_id) else ():
-        if rack_tag(rack) == rack_tag_in(domain_id):
+    if not (tag := rack_tag_in(domain_id)):
+        return
+    for rack in context.rack_domains:
+        if rack_tag(rack) == tag:
             configs = signed_wiring(context.log.log, rack).configs.values()
             if any(config.domain_id == domain_id for config in configs):
                 raise Rejected(f"{domain_id} follows the wiring of rack {rack}. {advice}")
@@ -228,7 +230,7 @@ def plan_slot_change(
 
 
 def _execute(run: Run, plan: Plan) -> None:
-    """The caller waits for enforcement, once for all steps."""
+    """Execute a plan within a run, without waiting: the caller waits once, for all steps."""
     inner = Run(run.session, 0, run.step_timeout_seconds, run.poll_seconds)
     try:
         inner.execute(plan)

@@ -74,10 +74,12 @@ def _conflicts(command: PowerCommand, signed: SignedRecord, log: VerifiedLog) ->
 
 def _nesting(command: PowerCommand, log: VerifiedLog) -> Iterator[tuple[str, str, bool]]:
     """Yield each domain with each rack in it, and whether that rack counts as a static load."""
-    layouts = [(key, one.layout.slots) for key, one in domain_configs_of(log.log).items()]
+    layouts = [(key, config.layout.slots) for key, config in domain_configs_of(log.log).items()]
     if isinstance(command, GenesisCommand | ChangePrepared):
         layouts.append((command.domain_id, command.slots))
     for domain_id, slots in layouts:
-        for slot in () if is_rack_domain(domain_id) else slots:
+        if is_rack_domain(domain_id):
+            continue
+        for slot in slots:
             rack = rack_of_slot(slot.name)
             yield domain_id, rack_domain_id(rack) if rack else slot.name, not rack

@@ -127,6 +127,7 @@ def read_power(endpoint: "AgentEndpoint") -> dict[str, Any]:
                 f"the agent at {endpoint.shown} is too old to support rack power: update it"
             ) from None
         raise
+    # Read the fields that callers rely on, so that a missing one is reported here.
     with parsing_response(endpoint.shown):
         _ = document["node"], document["rack"], document["state"], document["gate"]["is_open"]
         _ = [
@@ -226,7 +227,8 @@ def _read_context(session: Session, *, is_fresh: bool = False) -> PowerContext:
     try:
         with parsing_response(session.endpoint.shown):
             machines = session.machines(is_fresh=is_fresh)
-            domains = read_domains(power := read_power(session.endpoint))
+            power = read_power(session.endpoint)
+            domains = read_domains(power)
     except Malformed as error:
         raise AgentRefused(f"cannot parse the agent's response: {error}") from None
     log = session.read_log()
@@ -235,8 +237,8 @@ def _read_context(session: Session, *, is_fresh: bool = False) -> PowerContext:
         session.note(fork.line)
     return PowerContext(
         log=log,
-        domain_configs={key: one for key, one in configs.items() if not one.is_removed},
-        removed_configs={key: one for key, one in configs.items() if one.is_removed},
+        domain_configs={key: config for key, config in configs.items() if not config.is_removed},
+        removed_configs={key: config for key, config in configs.items() if config.is_removed},
         machines=machines,
         domains=domains,
         power=power,

@@ -1,6 +1,6 @@
 """Reads the GPU demand of a rack's nodes: recorded if a node has history, otherwise present."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import field
@@ -89,6 +89,12 @@ class NodeReading:
 
 @dataclass(slots=True, kw_only=True)
 class _Node:
+    """What has been read from one node so far.
+
+    `_read_present` fills in the present state. `_choose_record` then selects the `route` of its
+    history, and `_read_windows` reads the `recording`. `_reading` makes the result of them.
+    """
+
     is_calibrated: bool | None = None
     document: Mapping[str, Any] | None = None
     has_unknown_draw: bool = False
@@ -116,7 +122,9 @@ def read_demand(
     period_ms: tuple[int, int] | None = None,
 ) -> dict[NodeId, NodeReading]:
     """Read the nodes' demand. The control socket relays requests to other nodes."""
-    nodes = [_Node(machine=one, get=node_reader(endpoint, socket, one)) for one in machines]
+    nodes = [
+        _Node(machine=machine, get=node_reader(endpoint, socket, machine)) for machine in machines
+    ]
     with ThreadPoolExecutor(_THREADS) as pool:
         list(pool.map(_read_present, nodes))
         readable = [node for node in nodes if node.gpus]
@@ -124,7 +132,9 @@ def read_demand(
             covered = pool.map(lambda node: _choose_record(node, *period_ms), readable)
             times = dict(zip(map(id, readable), covered, strict=True))
             count = window_count_for(sum(len(node.gpus) for node in readable))
-            windows = choose_windows((at for found in times.values() for at in found), count)
+            windows = choose_windows(
+                (time_ms for node_times in times.values() for time_ms in node_times), count
+            )
             recorders = [node for node in readable if times[id(node)]]
             list(pool.map(lambda node: _read_windows(node, windows, period_ms[1]), recorders))
     instants = choose_instants(node.recording for node in nodes) or [0]
@@ -142,7 +152,7 @@ def known_demands(readings: Mapping[NodeId, NodeReading]) -> dict[NodeId, NodeDe
 
 def power_documents(readings: Mapping[NodeId, NodeReading]) -> dict[NodeId, Mapping[str, Any]]:
     """Return the power documents of the nodes that answered."""
-    return {node_id: one.document for node_id, one in readings.items() if one.document}
+    return {node_id: reading.document for node_id, reading in readings.items() if reading.document}
 
 
 def read_draw(
@@ -152,38 +162,48 @@ def read_draw(
     readings: Mapping[NodeId, NodeReading],
 ) -> RackDraw | None:
     """Read the nodes' whole draw over the period of their recorded demand."""
-    if not (times := [at for one in readings.values() for at in one.period_ms or ()]):
+    times = [time_ms for reading in readings.values() for time_ms in reading.period_ms or ()]
+    if not times:
         return None
-    step_ms = step_ms_for((max(times) - min(times)) / _DRAW_STEPS_MAX)
+    first_ms = min(times)
+    last_ms = max(times)
+    step_ms = step_ms_for((last_ms - first_ms) / _DRAW_STEPS_MAX)
     span_ms = step_ms * _QUERY_STEPS_MAX
+
+    def fetch_series(machine: InventoryNode) -> Iterator[dict[str, Any]]:
+        if not (route := readings[machine.node_id].route):
+            return
+        for start_ms in range(first_ms // step_ms * step_ms, last_ms + 1, span_ms):
+            query = {
+                "metric": f"{NODE_DRAW},{NODE_ESTIMATE}",
+                "from": start_ms,
+                "step": step_ms,
+                "to": min(last_ms, start_ms + span_ms - 1),
+            }
+            document = node_reader(endpoint, socket, machine)(
+                f"{route}?{urlencode(query)}",
+                schema="esnode.history/",
+                timeout_seconds=_HISTORY_TIMEOUT_SECONDS,
+            )
+            yield from document["series"]
 
     def read(machine: InventoryNode) -> NodeTracks:
         metered = Track(step_ms)
         estimated = Track(step_ms)
-        route = readings[machine.node_id].route
         with suppress(AgentRefused, AgentUnreachable):  # the coverage shows it
-            for at in (
-                range(min(times) // step_ms * step_ms, max(times) + 1, span_ms) if route else ()
-            ):
-                query = {"metric": f"{NODE_DRAW},{NODE_ESTIMATE}", "from": at, "step": step_ms}
-                document = node_reader(endpoint, socket, machine)(
-                    f"{route}?{urlencode(query | {'to': min(max(times), at + span_ms - 1)})}",
-                    schema="esnode.history/",
-                    timeout_seconds=_HISTORY_TIMEOUT_SECONDS,
+            for series in fetch_series(machine):
+                is_estimate = (
+                    series["name"] == NODE_ESTIMATE or series["labels"].get("source") == "model"
                 )
-                for one in document["series"]:
-                    is_model = (
-                        one["name"] == NODE_ESTIMATE or one["labels"].get("source") == "model"
-                    )
-                    for at_ms, watts in one["points"]:
-                        if watts > 0:
-                            (estimated if is_model else metered).add(at_ms, watts)
+                track = estimated if is_estimate else metered
+                for time_ms, watts in series["points"]:
+                    if watts > 0:
+                        track.add(time_ms, watts)
         return NodeTracks([metered], [[estimated]], MeterLine(0, 1))
 
     with ThreadPoolExecutor(_THREADS) as pool:
-        return rack_draw(
-            dict(zip((one.name for one in machines), pool.map(read, machines), strict=True))
-        )
+        names = [machine.name for machine in machines]
+        return rack_draw(dict(zip(names, pool.map(read, machines), strict=True)))
 
 
 def node_reader(
@@ -252,14 +272,16 @@ def _history(node: _Node, metric: str, from_ms: int, to_ms: int, points: int = 0
 
 def _choose_record(node: _Node, from_ms: int, to_ms: int) -> list[int]:
     """Select the demand record unless the history covers as much, and return its times."""
-    node.route, no_error = _DEMAND, node.history_error
+    # A request that fails replaces the node's `history_error`.
+    default_error = node.history_error
+    node.route = _DEMAND
     demand = _recorded_times(node, from_ms, to_ms)
-    is_recording = node.history_error == no_error
+    has_demand_record = node.history_error == default_error
     node.route = _HISTORY
-    node.history_error = no_error
+    node.history_error = default_error
     history = _recorded_times(node, from_ms, to_ms)
-    if is_recording:
-        node.history_error = no_error
+    if has_demand_record:  # then it does not matter that the history is off
+        node.history_error = default_error
     if not demand or (history and _span_ms(history) + WINDOW_MS >= _span_ms(demand)):
         return history
     node.route = _DEMAND
@@ -276,7 +298,7 @@ def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
     try:
         for _ in range(3):
             series = _history(node, _ALWAYS_RECORDED[node.route], from_ms, to_ms, points=2000)
-            if not (times := [at for one in series for at, _ in one["points"]]):
+            if not (times := [time_ms for entry in series for time_ms, _ in entry["points"]]):
                 break
             step_ms = max(WINDOW_MS, (to_ms - from_ms) // 2000 + 1)
             from_ms = min(times)
@@ -291,27 +313,27 @@ def _read_windows(node: _Node, windows: Sequence[int], to_ms: int) -> None:
     jobs: dict[tuple[str, int], str] = {}
     with suppress(AgentRefused, AgentUnreachable):  # a part of the history would be biased
         for start_ms in windows:
-            for history in _history(node, _METRICS, start_ms, min(to_ms, start_ms + WINDOW_MS - 1)):
-                key = history["name"], history["labels"].get("uuid", "")
-                values.setdefault(key, {}).update(history["points"])
-                if history["name"] == JOB:
-                    jobs |= {(key[1], at): f"{job:.0f}" for at, job in history["points"]}
-                elif history["name"] == _JOB_INFO:
-                    job = _job_key(node.machine, history["labels"])
-                    jobs |= {(key[1], at): job for at, _ in history["points"]}
+            for series in _history(node, _METRICS, start_ms, min(to_ms, start_ms + WINDOW_MS - 1)):
+                uuid = series["labels"].get("uuid", "")
+                values.setdefault((series["name"], uuid), {}).update(series["points"])
+                if series["name"] == JOB:
+                    jobs |= {(uuid, time_ms): f"{job:.0f}" for time_ms, job in series["points"]}
+                elif series["name"] == _JOB_INFO:
+                    job = _job_key(node.machine, series["labels"])
+                    jobs |= {(uuid, time_ms): job for time_ms, _ in series["points"]}
         node.metered = values.get((NODE_DRAW, ""), {})
         for gpu in node.gpus:
             draws, limits, throttles = (
                 values.get((name, gpu["device"]), {}) for name in (DRAW, LIMIT, THROTTLE)
             )
             node.recording[gpu["device"]] = {
-                at: GpuSample(
+                time_ms: GpuSample(
                     draw,
-                    limits.get(at, gpu["maximum_watts"]),
-                    bool(throttles.get(at)),
-                    jobs.get((gpu["device"], at), ""),
+                    limits.get(time_ms, gpu["maximum_watts"]),
+                    bool(throttles.get(time_ms)),
+                    jobs.get((gpu["device"], time_ms), ""),
                 )
-                for at, draw in draws.items()
+                for time_ms, draw in draws.items()
             }
 
 
@@ -321,6 +343,7 @@ def _job_key(machine: InventoryNode, labels: Mapping[str, str]) -> str:
 
 
 def _meter_line(node: _Node) -> MeterLine | None:
+    """Return the node's whole draw as a line over its GPUs' draw; None without a meter."""
     if node.machine.draw_watts is None or not node.machine.has_meter or node.has_unknown_draw:
         return None
     present_watts = node.draw_watts or node.machine.draw_watts
@@ -333,9 +356,9 @@ def _meter_line(node: _Node) -> MeterLine | None:
         return MeterLine(present_watts - slope * gpu_watts, slope)
     gpus = node.recording.values()
     pairs = [
-        (sum(samples[at].draw_watts for samples in gpus), watts)
-        for at, watts in node.metered.items()
-        if all(at in samples for samples in gpus)
+        (sum(samples[time_ms].draw_watts for samples in gpus), watts)
+        for time_ms, watts in node.metered.items()
+        if all(time_ms in samples for samples in gpus)
     ] or [(sum(gpu["draw_watts"] for gpu in node.gpus), present_watts)]
     return fit_meter(*zip(*pairs, strict=True))
 
@@ -396,14 +419,15 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
     limited = []
     capped = 0
     for gpu in node.gpus:
-        demand, count = _gpu_demand(node, gpu, reachable := _reachable_watts(gpu), instants)
+        reachable = _reachable_watts(gpu)
+        demand, count = _gpu_demand(node, gpu, reachable, instants)
         gpus.append(demand)
         capped += count
         if reachable < gpu["maximum_watts"] and gpu["held_by"] not in ("bmc", "module", "vendor"):
             demand, _ = _gpu_demand(node, gpu, gpu["maximum_watts"], instants)
             demand = replace(demand, ceiling_watts=reachable)
         limited.append(demand)
-    times = [at for samples in node.recording.values() for at in samples]
+    times = [time_ms for samples in node.recording.values() for time_ms in samples]
     return NodeReading(
         name=node.machine.name,
         demand=_node_demand(node, gpus),

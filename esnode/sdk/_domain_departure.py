@@ -71,13 +71,13 @@ class DeparturePlan(Plan):
             context = fetch_context(run.session)
             config = context.domain_configs[self.change.domain_id]
             try:
-                known = member_state(run.session, context, config)
+                state = member_state(run.session, context, config)
             except PowerCommandError as error:
                 return False, str(error)
-            epochs = {slot.epoch for slot in known.slots if slot.node_id in config.holders}
-            if not any(config.closings_of(one) for one in (known.epoch, *epochs) if one):
+            epochs = {slot.epoch for slot in state.slots if slot.node_id in config.holders}
+            if not any(config.closings_of(epoch) for epoch in (state.epoch, *epochs) if epoch):
                 return True, f"the nodes of {config.domain_id} agree on its members"
-            return False, f"waiting for {shortened_list(known.absent) or 'the remaining nodes'}"
+            return False, f"waiting for {shortened_list(state.absent) or 'the remaining nodes'}"
 
         is_done, line = run.poll(check, run.step_timeout_seconds)
         if not is_done:
@@ -97,7 +97,7 @@ def plan_departure(
     slots = slots_by_rack(config, context.machines)
     names = {name for rack in racks for name in (rack_domain_id(rack), *slots.get(rack, ()))}
     change = ChangePrepared(
-        domain_id=domain_id, removed=tuple(one.name for one in config.slots if one.name in names)
+        domain_id=domain_id, removed=tuple(slot.name for slot in config.slots if slot.name in names)
     )
     lifts = (Kind.FREEZE,) if has_left(context, config, racks) else tuple(Kind)
     compare_bounds(session, context, _departure(domain_id, lifts))
@@ -119,14 +119,19 @@ def plan_slot_release(
         check_no_pending_change(config)
     up = {node.node_id for node in context.machines if node.is_reporting}
     up.update(_holders(config, change))
-    if down := [context.names.get(one, one.short) for one in config.holders if one not in up]:
+    if down := [
+        context.names.get(node_id, node_id.short) for node_id in config.holders if node_id not in up
+    ]:
         advice = udp_advice(context.machines, set(config.holders) - up) or (
             f"Start {shortened_list(down)}, or run `esnode cluster recover NODE --powered-off`"
         )
         raise Rejected(f"{subject} can leave only while the remaining nodes are up. {advice}")
     if leaving := _holders(config, change):
         check_ledgers_run(
-            session, context, config, [one for one in config.holders if one not in leaving]
+            session,
+            context,
+            config,
+            [node_id for node_id in config.holders if node_id not in leaving],
         )
     return DeparturePlan(
         steps=(line,),

@@ -58,16 +58,16 @@ class DomainGrowthPlan(PlanWithFallback):
             covered = self.effect.covered
             apply_change(run, context, change, is_last=not self.joins, covered=covered)
         for machine, slot in self.joins:
-            self._join(run, machine, slot, is_last=machine is self.joins[-1][0])
-        members = [MemberGoal(domain_id, str(one.node_id), one.name) for one in self.machines]
+            last_machine, _ = self.joins[-1]
+            self._join(run, machine, slot, is_last=machine is last_machine)
+        members = [MemberGoal(domain_id, str(node.node_id), node.name) for node in self.machines]
         if self.unfixed:  # a rack's static load may go only once its nodes obey the domain
             failure = "a rack still counts as a static load too ({}); run this again"
             run.wait_for(*members, failure=failure, seconds=run.step_timeout_seconds)
             removal = ChangePrepared(domain_id=domain_id, removed=self.unfixed)
             context = fetch_context(session)
-            apply_change(
-                run, context, removal, covered=plan_layout(session, context, removal).effect.covered
-            )
+            covered = plan_layout(session, context, removal).effect.covered
+            apply_change(run, context, removal, covered=covered)
         config = domain_configs_of(session.read_log().log, include_removed=True)[domain_id]
         results = run.wait_for(
             *members,
@@ -94,8 +94,8 @@ class DomainGrowthPlan(PlanWithFallback):
         context = poll_context(
             session,
             fetch_context(session),
-            lambda now: has_reported(
-                session, now, now.domain_configs[domain_id], machine.node_id.hex()
+            lambda snapshot: has_reported(
+                session, snapshot, snapshot.domain_configs[domain_id], machine.node_id.hex()
             ),
         )
         config = context.domain_configs[domain_id]
@@ -124,7 +124,9 @@ def plan_growth(
     joins = []
     for rack in racks:
         is_new = domain_argument(rack.domain_id) not in present
-        for slot in nested_slots(rack) if is_new or not rack.layout.pending else ():
+        if not is_new and rack.layout.pending:
+            continue
+        for slot in nested_slots(rack):
             node_id = None if slot.node is None else NodeId.parse(slot.node)
             if is_new:
                 owner = node_id if slot.is_static else None
@@ -138,7 +140,7 @@ def plan_growth(
                 )
             if node_id is None or slot.is_static or config.has_slot(node_id):
                 continue
-            machine = next((one for one in machines if one.node_id == node_id), None)
+            machine = next((node for node in machines if node.node_id == node_id), None)
             is_up = machine is not None and machine.is_reporting
             if is_new and not is_up:
                 raise Rejected(
@@ -162,7 +164,9 @@ def plan_growth(
         layout = plan_layout(
             session, assumed, ChangePrepared(domain_id=config.domain_id, slots=tuple(slots))
         )
-    parked = "the new nodes are parked for a few seconds, and start at their floors"
+    warnings = [*budget.warnings, *(layout.warnings if layout else ())]
+    if joins:
+        warnings.append("the new nodes are parked for a few seconds, and start at their floors")
     return DomainGrowthPlan(
         steps=(
             *budget.steps,
@@ -170,11 +174,7 @@ def plan_growth(
             *(f"add {node.name} to slot {slot} of {config.domain_id}" for node, slot in joins),
             *(f"remove the static load {name} from {config.domain_id}" for name in unfixed),
         ),
-        warnings=tuple(
-            dict.fromkeys(
-                (*budget.warnings, *(layout.warnings if layout else ()), *[parked] * bool(joins))
-            )
-        ),
+        warnings=tuple(dict.fromkeys(warnings)),
         log_heads=log_heads(context.log),
         context=context,
         domain_id=config.domain_id,

@@ -64,8 +64,8 @@ def plan_domain(
     if fixed is None:
         fixed = older_racks(context).intersection(names) - members
     check_any_member(names, fixed)
-    static = [one for one in configs if domain_argument(one.domain_id) in fixed]
-    shared = [one for one in configs if domain_argument(one.domain_id) not in fixed]
+    static = [config for config in configs if domain_argument(config.domain_id) in fixed]
+    shared = [config for config in configs if domain_argument(config.domain_id) not in fixed]
     if existing is not None:
         present = racks_under(existing, context.machines)
         if not present:
@@ -88,9 +88,9 @@ def plan_domain(
         return plan_growth(session, budget, shared, static)
     spec = nested_spec(domain, watts, shared, static)
     notes = [
-        f"{domain_argument(one.domain_id)} has agents older than 0.4.0, so it counts as a static "
-        f"load of {watts_text(one.limit_watts)}"
-        for one in static
+        f"{domain_argument(config.domain_id)} has agents older than 0.4.0, so it counts as a "
+        f"static load of {watts_text(config.limit_watts)}"
+        for config in static
     ]
     if peak_watts is not None:
         check_peak_margin(names[0], spec.margin_ppm)
@@ -105,7 +105,7 @@ def older_racks(context: PowerContext) -> frozenset[str]:
     """Return the racks with an agent that would ignore a domain above its rack."""
     members = (node for node in context.machines if node.state in MEMBER_STATES)
     return frozenset(
-        who_lacks(Feature.NESTED_DOMAINS, ((one.rack, one.version) for one in members))
+        who_lacks(Feature.NESTED_DOMAINS, ((node.rack, node.version) for node in members))
     )
 
 

@@ -47,10 +47,10 @@ class DrainPlan(RecordPlan):
             run.append(f"drain {other.node['id']}", other.statement)
         if not run.timeout_seconds:
             return False
-        ends = monotonic_seconds() + run.timeout_seconds
+        deadline = monotonic_seconds() + run.timeout_seconds
         busy = []
         for node in (plan.node for plan in (self, *self.others)):
-            if not _follow(run, node, ends):
+            if not _follow(run, node, deadline):
                 busy.append(node["name"])
             _report_lost_progress(
                 run.session, run.session.endpoint_for(via=self.via, to=node["id"])
@@ -94,7 +94,7 @@ def _statement(node: dict[str, Any], *, is_on: bool, reason: str) -> OpaqueComma
     return OpaqueCommand(kind=kind, body=body)
 
 
-def _follow(run: Run, node: dict[str, Any], ends: float) -> bool:
+def _follow(run: Run, node: dict[str, Any], deadline: float) -> bool:
     """Wait until the node reports that it is drained; return False on timeout."""
     session = run.session
     report = partial(session.report, "status")
@@ -124,22 +124,27 @@ def _follow(run: Run, node: dict[str, Any], ends: float) -> bool:
         if line != reported:
             report(line)
             reported = line
-        for job, label, reason in _blocked_jobs(session.endpoint, row) if is_acknowledged else ():
-            words = _FIGURES.sub("", reason)  # ignore changes in countdowns
-            if reported_by_job.get(job) != words:
-                report(f"  {label} ({job}) is still there: {reason}")
-            if job not in reported_by_job:
-                report(
-                    f"    Wait for the job to move or end, or stop it with `esnode job stop {job}`."
-                )
-            reported_by_job[job] = words
-        for text in _scheduler_obstacles(session.endpoint, row) if is_acknowledged else ():
-            if (words := _FIGURES.sub("", text)) not in reported_by_job:
-                report(f"  {text}")
-            reported_by_job[words] = text
-        if monotonic_seconds() >= ends:
+        if is_acknowledged:
+            _report_obstacles(session, row, reported_by_job)
+        if monotonic_seconds() >= deadline:
             return False
         time.sleep(run.poll_seconds)
+
+
+def _report_obstacles(session: Session, node: dict[str, Any], reported: dict[str, str]) -> None:
+    """Report what keeps work on a node, unless `reported` shows that it was said already."""
+    report = partial(session.report, "status")
+    for job, label, reason in _blocked_jobs(session.endpoint, node):
+        words = _FIGURES.sub("", reason)  # ignore changes in countdowns
+        if reported.get(job) != words:
+            report(f"  {label} ({job}) is still there: {reason}")
+        if job not in reported:
+            report(f"    Wait for the job to move or end, or stop it with `esnode job stop {job}`.")
+        reported[job] = words
+    for text in _scheduler_obstacles(session.endpoint, node):
+        if (words := _FIGURES.sub("", text)) not in reported:
+            report(f"  {text}")
+        reported[words] = text
 
 
 def _report_lost_progress(session: Session, endpoint: AgentEndpoint) -> None:
@@ -151,9 +156,12 @@ def _report_lost_progress(session: Session, endpoint: AgentEndpoint) -> None:
     except (AgentRefused, AgentUnreachable) as error:
         session.report("status", f"Could not check whether jobs lost progress: {error}")
         return
-    for move in migrations:
-        if move.get("loss") and migration_cause(move) == "drain":
-            line = f"  {move['name']} ({move['job'][-8:]}), {move['began_at']}: {move['loss']}"
+    for migration in migrations:
+        if migration.get("loss") and migration_cause(migration) == "drain":
+            line = (
+                f"  {migration['name']} ({migration['job'][-8:]}), {migration['began_at']}: "
+                f"{migration['loss']}"
+            )
             session.report("status", line)
 
 

@@ -147,14 +147,13 @@ def approval_hint(token: "InviteToken", joined: dict[str, Any]) -> str | None:
 def _already_member_message(node: "NodeKeys", folder: Path) -> str:
     from cluster.node.lifecycle import has_left
 
-    left = (
-        ", which it has left (rejoin with `esnode cluster join`)"
-        if has_left(folder)
-        else " already"
-    )
+    if has_left(folder):
+        state = ", which it has left (rejoin with `esnode cluster join`)"
+    else:
+        state = " already"
     return (
         f"this machine is {node.identity.name} of cluster {node.authority.name} "
-        f"({node.authority.cluster_id.short}){left}; its keys are in {folder}"
+        f"({node.authority.cluster_id.short}){state}; its keys are in {folder}"
     )
 
 

@@ -95,14 +95,14 @@ def with_fallback(
         wanted = read_fallback(None if watts == "none" else watts, feeds, limit_watts)
     except BadValue as error:
         raise InvalidRequest(str(error)) from None
-    (domain_id, layout) = plan._domain()
+    domain_id, layout = plan._domain()
     context = plan.context
     config = context.all_domain_configs.get(domain_id)
     before = config.fallback if config else None
     after = before if watts is None else wanted
-    if keep_cut and after and (kept := not_raised(after, before)) != after:
-        session.note(f"the fallback of {domain_id} is not raised automatically above {kept}")
-        after = kept
+    if keep_cut and after and (unraised := not_raised(after, before)) != after:
+        session.note(f"the fallback of {domain_id} is not raised automatically above {unraised}")
+        after = unraised
     if after is None:
         notes = [f"nothing then lowers {domain_id} from {limit_watts:,} W when a feed is lost"]
     elif after == before:  # reads no other node, so that it cannot delay a cut
@@ -120,8 +120,8 @@ def with_fallback(
     step = FallbackStep(
         domain_id, before, after, notes, occupied_layout(config, layout) if config else layout
     )
-    own = () if before == after else (str(step),)
-    steps = (*own, *plan.steps) if after else (*plan.steps, *own)
+    own_steps = () if before == after else (str(step),)
+    steps = (*own_steps, *plan.steps) if after else (*plan.steps, *own_steps)
     return replace(plan, fallback=step, steps=steps, warnings=(*plan.warnings, *notes))
 
 
@@ -135,7 +135,8 @@ def _racks(context: PowerContext, domain_id: PowerDomainId, layout: Layout) -> s
         return {domain_argument(domain_id)}
     racks = {node.node_id: node.rack for node in context.machines}
     named = (
-        rack_of_slot(one.name) or (one.node_id and racks.get(one.node_id)) for one in layout.slots
+        rack_of_slot(slot.name) or (slot.node_id and racks.get(slot.node_id))
+        for slot in layout.slots
     )
     return {str(rack) for rack in named if rack}
 
@@ -150,17 +151,18 @@ def check_feeds(
 ) -> list[str]:
     """Return the warnings for a new fallback, or raise `PowerCommandError`."""
     older = [node for node in context.machines if lacks(Feature.FALLBACKS, node.version)]
-    if asked := [node.name for node in older if node.is_queried]:
+    if queried := [node.name for node in older if node.is_queried]:
         raise PowerCommandError(
-            f"{asked[0]} is too old for a fallback; run this command on an upgraded node"
+            f"{queried[0]} is too old for a fallback; run this command on an upgraded node"
         )
     role = "rack" if is_rack_domain(domain_id) else "domain"
     meters = dict[str, FeedMeter]()
     for rack in sorted(racks):
-        nodes = (one for one in context.machines if one.rack == rack and one not in older)
-        found = read_first_power(session.endpoint, nodes).get("feed_meters", {}).get(role, {})
-        for name, meter in found.items():
-            meter["reader_count"] += meters[name]["reader_count"] if name in meters else 0
+        nodes = (node for node in context.machines if node.rack == rack and node not in older)
+        rack_meters = read_first_power(session.endpoint, nodes).get("feed_meters", {}).get(role, {})
+        for name, meter in rack_meters.items():
+            if name in meters:
+                meter["reader_count"] += meters[name]["reader_count"]
             meters[name] = meter
     check_meters(fallback, meters, role)
     notes = list(fallback_notes(fallback, limit_watts, meters))

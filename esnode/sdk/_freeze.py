@@ -79,15 +79,22 @@ def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
         context, place, racks = _read_scope(session, rack)
         members = members_in(session.fetch("status", session.status), racks)
     freezes = active_freezes(context.log.log)
-    whole = next((one for one in freezes if one.rack is None and not one.except_racks), None)
-    earlier = {one: freeze_of(freezes, one) if one else whole for one in racks or (None,)}
+    cluster_freeze = next(
+        (freeze for freeze in freezes if freeze.rack is None and not freeze.except_racks), None
+    )
+    # A scope is a rack, or None for the cluster.
+    existing = {
+        scope: freeze_of(freezes, scope) if scope else cluster_freeze for scope in racks or (None,)
+    }
     notes = (
-        f"already frozen by operator {one.operator} ({one.reason})"
-        for one in earlier.values()
-        if one
+        f"already frozen by operator {freeze.operator} ({freeze.reason})"
+        for freeze in existing.values()
+        if freeze
     )
     gaps = _gaps(context, members)
-    commands = tuple(FreezeCommand(rack=one, reason=reason) for one in earlier if not earlier[one])
+    commands = tuple(
+        FreezeCommand(rack=scope, reason=reason) for scope, freeze in existing.items() if not freeze
+    )
     step = f"freeze {place}: fix GPU limits; stop trading, migration and policies"
     return FreezePlan(
         steps=(step,) if commands else (),
@@ -109,7 +116,11 @@ def plan_unfreeze(session: Session, rack: str | None) -> FreezePlan:
     commands = tuple(
         UnfreezeCommand(rack=scope, lifted=lifted)
         for scope in racks or (None,)
-        if (lifted := tuple(one.hash for one in freezes if scope is None or one.covers(scope)))
+        if (
+            lifted := tuple(
+                freeze.hash for freeze in freezes if scope is None or freeze.covers(scope)
+            )
+        )
     )
     step = f"unfreeze {place}: resume trading, migration and policies"
     return FreezePlan(
@@ -133,16 +144,18 @@ def _read_scope(
         _require_operator(session, None)
         return context, "the cluster", None
     name = domain_argument(text.lower())
-    frozen = (one.rack for one in active_freezes(context.log.log) if one.rack)
+    frozen = (freeze.rack for freeze in active_freezes(context.log.log) if freeze.rack)
     known = sorted({*context.rack_domains, *frozen})
     racks = [name] if name in known else _racks_of(context, context.domain_name(name))
     if not racks:
         domains = (*context.divided_domains, *filterfalse(is_rack_domain, context.domain_configs))
-        others = f", and the domains {shortened_list(list(map(name_in_file, domains)), _NAMES_MAX)}"
-        raise InvalidRequest(
+        message = (
             f"unknown rack {shortened(name)!r}; the racks are {shortened_list(known, _NAMES_MAX)}"
-            + others * bool(domains)
         )
+        if domains:
+            domain_names = list(map(name_in_file, domains))
+            message += f", and the domains {shortened_list(domain_names, _NAMES_MAX)}"
+        raise InvalidRequest(message)
     for rack in racks:
         _require_operator(session, rack)
     place = f"rack {name}" if name in known else f"{name} ({shortened_list(racks, _NAMES_MAX)})"
@@ -164,8 +177,8 @@ def _require_operator(session: Session, name: str | None) -> None:
     try:
         session.require_operator(name)
     except NotAllowed as error:
-        own = session.keys.operator_keys
-        if name is None and own and own.operator.permissions.role == "operator":
+        keys = session.keys.operator_keys
+        if name is None and keys and keys.operator.permissions.role == "operator":
             raise NotAllowed(f"{error}; name a rack with --rack") from None
         raise
 

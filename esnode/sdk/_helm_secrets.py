@@ -40,7 +40,8 @@ def invite_files(
     for rack in racks:
         token = create_invite(keys, rack, ttl_seconds=ttl_seconds, seeds=seeds)
         files[f"rack.{rack}"] = format_token(token).encode()
-        files[f"issuer.{rack}"] = create_issuer(keys, [rack])[1]
+        _, issuer_pem = create_issuer(keys, [rack])
+        files[f"issuer.{rack}"] = issuer_pem
     if founder is not None:
         token = create_invite(keys, racks[0], ttl_seconds=_DAY_SECONDS, uses=1, may_found=True)
         files[f"node.{parse_node_name(founder.lower())}"] = format_token(token).encode()

@@ -44,16 +44,16 @@ class JobPlan(Plan):
         return True
 
     def _submit(self, endpoint: AgentEndpoint) -> dict[str, Any]:
-        order = {"job": self.job_id, "spec": document_of(self.spec)}
-        for number in range(1, TRIES + 1):
+        body = {"job": self.job_id, "spec": document_of(self.spec)}
+        for attempt in range(1, TRIES + 1):
             try:
-                return client.request_document(endpoint, PATH, schema=JOB_SCHEMA, order=order)
+                return client.request_document(endpoint, PATH, schema=JOB_SCHEMA, order=body)
             except AgentUnreachable as error:
                 is_stopped = isinstance(error, AgentStopped)
-                if is_stopped and number == 1:
+                if is_stopped and attempt == 1:
                     raise
                 # The agent may have accepted an earlier attempt before it stopped.
-                if is_stopped or number == TRIES:
+                if is_stopped or attempt == TRIES:
                     raise Unreachable(f"{error}; {self.uncertainty}") from None
         raise AssertionError("the last attempt returns or raises")
 
@@ -76,11 +76,11 @@ class StopPlan(Plan):
     def _send(self) -> dict[str, Any]:
         endpoint = self.job.owner.endpoint
         job_id = self.job.id
-        order = {"purpose": self.purpose, **({"reason": self.reason} if self.reason else {})}
+        body = {"purpose": self.purpose, **({"reason": self.reason} if self.reason else {})}
         command = {"cancel": "cancel", "requeue": "stop --requeue"}.get(self.purpose, "stop")
         with explain_if_migrated(endpoint, job_id, f"esnode job {command} {job_id}"):
             return client.request_document(
-                endpoint, f"{PATH}/{job_id}/stop", schema=JOB_SCHEMA, order=order
+                endpoint, f"{PATH}/{job_id}/stop", schema=JOB_SCHEMA, order=body
             )
 
 
@@ -100,8 +100,8 @@ class ResumePlan(Plan):
                 run, self.job, fetch_job(endpoint, self.job.id), run.step_timeout_seconds
             )
             path = f"{PATH}/{self.job.id}/resume"
-            order = {"restart": self.restart}
-            return client.request_document(endpoint, path, schema=JOB_SCHEMA, order=order)
+            body = {"restart": self.restart}
+            return client.request_document(endpoint, path, schema=JOB_SCHEMA, order=body)
 
         run.document = run.once("resume", send)
         return True
@@ -206,7 +206,8 @@ def _wait_until_stopped(
     while document["phase"] == "stopping":
         details = [document["name"], document["state"], *document["waits"], document["trouble"]]
         if (line := ": ".join(filter(None, details))) != reported:
-            run.session.report("status", reported := line)
+            reported = line
+            run.session.report("status", line)
         if monotonic_seconds() >= deadline:
             raise TimedOut(f"job {job.id} is still stopping after {seconds:g} s: {line}")
         time.sleep(run.poll_seconds)

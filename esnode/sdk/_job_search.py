@@ -81,9 +81,8 @@ def held_jobs(endpoint: "AgentEndpoint", text: str) -> list[dict[str, Any]]:
         )
     except AgentRefused:
         return []
-    return list(
-        map(dict, matching_jobs([job for job in listing["jobs"] if job["state"] == "held"], text))
-    )
+    held = [job for job in listing["jobs"] if job["state"] == "held"]
+    return [dict(job) for job in matching_jobs(held, text)]
 
 
 def _check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
@@ -130,7 +129,7 @@ def search_jobs(
         routed = session.endpoint_for(via=response["node"], to=record["node"])
         return JobNode(name=record["node_name"], endpoint=routed, record=record)
 
-    return [
+    jobs = [
         LocatedJob(
             id=owner["id"],
             nodes=tuple(map(node_of, histories[owner["id"]])),
@@ -138,7 +137,8 @@ def search_jobs(
             node_names=response.get("names", {}),
         )
         for owner in matching_jobs([history[-1] for history in histories.values()], text)
-    ], unreachable
+    ]
+    return jobs, unreachable
 
 
 def _histories(

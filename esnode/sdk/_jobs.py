@@ -18,13 +18,12 @@ JOBS_SCHEMA = "esnode.jobs/"
 PATH = "/v1/jobs"
 ID_CHARACTERS_MIN = 3
 """Shortest accepted id prefix or suffix."""
-_OVER = ("ended", "gone", "declined")
+_FINISHED_PHASES = ("ended", "gone", "declined")
 TRACE_SCHEMA = "esnode.job_trace/"
 TRACE_SECONDS = 30.0
 """The agent queries nodes in turn and waits for unresponsive ones."""
 TERMINAL_PHASES = ("ended", "forgotten")
-"""Terminal phases."""
-_WORDS = {
+_PHASE_TEXTS = {
     "queued": "is queued on",
     "running": "is running on",
     "stopping": "is stopping on",
@@ -36,16 +35,16 @@ WATCH_ELSEWHERE_SECONDS = 2.0
 """Slower, because each poll queries other nodes."""
 
 
-def _is_over(job: dict[str, Any], word: str, _: str) -> bool:
-    return bool(job["name"] == word and job["phase"] in _OVER)
+def _is_finished_with_name(job: dict[str, Any], text: str) -> bool:
+    return bool(job["name"] == text and job["phase"] in _FINISHED_PHASES)
 
 
-_MATCHERS: tuple[Callable[[dict[str, Any], str, str], bool], ...] = (
-    lambda job, _, query: job["id"] == query,
-    lambda job, word, _: job["name"] == word and job["phase"] not in _OVER,
-    _is_over,
-    lambda job, _, query: len(query) >= ID_CHARACTERS_MIN and job["id"].endswith(query),
-    lambda job, _, query: len(query) >= ID_CHARACTERS_MIN and job["id"].startswith(query),
+_MATCHERS: tuple[Callable[[dict[str, Any], str], bool], ...] = (
+    lambda job, text: job["id"] == text,
+    lambda job, text: job["name"] == text and job["phase"] not in _FINISHED_PHASES,
+    _is_finished_with_name,
+    lambda job, text: len(text) >= ID_CHARACTERS_MIN and job["id"].endswith(text),
+    lambda job, text: len(text) >= ID_CHARACTERS_MIN and job["id"].startswith(text),
 )
 """Matchers in order of precedence."""
 
@@ -68,9 +67,12 @@ def matching_jobs(jobs: Sequence[dict[str, Any]], text: str) -> list[dict[str, A
     """Return the jobs that a name, an id or part of an id most likely refers to."""
     text = text.lower()
     for matches in _MATCHERS:
-        if found := [job for job in jobs if matches(job, text, text)]:
+        if not (matching := [job for job in jobs if matches(job, text)]):
+            continue
+        if matches is _is_finished_with_name:
             # Ids begin with their time: of ended jobs with one name, the latest is meant.
-            return [max(found, key=lambda job: job["id"])] if matches is _is_over else found
+            return [max(matching, key=lambda job: job["id"])]
+        return matching
     return []
 
 
@@ -110,7 +112,7 @@ def trace_line(found: dict[str, Any]) -> str:
     node = found["node_name"]
     if found["trouble"]:
         return f"migrated to {node}: {found['trouble']}"
-    return f"{_WORDS.get(found['phase'], 'migrated away from')} {node}"
+    return f"{_PHASE_TEXTS.get(found['phase'], 'migrated away from')} {node}"
 
 
 def location_hint(found: dict[str, Any], command: str) -> str:

@@ -50,26 +50,28 @@ def _find_keys(cluster_name: str | None) -> Path:
     home = config_home()
     if cluster_name is not None:
         return authority_folder(home, parse_cluster_name(cluster_name))
-    above = home / "esnode"
+    parent = home / "esnode"
     try:
         folders = sorted(
             path
-            for path in above.iterdir()
+            for path in parent.iterdir()
             if not path.name.startswith(".") and os.path.lexists(path / AUTHORITY_CERTIFICATE)
         )
     except FileNotFoundError:
         folders = []
     except OSError as error:
-        raise CredentialsError(f"{above}: {error.strerror}") from error
+        raise CredentialsError(f"{parent}: {error.strerror}") from error
     if not folders:
         raise InvalidRequest(
-            f"no operator keys in {above}. They are in the home directory of whoever ran `esnode "
+            f"no operator keys in {parent}. They are in the home directory of whoever ran `esnode "
             "cluster init`: run this command as that user on that machine (with sudo, if it was "
             "root), or pass --operator-dir. With the keys on a laptop, add `--socket ssh://NODE`"
         )
     if len(folders) > 1:
         names = ", ".join(path.name for path in folders)
-        raise InvalidRequest(f"keys of several clusters in {above}: {names}; choose with --cluster")
+        raise InvalidRequest(
+            f"keys of several clusters in {parent}: {names}; choose with --cluster"
+        )
     return folders[0]
 
 

@@ -24,7 +24,7 @@ def fetch_limits(endpoint: AgentEndpoint) -> LimitList:
 
 def find_limit(ids: Collection[str], text: str) -> str:
     """Return the ID that starts with `text`."""
-    matches = [one for one in ids if text and one.startswith(text.lower())]
+    matches = [limit_id for limit_id in ids if text and limit_id.startswith(text.lower())]
     if len(matches) != 1:
         problem = "several limits start with" if matches else "there is no limit"
         raise InvalidRequest(f"{problem} {shortened(text)!r}; see `esnode power limit list --all`")
@@ -54,16 +54,15 @@ def wait_for_limit(
     endpoint: AgentEndpoint, text: str, seconds: float, on_progress: OnProgress | None
 ) -> LimitDocument:
     """Wait until a limit is active and every rack is within it."""
-    known = {one["id"]: one for one in fetch_limits(endpoint)["limits"]}
+    known = {document["id"]: document for document in fetch_limits(endpoint)["limits"]}
     limit = known[find_limit(known, text)]
     compliance = Compliance(endpoint, limit["rack_watts"])
 
     def check() -> tuple[bool, str]:
         nonlocal limit
         limit_id = limit["id"]
-        current = next(
-            (one for one in fetch_limits(endpoint)["limits"] if one["id"] == limit_id), None
-        )
+        limits = fetch_limits(endpoint)["limits"]
+        current = next((other for other in limits if other["id"] == limit_id), None)
         if current is None or current["state"] in (*OVER, "recovering"):
             raise Rejected(f"limit {limit_id} has ended, was cancelled, or its key was revoked")
         limit = current

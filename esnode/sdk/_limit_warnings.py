@@ -27,16 +27,18 @@ def metered_racks(context: PowerContext) -> set[str]:
     """Return the racks and other domains in which every node reports a metered draw."""
     unmetered = _unmetered(context)
     ids = {node.node_id for node in unmetered}
-    return {node.rack for node in context.machines} - {node.rack for node in unmetered} | {
+    racks = {node.rack for node in context.machines} - {node.rack for node in unmetered}
+    domains = {
         domain_id
         for domain_id, config in context.domain_configs.items()
         if not is_rack_domain(domain_id) and ids.isdisjoint(config.holders)
     }
+    return racks | domains
 
 
 def tighter_domain_notes(context: PowerContext, targets: Sequence[RackTarget]) -> Iterator[str]:
     """Name the domains that allow less than their racks, since a cut of racks starts higher."""
-    budgets = {one.rack: one.config.budget_watts for one in targets}
+    budgets = {target.rack: target.config.budget_watts for target in targets}
     for domain_id, config in context.domain_configs.items():
         racks = racks_in(config, context.machines)
         if sum(budgets.get(rack, 0) for rack in racks) > config.budget_watts:
@@ -58,10 +60,11 @@ def shortfalls(
     Floors overstate the draw, so feedback can take `regulated` racks somewhat below them.
     """
     lines = []
-    for group in [targets] if is_total else [[one] for one in targets]:
-        reachable = sum(_reachable_watts(one, regulated) for one in group)
+    groups = [targets] if is_total else [[target] for target in targets]
+    for group in groups:
+        reachable = sum(_reachable_watts(target, regulated) for target in group)
         if reachable > total_watts(group):
-            budget = sum(one.config.budget_watts for one in group)
+            budget = sum(target.config.budget_watts for target in group)
             lines.append(
                 f"{'the total' if is_total else group[0].rack} cannot go below "
                 f"{watts_text(reachable)}, a cut of {percent_text(1 - reachable / budget)}: that "
@@ -76,16 +79,13 @@ def shortfalls(
 
 def floor_notes(context: PowerContext, targets: Sequence[RackTarget]) -> list[str]:
     """Explain this node's floor if it blocks a limit. A cut must not wait for other nodes."""
-    own = next((node for node in context.machines if node.is_queried), None)
+    local = next((node for node in context.machines if node.is_queried), None)
     parts = (context.power.get("cap") or {}).get("floor_parts")
+    if not (local and parts):
+        return []
     for target in targets:
-        if (
-            own
-            and parts
-            and own.node_id in target.config.holders
-            and target.watts < target.reachable_watts
-        ):
-            return [explain_floor([own.name], parts, slot_of(target.config, own.node_id))]
+        if local.node_id in target.config.holders and target.watts < target.reachable_watts:
+            return [explain_floor([local.name], parts, slot_of(target.config, local.node_id))]
     return []
 
 
@@ -102,9 +102,9 @@ def limit_notes(
     terms: LimitAdded,
 ) -> Iterator[str]:
     """Say what the limit bounds, and how it combines with the racks' other limits."""
-    racks = {one.rack for one in targets}
+    racks = {target.rack for target in targets}
     if not terms.is_mean:
-        if any(one.config.peak_watts for one in targets):
+        if any(target.config.peak_watts for target in targets):
             yield "a limit bounds the caps, so the peak is not used while it applies"
         if racks <= metered_racks(context):
             yield (
@@ -113,11 +113,12 @@ def limit_notes(
             )
     else:
         yield "the limit bounds each minute's mean; the draw can exceed it for seconds"
-        holders = {node_id for one in targets for node_id in one.config.holders}
+        holders = {node_id for target in targets for node_id in target.config.holders}
         unmetered = _unmetered(context)
-        if names := [one.name for one in unmetered if one.rack in racks or one.node_id in holders]:
+        names = [node.name for node in unmetered if node.rack in racks or node.node_id in holders]
+        if names:
             yield f"without a meter reading, {sentence_list(names)} will count the whole reserve"
-        if any(one.watts < one.reachable_watts for one in targets):
+        if any(target.watts < target.reachable_watts for target in targets):
             yield "the limit is below the floors, and holds only if the nodes draw less than those"
     for other in fetch_limits(session.endpoint)["limits"]:
         is_shared = other["state"] not in OVER and racks & other["rack_watts"].keys()
@@ -130,4 +131,4 @@ def limit_notes(
 
 def total_watts(targets: Sequence[RackTarget]) -> int:
     """Return the sum of the racks' limits."""
-    return sum(one.watts for one in targets)
+    return sum(target.watts for target in targets)

@@ -71,16 +71,20 @@ class LimitPlan(Plan):
         if signed := run.accepted_record("limit", log):
             run.limit_id = limit_id(signed.hash)
         else:
-            cancelled = {one.hash for one in log.limit_log.limits if one.cancelled_unix_seconds}
-            while (records := self._sign(session, log, now))[-1].hash in cancelled:
+            cancelled = _cancelled_hashes(log)
+            records = self._sign(session, log, now)
+            while records[-1].hash in cancelled:
                 now += 1  # the same terms in the same second would be that cancelled limit
+                records = self._sign(session, log, now)
             signed = records[-1]
             run.post("limit", records, limit_id=limit_id(signed.hash))
         self._check_scope(log)
         terms = cast("LimitAdded", decode_limit_command(signed.record.statement))
         if not run.timeout_seconds or terms.periods[0].start_unix_seconds > now:
             return False
-        compliance = Compliance(session.endpoint, {one.rack: one.watts for one in self.targets})
+        compliance = Compliance(
+            session.endpoint, {target.rack: target.watts for target in self.targets}
+        )
         is_met, line = run.poll(compliance.check, run.timeout_seconds)
         if not is_met:
             raise compliance.failure(line)
@@ -94,11 +98,11 @@ class LimitPlan(Plan):
         nodes = self.context.machines
         for target in self.targets:
             present = configs.get(target.config.domain_id)
-            kept = racks_under(present, nodes) if present else ()
-            if left := sorted(racks_under(target.config, nodes).difference(kept)):
+            remaining = racks_under(present, nodes) if present else ()
+            if departed := sorted(racks_under(target.config, nodes).difference(remaining)):
                 raise Incomplete(
-                    f"the limit is signed, but {shortened_list(left)} left {target.rack} since the "
-                    "preview; run the command again"
+                    f"the limit is signed, but {shortened_list(departed)} left {target.rack} since "
+                    "the preview; run the command again"
                 )
 
     def _sign(self, session: Session, log: VerifiedLog, now: int) -> tuple[SignedRecord, ...]:
@@ -117,19 +121,27 @@ class LimitCancellationPlan(Plan):
     def _execute(self, run: Run) -> bool:
         log = run.session.read_log()
         now = int(unix_seconds())
-        cancelled = {one.hash for one in log.limit_log.limits if one.cancelled_unix_seconds}
+        cancelled = _cancelled_hashes(log)
         commands = (
-            LimitCancelled(limit_hash=one.hash, planned_end_unix_seconds=one.terms.end_unix_seconds)
-            for one in self.limits
-            if one.hash not in cancelled
+            LimitCancelled(
+                limit_hash=limit.hash, planned_end_unix_seconds=limit.terms.end_unix_seconds
+            )
+            for limit in self.limits
+            if limit.hash not in cancelled
         )
         # Sign all before any is posted, so that a refusal leaves every limit as it was.
         signed = (
-            limit_records(log, run.session.keys, one, now_unix_seconds=now) for one in commands
+            record
+            for command in commands
+            for record in limit_records(log, run.session.keys, command, now_unix_seconds=now)
         )
-        if records := list(dict.fromkeys(record for some in signed for record in some)):
+        if records := list(dict.fromkeys(signed)):
             run.post("cancel", records)
         return False
+
+
+def _cancelled_hashes(log: VerifiedLog) -> set[bytes]:
+    return {limit.hash for limit in log.limit_log.limits if limit.cancelled_unix_seconds}
 
 
 def plan_limit(
@@ -167,7 +179,7 @@ def plan_limit(
         context = fetch_context(session)
     targets, unlimited = _targets(session, context, racks or (), target)
     terms = LimitAdded(
-        rack_watts=tuple((RackId(one.rack), one.watts) for one in targets),
+        rack_watts=tuple((RackId(part.rack), part.watts) for part in targets),
         periods=_within_lifetime(session, periods),
         ramp_seconds=int(ramp_seconds),
         reason=reason,
@@ -184,11 +196,9 @@ def plan_limit(
         notes += tuple(tighter_domain_notes(context, targets))
     begin = utc_text(terms.periods[0].start_unix_seconds)
     end = utc_text(terms.end_unix_seconds)
-    period = f"from {begin} until {end}"
+    period = f"{' daily' if is_daily else ''} from {begin} until {end}"
     return LimitPlan(
-        steps=tuple(
-            f"limit {one.rack} to {one.watts:,} W{' daily' * is_daily} {period}" for one in targets
-        ),
+        steps=tuple(f"limit {part.rack} to {part.watts:,} W{period}" for part in targets),
         warnings=(*context.warnings, *problems, *notes),
         log_heads=log_heads(context.log),
         session=session,
@@ -214,20 +224,20 @@ def plan_limit_cancellation(session: Session, ids: Sequence[str] | None) -> Limi
     """Plan the cancellation of limits by ID, or with None of every limit of the key."""
     log = session.read_log()
     now = int(unix_seconds())
-    own = session.keys.operator_keys
-    known = {one.id: one for one in log.limit_log.limits}
-    signer = session.keys.authority.cluster_id if own is None else own.operator.operator_id
+    keys = session.keys.operator_keys
+    known = {limit.id: limit for limit in log.limit_log.limits}
+    signer = session.keys.authority.cluster_id if keys is None else keys.operator.operator_id
     named = {find_limit(known, text) for text in ids or ()}
     limits = tuple(
-        one
-        for one in known.values()
-        if (one.id in named or (ids is None and bytes(one.signed_by) == bytes(signer)))
-        and one.is_pending(now)
+        limit
+        for limit in known.values()
+        if (limit.id in named or (ids is None and bytes(limit.signed_by) == bytes(signer)))
+        and limit.is_pending(now)
     )
     for limit in limits:
         check_limit_allowed(log, session.keys, limit)
     return LimitCancellationPlan(
-        steps=tuple(f"cancel limit {one.id} ({one.terms.reason})" for one in limits),
+        steps=tuple(f"cancel limit {limit.id} ({limit.terms.reason})" for limit in limits),
         log_heads=log_heads(log),
         limits=limits,
         named=tuple(sorted(named)),
@@ -246,24 +256,30 @@ def _targets(
     if len(names) > 1 and (other := next((name for name in names if ":" in name), None)):
         raise InvalidRequest(f"{other} is not a rack, and needs a limit of its own; add it alone")
     divided = context.divided_domains
-    if whole := next((one for key, one in divided.items() if key in names), None):
+    if whole := next((domain for key, domain in divided.items() if key in names), None):
         parts = leaf_budgets(whole.domain_id, context.domain_configs, divided)
         return divide_limit(parts, target_watts(whole.budget_watts, target)), []
     if names:
-        configs = [find_domain_config(one, context.domain_configs, context.racks) for one in names]
-        return [RackTarget(one, target_watts(one.budget_watts, target)) for one in configs], []
-    own = session.keys.operator_keys
+        configs = [
+            find_domain_config(name, context.domain_configs, context.racks) for name in names
+        ]
+        targets = [
+            RackTarget(config, target_watts(config.budget_watts, target)) for config in configs
+        ]
+        return targets, []
+    # No rack is named, so the limit is on the total of all racks that the key may change.
+    keys = session.keys.operator_keys
     budgeted = {
         rack: context.domain_configs.get(domain_id)
         for rack, domain_id in context.rack_domains.items()
-        if own is None or own.operator.permissions.covers([rack])
+        if keys is None or keys.operator.permissions.covers([rack])
     }
     if not any(budgeted.values()):
         raise Rejected(
             "no rack of this key has a power budget; create one with `esnode power budget set`"
         )
     configs = [config for config in budgeted.values() if config]
-    if own is None or not own.operator.permissions.racks:
+    if keys is None or not keys.operator.permissions.racks:
         configs = top_budgets(context.domain_configs, context.machines)
     targets = divide_limit(configs, target)
     return targets, [rack for rack, config in budgeted.items() if config is None]
@@ -271,13 +287,13 @@ def _targets(
 
 def _within_lifetime(session: Session, periods: tuple[Period, ...]) -> tuple[Period, ...]:
     """End the limit when the key expires, as every agent requires."""
-    own = session.keys.operator_keys
-    window = session.keys.authority.certificate.window if own is None else own.operator.window
-    kept = cut_periods(periods, window.end_unix_seconds)
-    if not kept:
+    keys = session.keys.operator_keys
+    window = session.keys.authority.certificate.window if keys is None else keys.operator.window
+    remaining = cut_periods(periods, window.end_unix_seconds)
+    if not remaining:
         verb = "expired" if window.end_unix_seconds <= unix_seconds() else "expires"
         raise NotAllowed(
             f"the key {verb} at {utc_text(window.end_unix_seconds)}, before the limit "
             "starts; create another with `esnode cluster operator add`"
         )
-    return kept
+    return remaining

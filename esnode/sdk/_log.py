@@ -6,7 +6,7 @@ apply.
 
 import base64
 import binascii
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 from functools import partial
 from pathlib import Path
@@ -89,13 +89,8 @@ def verify_log(
         PeerFault: the log belongs to another cluster.
     """
     try:
-        signed, detached = (
-            tuple(
-                read_signed_record(_decode(record["payload"]), _decode(record["signature"]))
-                for record in records
-            )
-            for records in (document["records"], document.get("limit_records", ()))
-        )
+        signed = _read_records(document["records"])
+        detached = _read_records(document.get("limit_records", ()))
     except (Malformed, KeyError, TypeError) as error:
         raise AgentRefused(f"the agent's operator log cannot be read: {error}") from None
     for record in signed:
@@ -157,39 +152,43 @@ def next_records(
     statements: list[tuple[OperatorStatement, OperatorKeys | AuthorityKeys]] = []
     if by_authority or folder.operator_keys is None:
         if folder.authority_keys is None:
-            what = (
-                "this command requires the authority key"
-                if by_authority
-                else "no signing key was found"
-            )
-            raise CannotSign(f"{what}; restore authority.key to the operator directory")
+            if by_authority:
+                problem = "this command requires the authority key"
+            else:
+                problem = "no signing key was found"
+            raise CannotSign(f"{problem}; restore authority.key to the operator directory")
         # A revocation spares only what the authority itself has merged.
         is_revocation = isinstance(statement, CertificateRevoked)
         heads = other_heads(said) if is_revocation else _unmerged_heads(said, statement)
         earlier = encode_merges(heads if merges else ())
-        statements += ((one, folder.authority_keys) for one in (*earlier, statement))
+        statements += ((entry, folder.authority_keys) for entry in (*earlier, statement))
     else:
-        own = folder.operator_keys
-        registration = OperatorAdded(certificate_der=own.certificate.der)
-        if own.operator.operator_id not in said.log.operators and statement != registration:
-            _check_unrestricted(own)
-            statements.append((registration, own))
-        scope = next(map(rack_domain_id, own.operator.permissions.racks), CLUSTER)
+        operator_keys = folder.operator_keys
+        registration = OperatorAdded(certificate_der=operator_keys.certificate.der)
+        if (
+            operator_keys.operator.operator_id not in said.log.operators
+            and statement != registration
+        ):
+            _check_unrestricted(operator_keys)
+            statements.append((registration, operator_keys))
+        scope = next(map(rack_domain_id, operator_keys.operator.permissions.racks), CLUSTER)
         heads = () if statement == registration else _unmerged_heads(said, statement)
-        statements += ((one, own) for one in (*encode_merges(heads, scope), statement))
+        statements += (
+            (entry, operator_keys) for entry in (*encode_merges(heads, scope), statement)
+        )
     new_records: list[SignedRecord] = []
-    before = last_record(said)
-    for one, keys in statements:
+    previous = last_record(said)
+    for entry, keys in statements:
         record = OperatorRecord(
             cluster_id=authority.cluster_id,
-            sequence=1 if before is None else before.record.sequence + 1,
-            previous=log_root(authority.cluster_id) if before is None else before.hash,
-            statement=one,
+            sequence=1 if previous is None else previous.record.sequence + 1,
+            previous=log_root(authority.cluster_id) if previous is None else previous.hash,
+            statement=entry,
             signed_by=OperatorId.of_public_key(keys.signer.public_key),
             written_unix_seconds=now_unix_seconds,
         )
-        before = sign_record(record, keys.signer)
-        new_records.append(before)
+        previous = sign_record(record, keys.signer)
+        new_records.append(previous)
     _check_accepted(said, new_records, authority)
     return tuple(new_records)
 
@@ -207,19 +206,19 @@ def limit_records(
         CannotSign, AgentForbids: as `next_records`.
     """
     authority = folder.authority
-    own = folder.operator_keys
-    keys = own or folder.authority_keys
+    operator_keys = folder.operator_keys
+    keys = operator_keys or folder.authority_keys
     if keys is None:
         raise CannotSign("no signing key was found; restore operator.key to the operator directory")
     operators = dict(said.log.operators)
     before = tuple[SignedRecord, ...]()
-    if own is not None and own.operator.operator_id not in operators:
-        _check_unrestricted(own)
-        registration = OperatorAdded(certificate_der=own.certificate.der)
+    if operator_keys is not None and operator_keys.operator.operator_id not in operators:
+        _check_unrestricted(operator_keys)
+        registration = OperatorAdded(certificate_der=operator_keys.certificate.der)
         before = next_records(
             said, folder, registration, by_authority=False, now_unix_seconds=now_unix_seconds
         )
-        operators[own.operator.operator_id] = own.operator
+        operators[operator_keys.operator.operator_id] = operator_keys.operator
     record = OperatorRecord(
         cluster_id=authority.cluster_id,
         sequence=0,
@@ -233,12 +232,13 @@ def limit_records(
     result = read_limit_log(records, authority, operators, Ed25519Verifier())
     if signed.hash in result.refused:
         _reject(result.refused[signed.hash])
-    for limit in said.limit_log.limits if isinstance(command, LimitAdded) else ():
-        if limit.hash in result.refused and limit.is_pending(now_unix_seconds):
-            raise CannotSign(
-                f"a key keeps {LIMITS_PER_KEY_MAX} limits, and this one would displace {limit.id}, "
-                "which is not over; cancel that limit or use another key"
-            )
+    if isinstance(command, LimitAdded):
+        for limit in said.limit_log.limits:
+            if limit.hash in result.refused and limit.is_pending(now_unix_seconds):
+                raise CannotSign(
+                    f"a key keeps {LIMITS_PER_KEY_MAX} limits, and this one would displace "
+                    f"{limit.id}, which is not over; cancel that limit or use another key"
+                )
     return (*before, signed)
 
 
@@ -246,11 +246,11 @@ def check_limit_allowed(
     verified: VerifiedLog, keys: "OperatorCredentials", subject: LimitAdded | TemporaryLimit
 ) -> None:
     """Check, without signing, that the key may add these terms or cancel this limit."""
-    if (own := keys.operator_keys) is None:
+    if (operator_keys := keys.operator_keys) is None:
         return
-    if own.operator.operator_id not in verified.log.operators:
-        _check_unrestricted(own)
-    if refused := check_permission(own.operator, subject):
+    if operator_keys.operator.operator_id not in verified.log.operators:
+        _check_unrestricted(operator_keys)
+    if refused := check_permission(operator_keys.operator, subject):
         _reject(refused)
 
 
@@ -271,7 +271,9 @@ def renewed_cancellations(
     }
     signer = OperatorId.of_public_key(authority.signer.public_key)
     renewed = []
-    for record in (one.record for one in log.limit_log.records if one.record.signed_by in revoked):
+    for record in (
+        signed.record for signed in log.limit_log.records if signed.record.signed_by in revoked
+    ):
         command = decode_limit_command(record.statement)
         if isinstance(command, LimitCancelled) and command.limit_hash not in finished:
             # A second earlier, because agents of 0.3.0 keep only a limit's earliest cancellation.
@@ -281,11 +283,11 @@ def renewed_cancellations(
     return renewed
 
 
-def _check_unrestricted(own: "OperatorKeys") -> None:
+def _check_unrestricted(keys: "OperatorKeys") -> None:
     """Only an admin key can register itself."""
-    if own.operator.permissions.is_restricted:
+    if keys.operator.permissions.is_restricted:
         raise AgentForbids(
-            f"the key of operator {own.operator.name} is revoked, or has not reached this node "
+            f"the key of operator {keys.operator.name} is revoked, or has not reached this node "
             "yet; see `esnode cluster operator list`"
         )
 
@@ -301,7 +303,7 @@ def post_records(endpoint: AgentEndpoint, records: Sequence[SignedRecord]) -> li
     """Submit records in order and return the agent's summary of each.
 
     Raises:
-        AgentUnreachable, AgentRefused: as `esnode.client.ask`.
+        AgentUnreachable, AgentRefused: as `esnode.client.request_document`.
     """
     lines = []
     for signed in records:
@@ -334,11 +336,11 @@ def _check_accepted(
 ) -> None:
     """Verify the new records as every member will."""
     log = _verify_more(operator_log, new_records, authority)
-    mine = {record.hash for record in new_records}
+    new_hashes = {record.hash for record in new_records}
     for signed, refused in log.refused:
-        if signed.hash in mine:
+        if signed.hash in new_hashes:
             _reject(refused)
-    if not mine <= {record.hash for record in log.records}:
+    if not new_hashes <= {record.hash for record in log.records}:
         raise CannotSign("cannot append the record: the agent's log has a gap; try again later")
 
 
@@ -353,20 +355,28 @@ def _verify(signed: Sequence[SignedRecord], authority: "TrustedAuthority") -> Op
     """Check each key's last signature on each branch: through the hashes, it covers the earlier."""
     later_signers: dict[bytes, frozenset[OperatorId]] = {}
     covered = []
-    for one in reversed(signed):
-        signers = later_signers.pop(one.hash, frozenset())
-        if one.record.signed_by in signers:
-            covered.append(one)
+    for entry in reversed(signed):
+        signers = later_signers.pop(entry.hash, frozenset())
+        if entry.record.signed_by in signers:
+            covered.append(entry)
         else:
-            signers |= {one.record.signed_by}
-        later_signers.setdefault(one.record.previous, signers)
+            signers |= {entry.record.signed_by}
+        later_signers.setdefault(entry.record.previous, signers)
     read = partial(
         read_log, signed, authority, verifier=Ed25519Verifier(), read_certificate=read_certificate
     )
     log = read(verified=covered)
     # Only this refusal implies a valid signature. A second copy could hide an invalid one.
-    is_sound = all(one.rule is ValidationRule.REVOKED_OPERATOR for _, one in log.refused)
-    return log if is_sound and len({one.hash for one in signed}) == len(signed) else read()
+    is_sound = all(failure.rule is ValidationRule.REVOKED_OPERATOR for _, failure in log.refused)
+    has_duplicates = len({entry.hash for entry in signed}) != len(signed)
+    return log if is_sound and not has_duplicates else read()
+
+
+def _read_records(records: Iterable[Mapping[str, Any]]) -> tuple[SignedRecord, ...]:
+    return tuple(
+        read_signed_record(_decode(record["payload"]), _decode(record["signature"]))
+        for record in records
+    )
 
 
 def _decode(text: object) -> bytes:

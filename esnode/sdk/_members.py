@@ -99,7 +99,8 @@ class RetirementPlan(Plan):
         run.append_power("retire", command, self.context)
         goal = RetirementGoal(command.domain_id, command.epoch.number)
         failure = "not every node has acknowledged yet ({}); see `esnode power status`"
-        return run.wait_for(goal, failure=failure)[0].holds
+        (result,) = run.wait_for(goal, failure=failure)
+        return result.holds
 
 
 def plan_join(
@@ -108,40 +109,51 @@ def plan_join(
     """Plan a node's entry into one domain or, by default, its rack and every domain above."""
     context = fetch_context(session)
     machine = find_machine(context.machines, node)
-    above = domains_above(machine.rack, context.domain_configs.values(), context.machines)
-    above = [] if domain else [one for one in above if not one.has_slot(machine.node_id)]
+    above: list[DomainConfig] = []
+    if not domain:
+        containing = domains_above(machine.rack, context.domain_configs.values(), context.machines)
+        above = [config for config in containing if not config.has_slot(machine.node_id)]
     rack = context.domain_configs.get(rack_domain_id(machine.rack))
+
+    # Each domain to join, with the slot's name there. The rack or the named domain is last.
     places = []
     if not above or (rack is not None and not rack.has_slot(machine.node_id)):
         config = find_domain_config(domain or machine.rack, context.domain_configs, context.racks)
         places.append((config, slot_name(config, slot)))
     if above and rack is not None:
-        held = (one.name for one in rack.slots if one.node_id == machine.node_id)
-        slot = next(held, slot_name(rack, slot))
-        if (reserved := rack.layout.slot(slot)) and reserved.floor_watts >= (
-            machine.lowest_watts or 0
-        ):
+        # The slots above take their name from the rack's slot, and its floor if that is enough.
+        occupied = (other.name for other in rack.slots if other.node_id == machine.node_id)
+        slot = next(occupied, slot_name(rack, slot))
+        reserved = rack.layout.slot(slot)
+        if reserved and reserved.floor_watts >= (machine.lowest_watts or 0):
             floor_watts = floor_watts or reserved.floor_watts
-    places[:0] = [
-        (one, slot_name(one, slot_name_above(machine.rack, slot.strip()))) for one in above
+    places_above = [
+        (config, slot_name(config, slot_name_above(machine.rack, slot.strip()))) for config in above
     ]
-    if waiting := [one for one, name in places if one.changed_layout or not one.layout.slot(name)]:
+    places = places_above + places
+
+    waiting = [
+        config for config, name in places if config.changed_layout or not config.layout.slot(name)
+    ]
+    if waiting:
         context = poll_context(
             session,
             context,
-            lambda now: all(has_reported(session, now, one, node) for one in waiting),
+            lambda latest: all(has_reported(session, latest, config, node) for config in waiting),
         )
         machine = find_machine(context.machines, node)
+
     # The rack's errors come first, since the operator named the rack's slot.
     last, *others = (
         plan_one_join(
-            session, context, context.domain_configs[one.domain_id], machine, name, floor_watts
+            session, context, context.domain_configs[config.domain_id], machine, name, floor_watts
         )
-        for one, name in reversed(places)
+        for config, name in reversed(places)
     )
     plans = (*reversed(others), last)
-    for plan in (one for one in plans if one.can_lock):
-        absent_holders(context, context.domain_configs[plan.command.domain_id])
+    for plan in plans:
+        if plan.can_lock:  # refuse now if too many nodes are absent to confirm the slot
+            absent_holders(context, context.domain_configs[plan.command.domain_id])
     return replace(
         last,
         steps=tuple(step for plan in plans for step in plan.steps),
@@ -182,7 +194,7 @@ def plan_one_join(
             f"{machine.name} runs an older esnode agent that ignores the peak and every budget "
             "set with one; the other nodes will lower their caps to compensate. Upgrade it first"
         )
-    layout_support = _known(session, context, config).layout_support
+    layout_support = _domain_state(session, context, config).layout_support
     return JoinPlan(
         steps=(
             *(layout.steps if layout else ()),
@@ -251,7 +263,7 @@ def plan_retirement(
     )
 
 
-def _known(session: Session, context: PowerContext, config: DomainConfig) -> InventoryDomain:
+def _domain_state(session: Session, context: PowerContext, config: DomainConfig) -> InventoryDomain:
     """Return a domain's state. No one agent need be a member of a rack and all domains above."""
     if is_rack_domain(config.domain_id) and not configs_above(context, config):
         return context.member_domain(config.domain_id)
@@ -261,7 +273,7 @@ def _known(session: Session, context: PowerContext, config: DomainConfig) -> Inv
 def has_reported(session: Session, context: PowerContext, config: DomainConfig, node: str) -> bool:
     """Whether the agent has the node's first report, or waiting for it would be pointless."""
     machine = find_machine(context.machines, node)
-    support = _known(session, context, config).layout_support
+    support = _domain_state(session, context, config).layout_support
     if support is None or not machine.is_reporting:
         return True
     return machine.node_id in support and machine.lowest_watts is not None
@@ -280,7 +292,7 @@ def _join_command(
     return memberships.plan_join(
         config,
         SlotAssignment(machine=machine, slot=slot),
-        domain=_known(session, context, config),
+        domain=_domain_state(session, context, config),
         machines=context.machines,
         creates_slot=creates_slot,
     )
@@ -288,7 +300,7 @@ def _join_command(
 
 def find_retiring_node(context: PowerContext, text: str) -> InventoryNode:
     """Find the node to retire, even if gossip no longer knows the node."""
-    met = {node.node_id for node in context.machines}
+    listed = {node.node_id for node in context.machines}
     names = {node_id: name for name, node_id in context.log.log.forgotten}
     configs = context.domain_configs.values()
     forgotten = {
@@ -299,36 +311,40 @@ def find_retiring_node(context: PowerContext, text: str) -> InventoryNode:
             state="forgotten",
         )
         # A node is in several domains; its rack's comes last, and wins.
-        for config in sorted(configs, key=lambda one: is_rack_domain(one.domain_id))
+        for config in sorted(configs, key=lambda config: is_rack_domain(config.domain_id))
         for slot in config.slots
-        if slot.node_id is not None and slot.node_id not in met
+        if slot.node_id is not None and slot.node_id not in listed
     }
     machines = [*context.machines, *forgotten.values()]
     # A reimaged machine shares its name with its successor, and only the old one can be retired.
-    old = [
+    retirable = [
         node
         for node in machines
         if node.name == fold_name(text)
         and not node.is_reporting
         and any(config.has_slot(node.node_id) for config in configs)
     ]
-    return old[0] if len(old) == 1 else find_machine(machines, text)
+    return retirable[0] if len(retirable) == 1 else find_machine(machines, text)
 
 
 def _newcomer(
     context: PowerContext,
     config: DomainConfig,
-    gone: InventoryNode,
+    retired: InventoryNode,
     text: str | None,
     slot: str | None,
 ) -> SlotAssignment | None:
 
     if text is None:
         return None
-    old = next((one.name for one in config.slots if one.node_id == gone.node_id), None)
-    where = slot or old
-    if where is None:
-        raise InvalidRequest(f"{gone.name} has no slot; pass --slot SLOT")
-    is_shared = sum(node.name == gone.name for node in context.machines) > 1
-    machines = [node for node in context.machines if not is_shared or node.node_id != gone.node_id]
-    return SlotAssignment(machine=find_machine(machines, text), slot=where)
+    old_slot = next(
+        (other.name for other in config.slots if other.node_id == retired.node_id), None
+    )
+    new_slot = slot or old_slot
+    if new_slot is None:
+        raise InvalidRequest(f"{retired.name} has no slot; pass --slot SLOT")
+    is_shared = sum(node.name == retired.name for node in context.machines) > 1
+    machines = [
+        node for node in context.machines if not is_shared or node.node_id != retired.node_id
+    ]
+    return SlotAssignment(machine=find_machine(machines, text), slot=new_slot)

@@ -37,24 +37,25 @@ class MigrationPlan(Plan):
         return self._send(OPTIONS_SCHEMA, dry_run=True)
 
     def _send(self, schema: str, *, dry_run: bool) -> dict[str, Any]:
-        order = {"dry_run": dry_run, **({"to": self.to} if self.to else {})}
+        body = {"dry_run": dry_run, **({"to": self.to} if self.to else {})}
         return client.request_document(
             self.job.owner.endpoint,
             f"{PATH}/{self.job.id}/move",
             schema=schema,
-            order=order,
+            order=body,
             timeout_seconds=PLACE_SECONDS,
         )
 
     def _start(self) -> dict[str, Any]:
-        again = f"esnode job migrate {self.job.id}" + (
-            f" --to {shlex.quote(self.to)}" if self.to else ""
-        )
-        with explain_if_migrated(self.job.owner.endpoint, self.job.id, again, to=self.to):
+        command = f"esnode job migrate {self.job.id}"
+        if self.to:
+            command += f" --to {shlex.quote(self.to)}"
+        with explain_if_migrated(self.job.owner.endpoint, self.job.id, command, to=self.to):
             return self._send(MOVES_SCHEMA, dry_run=False)
 
     def _execute(self, run: Run) -> bool:
-        run.job_id, started = self.job.id, run.once("move", self._start)
+        started = run.once("move", self._start)
+        run.job_id = self.job.id
         deadline = monotonic_seconds() + run.timeout_seconds
         migration = started["migrations"][0]
         if run.timeout_seconds:
@@ -78,7 +79,8 @@ class MigrationPlan(Plan):
         while True:
             if migration != reported:
                 line = f"{migration['name']}: {step_text(migration['step'])}"
-                run.session.report("waiting", line, reported := migration)
+                reported = migration
+                run.session.report("waiting", line, migration)
             if migration["outcome"] is not None:
                 return migration
             self._pause(run, deadline)
@@ -94,18 +96,19 @@ class MigrationPlan(Plan):
         self, run: Run, migration: dict[str, Any], deadline: float, *, waits: bool
     ) -> bool:
         """Wait until the replacement of a replicated server takes over; return whether it has."""
+        succeeded, failed = COPY_OVER
         reported = None
         while True:
             listed = _fetch_migrations(self.job.owner.endpoint).get("replacements", ())
             matches = [entry for entry in listed if entry["copy"] == migration["job"]]
             run.document = {**run.document, "replacements": matches}
             stage = matches[0]["stage"] if matches else "scheduled"
-            if stage == COPY_OVER[1]:
+            if stage == failed:
                 raise Incomplete(
                     f"job {self.job.id} stays; its replacement failed: {matches[0]['detail']}"
                 )
-            if stage == COPY_OVER[0] or not waits:
-                return bool(stage == COPY_OVER[0])
+            if stage == succeeded or not waits:
+                return bool(stage == succeeded)
             if matches != reported:
                 run.session.report(
                     "waiting", f"{migration['name']}: replacement {stage}", run.document

@@ -35,14 +35,14 @@ def find_node(
         more = f"; and {len(matches) - _LISTED_MAX} more" if len(matches) > _LISTED_MAX else ""
         raise InvalidRequest(f"{text!r} is ambiguous, use the id: {listed}{more}")
     if not (allows_unknown and is_id and len(written) == _ID_DIGITS):
-        _unknown(text, hint, is_short=is_id and len(written) < PREFIX_DIGITS_MIN)
+        _raise_unknown(text, hint, is_short=is_id and len(written) < PREFIX_DIGITS_MIN)
     return {"id": written, "name": written, "rack": None, "state": "unknown"}
 
 
-def _unknown(text: str, hint: str, *, is_short: bool) -> NoReturn:
-    of_id = f" (an id prefix needs at least {PREFIX_DIGITS_MIN} digits)" if is_short else ""
-    lists = hint or "`esnode nodes` lists them"
-    raise InvalidRequest(f"no node {text!r}{of_id}; {lists}")
+def _raise_unknown(text: str, hint: str, *, is_short: bool) -> NoReturn:
+    prefix_note = f" (an id prefix needs at least {PREFIX_DIGITS_MIN} digits)" if is_short else ""
+    advice = hint or "`esnode nodes` lists them"
+    raise InvalidRequest(f"no node {text!r}{prefix_note}; {advice}")
 
 
 def node_id_of(node: dict[str, Any]) -> "NodeId":

@@ -271,11 +271,10 @@ class Operator:
         if (floor_watts is None) == (static_watts is None):
             raise InvalidRequest("a slot needs exactly one of floor_watts and static_watts")
         is_static = floor_watts is None
-        watts = (
-            _watts("static_watts", static_watts)
-            if is_static
-            else _watts("floor_watts", floor_watts)
-        )
+        if is_static:
+            watts = _watts("static_watts", static_watts)
+        else:
+            watts = _watts("floor_watts", floor_watts)
         plan = plan_slot(
             self._session, rack, slot, watts, is_static=is_static, node=node, exists=exists
         )
@@ -504,10 +503,12 @@ class Operator:
             TimedOut: the job has not ended; it continues.
         """
         check_seconds("timeout_seconds", timeout_seconds)
-        found = locate_job(self._session, job)
-        node = next((node for node in found.nodes if not node.is_remote), found.owner)
+        located = locate_job(self._session, job)
+        node = next((node for node in located.nodes if not node.is_remote), located.owner)
         report = on_progress or self._session.on_progress
-        return cast("JobStatus", wait_until_ended(node.endpoint, found.id, timeout_seconds, report))
+        return cast(
+            "JobStatus", wait_until_ended(node.endpoint, located.id, timeout_seconds, report)
+        )
 
 
 def _names(names: str | Sequence[str]) -> Sequence[str]:
@@ -523,8 +524,8 @@ def _watts(name: str, value: object) -> int:
 
     try:
         return read_watts(value)
-    except BadQuantity as bad:
-        raise InvalidRequest(f"{name} {bad}") from None
+    except BadQuantity as error:
+        raise InvalidRequest(f"{name} {error}") from None
 
 
 def _ratio(name: str, value: float | Fraction) -> Fraction:

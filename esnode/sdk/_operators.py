@@ -107,10 +107,12 @@ def plan_operator_removal(session: Session, name: str, reason: str) -> OperatorR
     log = session.read_log()
     operators = log.log.operators.values()
     matches = [
-        one for one in operators if name in (one.name, str(one.operator_id), f"{one.serial:x}")
+        operator
+        for operator in operators
+        if name in (operator.name, str(operator.operator_id), f"{operator.serial:x}")
     ]
     if len(matches) != 1:
-        choices = ", ".join(f"{one.name} ({one.serial:x})" for one in operators)
+        choices = ", ".join(f"{operator.name} ({operator.serial:x})" for operator in operators)
         raise InvalidRequest(
             f"{'several operators are' if matches else 'no operator is'} called {name!r} (known: "
             f"{choices or 'none'}); pass a serial. To revoke an operator who is not in the log "
@@ -161,15 +163,15 @@ def _check_racks(session: Session, permissions: Permissions) -> None:
 
 def _check_new(session: Session, name: NodeName) -> None:
     """Raise if an operator of this name is known."""
-    own = session.keys.operator_keys
-    standing = {} if own is None else {own.operator.name: own.operator.serial}
+    keys = session.keys.operator_keys
+    serials = {} if keys is None else {keys.operator.name: keys.operator.serial}
     with contextlib.suppress(AgentUnreachable):  # reported later, when the key is registered
         operator_log = session.read_log()
-        standing |= {
+        serials |= {
             identity.name: identity.serial for identity in operator_log.log.operators.values()
         }
-    if name in standing:
+    if name in serials:
         raise InvalidRequest(
-            f"there is an operator {name} already ({standing[name]:x}): choose another name, or "
+            f"there is an operator {name} already ({serials[name]:x}): choose another name, or "
             "`esnode cluster operator remove` that one first"
         )

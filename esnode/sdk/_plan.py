@@ -58,16 +58,21 @@ def apply(
     poll_seconds: float = POLL_SECONDS,
 ) -> Outcome:
     """Apply a plan, as `Operator.apply` describes."""
-    before = session.on_progress
+    previous_callback = session.on_progress
     session.on_progress = on_progress or session.on_progress
     try:
         return Run(session, timeout_seconds, step_timeout_seconds, poll_seconds).execute(plan)
     finally:
-        session.on_progress = before
+        session.on_progress = previous_callback
 
 
 class Run:
-    """One attempt to apply a plan."""
+    """One attempt to apply a plan.
+
+    A plan's `_execute` signs its records through `append` and `append_power`, and waits for their
+    effect with `wait_for` or `confirm`. Each step has a name. The journal maps that name to the
+    step's records or result, and belongs to the plan, so the next attempt can skip what is done.
+    """
 
     def __init__(
         self,

@@ -35,7 +35,8 @@ def predict_observed_racks(
     """Predict each rack that has a budget and a node in shadow mode."""
     predictions = []
     parts = DomainParts(endpoint, socket, period_ms)
-    for rack in sorted({one["rack"] for one in cluster["nodes"] if OBSERVING_FLAG in one["flags"]}):
+    observing = (node for node in cluster["nodes"] if OBSERVING_FLAG in node["flags"])
+    for rack in sorted({node["rack"] for node in observing}):
         on_progress(f"predicting rack {rack}")
         try:
             domain, _ = read_domain(endpoint, rack, is_own=rack == cluster["asked"]["rack"])
@@ -48,7 +49,7 @@ def predict_observed_racks(
             domain |= {"budget_watts": part.budget_watts, "peak_watts": part.peak_watts}
             for line in filter(None, (note, circuits_note(rack, cluster.get("domains", ())))):
                 on_note(line)
-            if names := [one["node"] for one in domain["slots"] if one["state"] == "enforcing"]:
+            if names := [slot["node"] for slot in domain["slots"] if slot["state"] == "enforcing"]:
                 on_note(
                     f"only part of rack {rack} enforces ({shortened_list(names)}); the prediction "
                     "is for when every node does"
@@ -97,12 +98,12 @@ def predict_period(
     """Replay a rack's recorded demand. A node without a record counts as an average node."""
     layout = layout_of(domain)
     readings = read_demand(endpoint, socket, _members(layout, machines), period_ms)
-    recorded = {node_id: one for node_id, one in readings.items() if one.period_ms}
-    times = [at / 1000 for one in recorded.values() for at in one.period_ms or ()]
+    recorded = {node_id: reading for node_id, reading in readings.items() if reading.period_ms}
+    times = [time_ms / 1000 for reading in recorded.values() for time_ms in reading.period_ms or ()]
     budget_watts = domain["budget_watts"]
     peak_watts = domain.get("peak_watts")
     effect = _effect(status_setting(domain), static_watts or budget_watts, recorded)
-    is_known = any(_work_seconds(one) >= WORK_SECONDS_MIN for one in recorded.values())
+    is_known = any(_work_seconds(reading) >= WORK_SECONDS_MIN for reading in recorded.values())
     prediction = {
         "rack": domain_argument(domain["currency"]),
         "budget_watts": budget_watts,
@@ -111,7 +112,7 @@ def predict_period(
         "recorded_until": optional_utc_text(max(times, default=None)),
         **(effect if is_known else dict.fromkeys(effect)),
         "assumed_nodes": _assumed_nodes(domain, layout, recorded),
-        "estimated_nodes": [one.name for one in recorded.values() if one.capped_ratio],
+        "estimated_nodes": [reading.name for reading in recorded.values() if reading.capped_ratio],
     }
     return cast("RackPrediction", prediction)
 
@@ -120,9 +121,9 @@ def _work_seconds(reading: NodeReading) -> float:
     """Return the time from a node's first recorded work to its last."""
     first_ms, last_ms = reading.period_ms or (0, 0)
     times = [
-        min(max(at, first_ms), last_ms)
+        min(max(time_ms, first_ms), last_ms)
         for gpu in (reading.demand.gpus if reading.demand else ())
-        for at, step in zip(reading.instants_ms, gpu.steps, strict=False)
+        for time_ms, step in zip(reading.instants_ms, gpu.steps, strict=False)
         if _work_watts(gpu, step)
     ]
     return (max(times) - min(times)) / 1000 if times else 0.0
@@ -148,24 +149,24 @@ def _effect(
     layout, budget_watts, peak_watts = setting
     demands = thinned(known_demands(readings))
     present = predict_rack(layout, WATTS_MAX, demands, is_static=True)
-    ours = predict_rack(layout, budget_watts, demands, 0, peak_watts)
+    managed = predict_rack(layout, budget_watts, demands, 0, peak_watts)
     static = predict_rack(layout, static_watts, demands, is_static=True)
     gained = tuned = limits = None
-    if ours.speed_ratio is not None and static.speed_ratio:
-        gained = round(ours.speed_ratio / static.speed_ratio - 1, 4)
+    if managed.speed_ratio is not None and static.speed_ratio:
+        gained = round(managed.speed_ratio / static.speed_ratio - 1, 4)
         outlook = Outlook(layout, static_watts, static_watts, demands)
         tuned = _slowdown(outlook.predict("tuned_static", 0), present.speed_ratio)
     names = [reading.name for reading in readings.values() if reading.limited]
-    if names and ours.speed_ratio is not None:
+    if names and managed.speed_ratio is not None:
         raised = predict_rack(layout, budget_watts, lifted(demands), 0, peak_watts)
         limits = {
             "nodes": names,
-            "kept_slowdown_ratio": _slowdown(ours),
+            "kept_slowdown_ratio": _slowdown(managed),
             "lifted_slowdown_ratio": _slowdown(raised),
             "present_slowdown_ratio": _slowdown(present),
         }
     return {
-        "slowdown_ratio": _slowdown(ours, present.speed_ratio),
+        "slowdown_ratio": _slowdown(managed, present.speed_ratio),
         "static_slowdown_ratio": _slowdown(static, present.speed_ratio),
         "tuned_static_slowdown_ratio": tuned,
         "gained_ratio": gained,

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 from cluster.base.errors import Malformed
 from cluster.base.structs import replace
@@ -18,7 +19,7 @@ from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import find_domain, read_domains
 from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budget
 from esnode.power.site.changes import Budget, _new_floors, budget_of, occupied_layout
-from esnode.power.site.file import Site
+from esnode.power.site.file import Site, SiteDomain
 from esnode.sdk._bounds import Planned, compare_bounds
 from esnode.sdk._budgets import next_budget
 from esnode.sdk._context import PowerContext, fetch_context, read_first_power, read_node_power
@@ -37,7 +38,13 @@ _DOMAIN_SECONDS = 60.0
 
 
 class Reconciler:
-    """Signs one record at a time, and reports each rack's state when it changes."""
+    """Signs one record at a time, and reports each rack's state when it changes.
+
+    Each `step` compares the log with the declarations. For each rack, `_next_command` finds the
+    first missing record: the first budget, a new budget or a slot change. Only when no rack needs
+    one are the domains above racks applied, and after those the floors, because both may have to
+    wait for nodes.
+    """
 
     def __init__(
         self, session: Session, racks: Sequence[DeclaredRack], site: Site | None = None
@@ -45,7 +52,9 @@ class Reconciler:
         self._session = session
         self._racks = racks
         # A floor that has to wait must not block the domains above racks.
-        self._site = site and {key: replace(one, floor_watts=None) for key, one in site.items()}
+        self._site = site and {
+            key: replace(domain, floor_watts=None) for key, domain in site.items()
+        }
         self._heads: set[bytes] | None = None
         self._first_shares: dict[str, object] = {}
         """By rack: the nodes that its first budget would have had in the previous pass."""
@@ -65,12 +74,12 @@ class Reconciler:
 
     def _step(self, context: PowerContext) -> bool:
         log = context.log.log
-        own = self._session.keys.operator_keys
-        before = self._heads
+        keys = self._session.keys.operator_keys
+        previous_heads = self._heads
         self._heads = {head.hash for head in log.heads}
         last = last_record(context.log)
-        is_own = own and last and last.record.signed_by == own.operator.operator_id
-        if context.log.waiting or (before != self._heads and not is_own):
+        is_last_ours = keys and last and last.record.signed_by == keys.operator.operator_id
+        if context.log.waiting or (previous_heads != self._heads and not is_last_ours):
             return False  # another operator may be between two records; signing would fork the log
         if not log.heads and (registration := self._session.path / _REGISTRATION).exists():
             for line in _register(self._session, registration):
@@ -103,15 +112,18 @@ class Reconciler:
 
     def _set_floor(self, rack: str, floor: tuple[str, int], problems: list[str]) -> bool:
         """Change one slot's floor, in its rack and in the domains above."""
+        slot, watts = floor
         run = Run(self._session, _DOMAIN_SECONDS)
         try:
             with translated():
                 run.execute(
-                    plan_slot(self._session, rack, *floor, is_static=False, node=None, exists=True)
+                    plan_slot(
+                        self._session, rack, slot, watts, is_static=False, node=None, exists=True
+                    )
                 )
             self._reported.pop(rack, None)
         except EsnodeError as error:
-            self._report(rack, "; ".join((*problems, f"floor of slot {floor[0]}: {error}")))
+            self._report(rack, "; ".join((*problems, f"floor of slot {slot}: {error}")))
         return bool(run.records)
 
     def _step_domains(self, context: PowerContext) -> bool:
@@ -119,18 +131,14 @@ class Reconciler:
         site = self._site
         if site is None:
             return False
-        needs_site_key = any(
-            not is_rack_domain(domain.domain_id)
-            or domain.wiring.over(wiring_of(context.log.log, domain.racks[0]))[0].circuits
-            for domain in site.values()
-        )
-        if not needs_site_key and all(one.wiring == StatedWiring() for one in site.values()):
+        needs_site_key = any(_needs_site_key(context, domain) for domain in site.values())
+        if not needs_site_key and all(domain.wiring == StatedWiring() for domain in site.values()):
             return False
         run = Run(self._session, _DOMAIN_SECONDS)
         try:
             with translated():
-                own = self._session.keys.operator_keys
-                if needs_site_key and own is not None and own.operator.permissions.racks:
+                keys = self._session.keys.operator_keys
+                if needs_site_key and keys is not None and keys.operator.permissions.racks:
                     raise Rejected(
                         "rows, feeds, phases and banks need a key that is not restricted to racks; "
                         "with Helm, run `esnode cluster kubernetes secrets --site-key` and restart "
@@ -151,10 +159,10 @@ class Reconciler:
     def _next_command(
         self, context: PowerContext, rack: DeclaredRack, problems: list[str]
     ) -> PowerCommand | None:
-        own = self._session.keys.operator_keys
-        if own is not None and not own.operator.permissions.covers([rack.rack]):
+        keys = self._session.keys.operator_keys
+        if keys is not None and not keys.operator.permissions.covers([rack.rack]):
             raise PowerCommandError(
-                f"the key has {own.operator.permissions.describe()}; create one for all racks "
+                f"the key has {keys.operator.permissions.describe()}; create one for all racks "
                 "and restart this command"
             )
         config = context.all_domain_configs.get(rack.domain_id)
@@ -185,13 +193,15 @@ class Reconciler:
                 return effect.command
         except PowerCommandError as error:
             problems += error.lines  # removing reserved slots may make the budget fit
-        known = find_domain(read_domains(power), rack.domain_id)
-        if known is None:
+        state = find_domain(read_domains(power), rack.domain_id)
+        if state is None:
             raise PowerCommandError("waiting for a node of the budget to report it")
-        domain = next(one for one in power["currencies"] if one["currency"] == rack.domain_id)
-        waiting_for = {one["id"]: one["waiting_for"] for one in domain.get("pending_changes", ())}
+        domain = next(entry for entry in power["currencies"] if entry["currency"] == rack.domain_id)
+        waiting_for = {
+            change["id"]: change["waiting_for"] for change in domain.get("pending_changes", ())
+        }
         command = next_slot_command(
-            rack, config, domain=known, waiting_for=waiting_for, machines=context.machines
+            rack, config, domain=state, waiting_for=waiting_for, machines=context.machines
         )
         if isinstance(command, ChangePrepared):
             planned = Planned(domain_id=rack.domain_id, layout=config.layout.applying(command))
@@ -201,7 +211,8 @@ class Reconciler:
     def _sign_fallback(self, context: PowerContext, rack: DeclaredRack, layout: Layout) -> None:
         session = self._session
         key = rack.domain_id
-        present = config.fallback if (config := context.all_domain_configs.get(key)) else None
+        config = context.all_domain_configs.get(key)
+        present = config.fallback if config else None
         if rack.fallback is None or (wanted := not_raised(rack.fallback, present)) == present:
             return
         compare_bounds(session, context, Planned(domain_id=key, layout=layout, fallback=wanted))
@@ -218,11 +229,10 @@ class Reconciler:
             raise PowerCommandError("waiting briefly for more nodes")
         for node in context.machines:
             if node.rack == rack.rack and node.is_reporting:
-                power = (
-                    context.power
-                    if node.is_queried
-                    else read_node_power(self._session.endpoint, node)
-                )
+                if node.is_queried:
+                    power: dict[str, Any] | None = context.power
+                else:
+                    power = read_node_power(self._session.endpoint, node)
                 if power is None or find_domain(read_domains(power), rack.domain_id):
                     raise PowerCommandError(f"waiting for the operator log of {node.name}")
         return genesis
@@ -231,6 +241,14 @@ class Reconciler:
         if self._reported.get(subject) != line:
             self._session.report("status", f"{subject}: {line}")
         self._reported[subject] = line
+
+
+def _needs_site_key(context: PowerContext, domain: SiteDomain) -> bool:
+    """Whether a domain is above racks, or is a rack with phases or banks."""
+    if not is_rack_domain(domain.domain_id):
+        return True
+    wiring, _ = domain.wiring.over(wiring_of(context.log.log, domain.racks[0]))
+    return bool(wiring.circuits)
 
 
 def _next_floor(
@@ -249,7 +267,7 @@ def _next_floor(
     if not all(config.has_slot(node.node_id) for node in nodes):
         # An empty slot may have been enlarged for the node that waits.
         occupied = {slot.name for slot in layout.slots if slot.node_id}
-        floors = [floor for floor in floors if floor[0] in occupied]
+        floors = [(name, watts) for name, watts in floors if name in occupied]
     return floors[0] if floors else None
 
 

@@ -318,14 +318,17 @@ def _sign_reclaims(
     plan = _fetch_plan(run.session, dead)
     _check_silent(plan, off)
     current = {job["id"]: job for job in plan["jobs"]}
-    kept = off - {node.id for node in dead}
+    still_members = off - {node.id for node in dead}
     for job in shown:
         if job["id"] not in current:
             continue
         job |= current[job["id"]]
         if job["to_node"] is None:
             continue
-        for node in (*([] if job["is_signed"] else [job["from_node"]]), *sorted(kept)):
+        from_nodes = sorted(still_members)
+        if not job["is_signed"]:
+            from_nodes.insert(0, job["from_node"])
+        for node in from_nodes:
             command = Reclaim(
                 job=job["id"],
                 epoch=job["epoch"],

@@ -29,21 +29,24 @@ def missing_jobs(
     for node_id in node_ids:
         row = rows.get(node_id)
         if row is None or not _has_final_state(row):
-            warnings |= {} if has_all_records else {node_id: _UNKNOWN}
+            if not has_all_records:
+                warnings[node_id] = _UNKNOWN
             continue
         # An interrupted or concurrent recovery may have reassigned some jobs already.
         since = int(unix_seconds()) - (row["last_heard_seconds"] or 0) - _CLOCK_ERROR_SECONDS
-        recent = (one for one in records if one.record.written_unix_seconds >= since)
-        found = {job["id"] for job in plan["jobs"] if job["from_node"] == node_id} | {
+        recent = (signed for signed in records if signed.record.written_unix_seconds >= since)
+        recovered = {job["id"] for job in plan["jobs"] if job["from_node"] == node_id}
+        reassigned = {
             job
             for job, reclaim in read_workload_commands(recent).reclaimed.items()
             if reclaim.from_node.hex() == node_id
         }
+        known_jobs = recovered | reassigned
         reported = (row["jobs"]["running"] or 0) + (row["jobs"]["queued"] or 0)
-        if reported > len(found):
+        if reported > len(known_jobs):
             warnings[node_id] = (
-                f"{reported - len(found)} of {reported} MISSING: no responding node has a backup. "
-                "Submit again any job that had not ended when the node failed"
+                f"{reported - len(known_jobs)} of {reported} MISSING: no responding node has a "
+                "backup. Submit again any job that had not ended when the node failed"
             )
     return warnings
 

@@ -93,6 +93,8 @@ def plan_power_recovery(
             )
         step = partial(PowerRecovery, domain_id=domain_id, node_id=node_id, off=off)
         error = ""
+        # A failed retirement is only noted in the preview. A replacement that cannot join is an
+        # error.
         try:
             _next_command(session, context, step(replacement=None, line=""), "")
         except PowerCommandError as refused:
@@ -100,7 +102,8 @@ def plan_power_recovery(
             line += f". NOT possible now: {error}"
         else:
             _next_command(session, context, step(replacement=assignment, line=""), "")
-        line += f". {misfit}" if misfit else ""
+        if misfit:
+            line += f". {misfit}"
         steps.append(step(replacement=assignment, line=line, error=error, misfit=misfit))
     return steps
 
@@ -122,14 +125,12 @@ def _why_too_large(node: InventoryNode, slot: Slot, domain_id: PowerDomainId) ->
     if floor_watts <= slot.floor_watts:
         return ""
     remedy = f"`esnode power join {node.name} --slot {slot.name} --floor {floor_watts}`"
+    advice = "join it to its rack with that floor"
+    if is_rack_domain(domain_id):
+        advice = f"run {remedy} in that rack"
     return (
         f"{node.name} needs a floor of {floor_watts:,} W, so it cannot take slot {slot.name} of "
-        f"{domain_id} with {slot.floor_watts:,} W. After the recovery, "
-        + (
-            f"run {remedy} in that rack"
-            if is_rack_domain(domain_id)
-            else "join it to its rack with that floor"
-        )
+        f"{domain_id} with {slot.floor_watts:,} W. After the recovery, {advice}"
     )
 
 
@@ -149,9 +150,9 @@ def recover_power(
         config = context.domain_configs.get(step.domain_id)
         if config is None:
             return
-        known = member_state(session, context, config)
-        if known.epoch is None or step.node_id in config.members_of(known.epoch):
-            absent = ", ".join(known.absent) or "the remaining nodes"
+        state = member_state(session, context, config)
+        if state.epoch is None or step.node_id in config.members_of(state.epoch):
+            absent = ", ".join(state.absent) or "the remaining nodes"
             raise PowerCommandError(f"{step.domain_id} waits for an acknowledgement from {absent}")
 
     # Retire every node before waiting: a dead node cannot acknowledge another's retirement.
@@ -213,7 +214,7 @@ def _next_command(
 ) -> RetireCommand | JoinCommand | BudgetSet | None:
     """Return the record that the step still needs. Raises `PowerCommandError`."""
     config = context.domain_configs.get(step.domain_id)
-    new = step.replacement
+    replacement = step.replacement
     if config is None:  # the step of another node has removed this circuit
         return None
     if rack_tag_in(config.domain_id) and _is_deserted(config, step.off):
@@ -221,29 +222,31 @@ def _next_command(
         removal = removal_step("", config.domain_id, step.line)
         check_bounds(session, context, removal, lifts=(Kind.LIMIT, Kind.CUT))
         return removal_command(context, config)
-    if new is not None and not config.has_slot(step.node_id):
-        new = None  # another run has given the slot away
-    if _is_retired(config, step.node_id) and new is None:
+    if replacement is not None and not config.has_slot(step.node_id):
+        replacement = None  # another run has given the slot away
+    if _is_retired(config, step.node_id) and replacement is None:
         return None
     if _is_deserted(config, step.off):
         name = domain_argument(config.domain_id)
         nodes = config.holders
-        dead = " ".join(f"--powered-off {context.names.get(one, one.short)}" for one in nodes)
+        dead = " ".join(
+            f"--powered-off {context.names.get(node_id, node_id.short)}" for node_id in nodes
+        )
         raise PowerCommandError(
             f"no node of {config.domain_id} is left to take its watts. Once a new node has joined "
             f"the cluster there, run `esnode power reset {name} {dead}`"
         )
-    known = member_state(session, context, config)
-    if new is not None and _is_retired(config, step.node_id):
-        return plan_join(config, new, domain=known, machines=context.machines)
+    state = member_state(session, context, config)
+    if replacement is not None and _is_retired(config, step.node_id):
+        return plan_join(config, replacement, domain=state, machines=context.machines)
     # The status omits a node whose name was released.
     unlisted = InventoryNode(node_id=step.node_id, name=step.node_id.short, rack="", state="failed")
     return plan_retire(
         config,
         next((node for node in context.machines if node.node_id == step.node_id), unlisted),
         evidence=evidence,
-        newcomer=new,
-        domain=known,
+        newcomer=replacement,
+        domain=state,
         machines=context.machines,
         is_insisting=bool(step.off - {step.node_id}),
     ).command

@@ -31,14 +31,14 @@ def check_release(
     """
     nodes = [node for node in context.machines if _loses_last_budget(context, node, removed)]
     required: dict[str, bool] = {}
-    own: dict[str, bool] = {}
+    self_reported: dict[str, bool] = {}
     for node in nodes:
         document = (documents or {}).get(node.node_id) or read_first_power(session.endpoint, [node])
         reported = document.get("requires_budget", {})
         required |= reported  # the peers know the last setting of a node that is down
         if node.node_id.hex() in reported:
-            own[node.node_id.hex()] = reported[node.node_id.hex()]
-    required |= own
+            self_reported[node.node_id.hex()] = reported[node.node_id.hex()]
+    required |= self_reported
     unknown = [node for node in nodes if node.node_id.hex() not in required]
     # A cluster that has not begun to upgrade keeps the command, with the warning that it had.
     is_upgrading = "requires_budget" in context.power or bool(required)
@@ -88,7 +88,9 @@ def confirm_release(run: Run, nodes: Sequence[InventoryNode]) -> bool:
 
     def check() -> tuple[bool, str]:
         endpoint = run.session.endpoint
-        waiting[:] = [n for n in waiting if not _is_released(read_first_power(endpoint, [n]))]
+        waiting[:] = [
+            node for node in waiting if not _is_released(read_first_power(endpoint, [node]))
+        ]
         line = f"{len(nodes) - len(waiting)} of {len(nodes)} reachable nodes are released"
         return not waiting, line + (f"; waiting for {_names(waiting)}" if waiting else "")
 

@@ -38,31 +38,33 @@ class ResetPlan(Plan):
     reports: Reports
 
     def _execute(self, run: Run) -> bool:
-        first = self.command
-        run.append_power("close", first, self.context, is_last=False)
-        prefix = f"{first.epoch.number}-"
+        closing = self.command
+        run.append_power("close", closing, self.context, is_last=False)
+        prefix = f"{closing.epoch.number}-"
+
+        def has_dropped(report: dict[str, Any]) -> bool:
+            return str(report.get("reset_token")).startswith(prefix)
 
         def plan_reopening() -> RetireCommand:
-            reports = self._wait(
-                run, "drop to the floor", lambda one: str(one.get("reset_token")).startswith(prefix)
-            )
-            return reset.plan_reopening(
-                first, {node: one["reset_token"] for node, one in reports.items()}
+            reports = self._wait(run, "drop to the floor", has_dropped)
+            tokens = {node: report["reset_token"] for node, report in reports.items()}
+            return reset.plan_reopening(closing, tokens)
+
+        reopening = run.once("reopening", plan_reopening)
+        run.append_power("reopen", reopening, fetch_context(run.session))
+        epoch = [reopening.epoch.number + 1, reopening.rank]
+
+        def has_reopened(report: dict[str, Any]) -> bool:
+            return (
+                report.get("epoch") == epoch
+                and report["state"] != "starting"
+                and closing.domain_id not in report["quarantined"]
             )
 
-        second = run.once("reopening", plan_reopening)
-        run.append_power("reopen", second, fetch_context(run.session))
-        epoch = [second.epoch.number + 1, second.rank]
-        reports = self._wait(
-            run,
-            "open a new ledger",
-            lambda one: (
-                one.get("epoch") == epoch
-                and one["state"] != "starting"
-                and first.domain_id not in one["quarantined"]
-            ),
-        )
-        for other in sorted({name for one in reports.values() for name in one["quarantined"]}):
+        reports = self._wait(run, "open a new ledger", has_reopened)
+        for other in sorted(
+            {name for report in reports.values() for name in report["quarantined"]}
+        ):
             run.session.note(
                 f"a node stays at its floor, because its ledger of {other} is quarantined too; "
                 f"run `esnode power reset {domain_argument(other)}`"
@@ -117,18 +119,21 @@ def _read(
     for node in nodes:
         try:
             power = read_first_power(endpoint, [node])
-            domains = (one for one in power["currencies"] if one["currency"] == record.domain_id)
+            domains = (
+                domain for domain in power["currencies"] if domain["currency"] == record.domain_id
+            )
             quarantined = [
-                one["currency"]
-                for one in power["currencies"]
-                for slot in one["slots"]
+                domain["currency"]
+                for domain in power["currencies"]
+                for slot in domain["slots"]
                 if (slot["node_id"], slot["state"]) == (node.node_id.hex(), "quarantined")
             ]
-            own = {"state": power["state"], "quarantined": quarantined}
+            node_state = {"state": power["state"], "quarantined": quarantined}
             # A node that takes a dead member's slot does not show a row before it has a ledger.
-            is_current = any("reset_token" in one for one in power["currencies"])
-            unlisted = [{"reset_token": None}] * (is_current and node.node_id not in record.members)
-            reports[node.node_id] = next(chain(domains, unlisted)) | own
+            is_current = any("reset_token" in domain for domain in power["currencies"])
+            is_newcomer = is_current and node.node_id not in record.members
+            unlisted = [{"reset_token": None}] if is_newcomer else []
+            reports[node.node_id] = next(chain(domains, unlisted)) | node_state
         except (AgentRefused, AgentUnreachable, KeyError, TypeError, StopIteration):
             reports[node.node_id] = {}
     return reports

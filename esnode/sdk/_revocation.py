@@ -16,19 +16,22 @@ def revocation_loss(
     """Describe the key's commands on merged branches if a member may be too old to keep them."""
     log = verified.log
     last = last_record(verified)
-    names = {key: one.name for key, one in log.operators.items() if one.serial == serial}
-    aside = {signed.hash: signed for signed in (*log.records, *log.links)}
+    names = {
+        key: operator.name for key, operator in log.operators.items() if operator.serial == serial
+    }
+    # Remove the longest branch, from its head back to the root. The other branches remain.
+    side_branches = {signed.hash: signed for signed in (*log.records, *log.links)}
     key = last.hash if last else b""
-    while key in aside:
-        key = aside.pop(key).record.previous
+    while key in side_branches:
+        key = side_branches.pop(key).record.previous
     lines = [
         record_line(signed, operator_of=names.__getitem__)
-        for signed in aside.values()
+        for signed in side_branches.values()
         if signed.record.signed_by in names and subject_of(signed.record.statement)
     ]
     if not lines:
         return ""
-    members = (one for one in read_status()["nodes"] if one["state"] not in ("left", "removed"))
+    members = (node for node in read_status()["nodes"] if node["state"] not in ("left", "removed"))
     versions = ((node["name"], node["version"] or "0.0.0") for node in members)
     if not (older := who_lacks(Feature.MERGES, versions)):
         return ""

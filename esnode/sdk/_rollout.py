@@ -129,7 +129,9 @@ def rollout(goal: Goal, status: Mapping[str, Any]) -> Rollout:
     """Judge a `ClusterGoal` by the cluster status, and any other goal by a power document."""
     if isinstance(goal, ClusterGoal):
         return _freeze(goal, status) if isinstance(goal, FreezeGoal) else _site(goal, status)
-    domain = next((one for one in status["currencies"] if one["currency"] == goal.domain_id), None)
+    domain = next(
+        (entry for entry in status["currencies"] if entry["currency"] == goal.domain_id), None
+    )
     if domain is None:
         return Rollout(reason=f"no node has reported {domain_argument(goal.domain_id)} yet")
     match goal:
@@ -148,7 +150,7 @@ def rollout(goal: Goal, status: Mapping[str, Any]) -> Rollout:
 
 
 def _node_slots(domain: DomainStatus) -> Iterator[tuple[str, SlotStatus]]:
-    slots = (one for one in domain["slots"] if one["state"] not in ("static", "empty", "off"))
+    slots = (slot for slot in domain["slots"] if slot["state"] not in ("static", "empty", "off"))
     return ((slot["node"] or slot["slot"], slot) for slot in slots)
 
 
@@ -168,7 +170,8 @@ def _counted(nodes: Mapping[str, NodeProgress], verb: str) -> Rollout:
         ("waiting for", NodeProgress.PENDING),
         ("not reachable:", NodeProgress.UNREACHABLE),
     ):
-        line += f"; {label} {shortened_list(names)}" if (names := result.names(progress)) else ""
+        if names := result.names(progress):
+            line += f"; {label} {shortened_list(names)}"
     return replace(result, reason=line)
 
 
@@ -180,7 +183,9 @@ def _budget(goal: BudgetGoal, domain: DomainStatus) -> Rollout:
         is_current = not slot["is_behind"] and (slot["version"] or 0) >= domain["version"]
         return is_current and slot["state"] != "missing"
 
-    nodes = {name: _progress(one, is_applied=is_applied(one)) for name, one in _node_slots(domain)}
+    nodes = {
+        name: _progress(slot, is_applied=is_applied(slot)) for name, slot in _node_slots(domain)
+    }
     result = _counted(nodes, "enforce the new budget")
     if result.names(NodeProgress.PENDING):
         return result
@@ -223,32 +228,34 @@ def _fallback(goal: FallbackGoal, domain: DomainStatus) -> Rollout:
 
 
 def _member(goal: MemberGoal, domain: DomainStatus) -> Rollout:
-    for slot in (one for one in domain["slots"] if one["node_id"] == goal.node_id):
-        holds = slot["state"] in ("enforcing", "static")
-        is_shadow = bool(slot.get("is_observing"))
-        state = "shadow mode" if is_shadow else slot["state"]
-        return Rollout(
-            nodes={goal.name: _progress(slot, is_applied=holds)},
-            holds=holds,
-            is_shadow=is_shadow,
-            reason=f"{goal.name} in slot {slot['slot']}: {state}",
-        )
-    return Rollout(reason=f"{goal.name} is not in its slot yet")
+    slot = next((slot for slot in domain["slots"] if slot["node_id"] == goal.node_id), None)
+    if slot is None:
+        return Rollout(reason=f"{goal.name} is not in its slot yet")
+    holds = slot["state"] in ("enforcing", "static")
+    is_shadow = bool(slot.get("is_observing"))
+    state = "shadow mode" if is_shadow else slot["state"]
+    return Rollout(
+        nodes={goal.name: _progress(slot, is_applied=holds)},
+        holds=holds,
+        is_shadow=is_shadow,
+        reason=f"{goal.name} in slot {slot['slot']}: {state}",
+    )
 
 
 def _layout(goal: LayoutGoal, domain: DomainStatus) -> Rollout:
     """A node in shadow mode has no cap to lower, and reads the log before it sets its first."""
     observing = {name for name, slot in _node_slots(domain) if slot.get("is_observing")}
-    for change in (one for one in domain.get("pending_changes", ()) if one["id"] == goal.change_id):
-        if names := [
-            one for one in change["waiting_for"] if one not in {*goal.covered, *observing}
-        ]:
-            nodes = dict.fromkeys(names, NodeProgress.PENDING)
-            return Rollout(nodes=nodes, reason=f"waiting for {', '.join(names)} to acknowledge")
-        if observing:
-            return Rollout(is_shadow=True, reason="nodes in shadow mode need not acknowledge")
-        return Rollout(holds=True, reason="all nodes acknowledged the change")
-    return Rollout(reason="waiting for the rack to report the change")
+    changes = domain.get("pending_changes", ())
+    change = next((change for change in changes if change["id"] == goal.change_id), None)
+    if change is None:
+        return Rollout(reason="waiting for the rack to report the change")
+    excused = {*goal.covered, *observing}
+    if names := [name for name in change["waiting_for"] if name not in excused]:
+        nodes = dict.fromkeys(names, NodeProgress.PENDING)
+        return Rollout(nodes=nodes, reason=f"waiting for {', '.join(names)} to acknowledge")
+    if observing:
+        return Rollout(is_shadow=True, reason="nodes in shadow mode need not acknowledge")
+    return Rollout(holds=True, reason="all nodes acknowledged the change")
 
 
 def _retirement(goal: RetirementGoal, domain: DomainStatus) -> Rollout:
@@ -297,7 +304,7 @@ def _freeze(goal: FreezeGoal, status: Mapping[str, Any]) -> Rollout:
 
 
 def _site(goal: SiteGoal, status: Mapping[str, Any]) -> Rollout:
-    known = {one["id"]: one for one in status.get("domains", ())}
+    known = {domain["id"]: domain for domain in status.get("domains", ())}
     for rack in status["racks"]:
         known[rack_domain_id(rack["id"])] = rack.get("domain") or rack["power"]
     keys = (key for key in goal.domain_ids if key in known or not is_rack_domain(key))

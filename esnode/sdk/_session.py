@@ -32,7 +32,12 @@ _T = TypeVar("_T")
 
 
 class Session:
-    """The state that plans share. The keys are loaded on first use, because jobs need none."""
+    """The state that plans share: the agent, the operator's keys and the verified log.
+
+    A session reads the cluster, signs records and reports progress. Within `snapshot` and
+    `many_steps`, it reuses what it has read. The keys are loaded on first use, because jobs need
+    none.
+    """
 
     def __init__(
         self,
@@ -47,8 +52,9 @@ class Session:
         self._operator_dir = operator_dir
         self._cluster = cluster
         self._snapshot: dict[str, Any] | None = None
-        self._inventory: tuple[float, tuple[InventoryNode, ...]] = -inf, ()
-        """Until when `many_steps` may reuse the nodes, and the nodes."""
+        self._machines: tuple[InventoryNode, ...] = ()
+        self._machines_expire_at = -inf
+        """Until when `many_steps` may reuse `_machines`."""
         self._has_many_steps = False
         self._log: VerifiedLog | None = None
 
@@ -77,11 +83,13 @@ class Session:
         """Return the cluster's nodes. Raises as `read_machines` does."""
         from esnode.power.admin.inventory import read_machines
 
-        if self._has_many_steps and not is_fresh and monotonic_seconds() < self._inventory[0]:
-            return self._inventory[1]
-        nodes = read_machines(status := self.fetch("status", self.status, is_fresh=is_fresh))
+        if self._has_many_steps and not is_fresh and monotonic_seconds() < self._machines_expire_at:
+            return self._machines
+        status = self.fetch("status", self.status, is_fresh=is_fresh)
+        nodes = read_machines(status)
         if "summarized_racks" not in status:
-            self._inventory = monotonic_seconds() + len(nodes) * _REUSE_SECONDS_PER_NODE, nodes
+            self._machines = nodes
+            self._machines_expire_at = monotonic_seconds() + len(nodes) * _REUSE_SECONDS_PER_NODE
         return nodes
 
     def fetch(self, name: str, read: Callable[[], _T], *, is_fresh: bool = False) -> _T:
@@ -99,12 +107,14 @@ class Session:
     @property
     def path(self) -> Path:
         """The key directory."""
-        return self._loaded[0]
+        path, _ = self._loaded
+        return path
 
     @property
     def keys(self) -> "OperatorCredentials":
         """The operator key, the authority key, or both."""
-        return self._loaded[1]
+        _, keys = self._loaded
+        return keys
 
     def report(
         self, kind: ProgressKind, message: str, document: Mapping[str, Any] | None = None
@@ -135,7 +145,7 @@ class Session:
                 (node["id"], node["name"], node["rack"], node["state"])
                 for node in document["nodes"]
             ]
-        if "summarized_racks" in document and {*racks} - {one["id"] for one in document["racks"]}:
+        if "summarized_racks" in document and {*racks} - {rack["id"] for rack in document["racks"]}:
             return self.status()
         return document
 
@@ -143,15 +153,15 @@ class Session:
         """Fetch the operator log and verify it against the authority certificate."""
         from esnode.sdk._log import refresh_log
 
-        log = self._log = refresh_log(self.endpoint, self.keys.authority, self._log)
-        return log
+        self._log = refresh_log(self.endpoint, self.keys.authority, self._log)
+        return self._log
 
     def require_operator(self, rack: str | None = None) -> None:
         """Raise unless the key may change this rack's power or, without one, the whole cluster."""
-        if (own := self.keys.operator_keys) is None:
+        if (keys := self.keys.operator_keys) is None:
             return
-        name = own.operator.name
-        permissions = own.operator.permissions
+        name = keys.operator.name
+        permissions = keys.operator.permissions
         is_scoped = (
             rack is not None
             and permissions.role == "operator"
@@ -229,11 +239,9 @@ class Session:
 
     def endpoint_for(self, *, via: str, to: str) -> "AgentEndpoint":
         """Return an endpoint for node `to`, reached through this agent, which is node `via`."""
-        return (
-            self.endpoint
-            if via == to
-            else replace(self.endpoint, wrap=partial(self._seal, via, to))
-        )
+        if via == to:
+            return self.endpoint
+        return replace(self.endpoint, wrap=partial(self._seal, via, to))
 
     def _seal(
         self, via: str, to: str, path: str, body: Mapping[str, object] | None

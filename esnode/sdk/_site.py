@@ -69,7 +69,13 @@ _NO_BUDGET = Budget(WATTS_MAX, None)
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
 class SitePlan(Plan):
-    """The changes that a site file requires, in order."""
+    """The changes that a site file requires, in order.
+
+    They are applied in three parts, with a wait for enforcement between them: first the stages
+    before `Action.DIVIDE`, which tighten bounds; then those that raise budgets; and last those that
+    take racks out of domains or remove domains. So no watts are handed out before the nodes that
+    held them have let go.
+    """
 
     context: PowerContext
     site: Site
@@ -84,13 +90,13 @@ class SitePlan(Plan):
             _wait_for_bounds(run, next_domains, "no rack has left its domain")
         self._apply_stages(run, Action.REMOVE_RACKS, inf)
         if run.timeout_seconds:
-            changed = (one.domain_id for one in self.changes if one.layout is not None)
+            changed = (change.domain_id for change in self.changes if change.layout is not None)
             _wait_for_bounds(run, changed, "every change is signed")
         run.wait_for(
             *(
-                FallbackGoal(one.domain_id, one.fallback.watts)
-                for one in self.changes
-                if one.fallback
+                FallbackGoal(change.domain_id, change.fallback.watts)
+                for change in self.changes
+                if change.fallback
             ),
             summary="fallbacks hold",
             failure="every change is signed, but only {}",
@@ -111,12 +117,12 @@ class SitePlan(Plan):
 
     def _bounds_before_leaving(self) -> Iterator[PowerDomainId]:
         """Yield the domains that will bound the racks that leave another, or lose a pruned one."""
-        removals = (one for one in self.changes if one.action is Action.REMOVE_RACKS)
-        leaving = {rack for one in removals for rack in one.racks}
-        if any(one.action is Action.REMOVE for one in self.changes):
-            grown = (one for one in self.changes if one.action is Action.CHANGE_RACKS)
-            leaving.update(rack for one in grown for rack in one.racks)
-        return (key for key, one in self.site.items() if leaving.intersection(one.racks))
+        removals = (change for change in self.changes if change.action is Action.REMOVE_RACKS)
+        leaving = {rack for change in removals for rack in change.racks}
+        if any(change.action is Action.REMOVE for change in self.changes):
+            grown = (change for change in self.changes if change.action is Action.CHANGE_RACKS)
+            leaving.update(rack for change in grown for rack in change.racks)
+        return (key for key, domain in self.site.items() if leaving.intersection(domain.racks))
 
     def _bounds_before_raising(self) -> Iterator[PowerDomainId]:
         """Yield what this plan tightens, and whatever an interrupted one may have tightened."""
@@ -127,19 +133,24 @@ class SitePlan(Plan):
             if change.stage < Action.DIVIDE:
                 yield change.domain_id
             elif change.action is Action.FIXED_RACK:
-                yield PowerDomainId(change.load[0])
+                rack_domain, _ = change.load
+                yield PowerDomainId(rack_domain)
         divided = dict(self.context.divided_domains)
-        for one in (change for change in self.changes if change.parts):
-            divided[one.domain_id] = _declaration(one)
+        for change in self.changes:
+            if change.parts:
+                divided[change.domain_id] = _declaration(change)
         for domain_id in divided:
             leaves = leaves_of(domain_id, divided)
-            yield from leaves if changed & {domain_id, *leaves} else ()
+            if changed & {domain_id, *leaves}:
+                yield from leaves
 
     def _apply(self, run: Run, change: SiteChange) -> None:
         session = run.session
         name = domain_argument(change.domain_id)
-        place = f" (step {self.changes.index(change) + 1} of {len(self.changes)})"
-        session.report("status", describe(change) + place * (len(self.changes) > 9))
+        line = describe(change)
+        if len(self.changes) > 9:
+            line += f" (step {self.changes.index(change) + 1} of {len(self.changes)})"
+        session.report("status", line)
         if change.action is Action.FALLBACK:
             self._apply_fallback(run, change)
             return
@@ -183,7 +194,7 @@ class SitePlan(Plan):
         key = change.domain_id
         after = change.after
         earlier = reversed(self.changes[: self.changes.index(change)])
-        planned = (one.after for one in earlier if one.domain_id == key and one.after)
+        planned = (other.after for other in earlier if other.domain_id == key and other.after)
         expected = next(planned, _budget_in(self.context, key))
         present = _budget_in(context, key)
         if present in (expected, after):
@@ -259,7 +270,7 @@ def _check_fixed_rack(context: PowerContext, name: str, watts: int) -> None:
 
 def _plan_budget(session: Session, change: SiteChange, budget: Budget) -> Plan:
     name = domain_argument(change.domain_id)
-    (watts, peak_watts) = budget
+    watts, peak_watts = budget
     if change.action in (Action.CREATE_DOMAIN, Action.CHANGE_RACKS) and change.racks:
         return plan_domain(
             session,
@@ -277,7 +288,7 @@ def _plan_budget(session: Session, change: SiteChange, budget: Budget) -> Plan:
     )
 
 
-def _wait_for_bounds(run: Run, domain_ids: Iterable[PowerDomainId], so_far: str) -> None:
+def _wait_for_bounds(run: Run, domain_ids: Iterable[PowerDomainId], progress: str) -> None:
     """Wait until the caps of each domain are within its budget. A failed node need not answer."""
     configs = domain_configs_of(run.session.read_log().log)
     keys = (key for key in dict.fromkeys(domain_ids) if key in configs)
@@ -286,7 +297,7 @@ def _wait_for_bounds(run: Run, domain_ids: Iterable[PowerDomainId], so_far: str)
         *(BudgetGoal(key, configs[key].version.sequence, bool(rack_tag_in(key))) for key in keys),
         summary="changed budgets hold",
         seconds=max(run.timeout_seconds, run.step_timeout_seconds),
-        failure=f"{so_far}, but only {{}}. Apply the file again to go on",
+        failure=f"{progress}, but only {{}}. Apply the file again to go on",
     )
 
 
@@ -295,21 +306,23 @@ def plan_site(
 ) -> SitePlan:
     """Plan a site. Without `has_racks`, another signer creates and changes the racks."""
     context = fetch_context(session)
-    own = session.keys.operator_keys
+    keys = session.keys.operator_keys
 
-    def kept(config: DomainConfig, budget: Budget) -> Budget:
-        signer = own.operator if own else None
+    def within_cuts(config: DomainConfig, budget: Budget) -> Budget:
+        signer = keys.operator if keys else None
         return Budget(*within_cut(*budget, config=config, log=context.log.log, signer=signer))
 
     state = SiteState(
         configs=context.all_domain_configs,
         divided=context.divided_domains,
-        racks={key: _whole_racks(context, one) for key, one in context.all_domain_configs.items()},
+        racks={
+            key: _whole_racks(context, config) for key, config in context.all_domain_configs.items()
+        },
         machines=context.machines,
         older_racks=older_racks(context),
         rack_layouts=_rack_layouts(session, context, site),
-        within_cut=lambda config, budget: budget if undo_cuts else kept(config, budget),
-        is_cut=lambda config: kept(config, _NO_BUDGET) != _NO_BUDGET,
+        within_cut=lambda config, budget: budget if undo_cuts else within_cuts(config, budget),
+        is_cut=lambda config: within_cuts(config, _NO_BUDGET) != _NO_BUDGET,
         fallback_ceiling=partial(_fallback_ceiling, log=context.log.log),
         undo_cuts=undo_cuts,
     )
@@ -319,7 +332,7 @@ def plan_site(
     site = {**site, **wiring.kept}
     with _budgets.explaining_floors(session, context):
         changes, warnings = compare_site(site, state, prune=prune)
-    changes = [one for one in changes if has_racks or not is_rack_domain(one.domain_id)]
+    changes = [change for change in changes if has_racks or not is_rack_domain(change.domain_id)]
     plans = _planned_domains(context, site, state, changes)
     warnings += _compare_all_bounds(session, context, site, plans.values())
     raise_if_any(first_errors(_refusals(session, context, site, changes)))
@@ -354,23 +367,27 @@ def _fallback_warnings(
     """Check the feeds of each new fallback, and warn of a raise far above an existing one."""
     warnings = list[str]()
     errors = list[str]()
-    changed = {one.domain_id for one in changes if one.action is Action.FALLBACK}
-    raised = {one.domain_id for one in changes if one.action is Action.RAISE} - changed
-    for key, one in site.items():
+    changed = {change.domain_id for change in changes if change.action is Action.FALLBACK}
+    raised = {change.domain_id for change in changes if change.action is Action.RAISE} - changed
+    for key, domain in site.items():
         config = context.all_domain_configs.get(key)
         notes = list[str]()
-        if one.fallback and key in changed:
-            racks = one.racks or {node.rack for node in context.machines if node.name in one.nodes}
+        if domain.fallback and key in changed:
+            racks = domain.racks or {
+                node.rack for node in context.machines if node.name in domain.nodes
+            }
             try:
-                notes = check_feeds(session, context, key, racks, one.fallback, one.limit_watts)
+                notes = check_feeds(
+                    session, context, key, racks, domain.fallback, domain.limit_watts
+                )
             except PowerCommandError as error:
-                errors += map(one.problem, error.lines)
+                errors += map(domain.problem, error.lines)
             planned = plans[key]
             if planned.fallback and planned.layout:
-                notes.append(absence_note(planned.fallback, one.limit_watts, planned.layout))
+                notes.append(absence_note(planned.fallback, domain.limit_watts, planned.layout))
         elif config and config.fallback and key in raised:
-            notes += fallback_notes(config.fallback, one.limit_watts, {})
-        warnings += (f"{one.name}: {line}" for line in notes)
+            notes += fallback_notes(config.fallback, domain.limit_watts, {})
+        warnings += (f"{domain.name}: {line}" for line in notes)
     raise_if_any(first_errors(errors))
     return warnings
 
@@ -396,7 +413,8 @@ def _planned(
     lifts: tuple[Kind, ...] = ()
     for step in steps:
         if step.action is Action.FLOOR and layout is not None:
-            slot = Slot(name=step.load[0], floor_watts=step.load[1])
+            name, floor_watts = step.load
+            slot = Slot(name=name, floor_watts=floor_watts)
             layout = layout.applying(ChangePrepared(domain_id=key, slots=(slot,)))
         elif step.action is Action.FALLBACK and step.fallback:
             fallback = step.fallback
@@ -460,13 +478,15 @@ def next_nested_plan(session: Session, context: PowerContext, site: Site) -> Pla
     A node or static load that a rack has gained comes first.
     """
     configs = context.domain_configs
-    for rack in (configs[one] for one in site if is_rack_domain(one)):
+    for rack in (configs[key] for key in site if is_rack_domain(key)):
         name = domain_argument(rack.domain_id)
         for above in domains_above(name, configs.values(), context.machines):
             for slot in rack.slots:
                 nested = nested_slot_name(name, slot.name)
-                known = above.layout.slot(nested)
-                if slot.is_static and (known is None or known.floor_watts < slot.floor_watts):
+                slot_above = above.layout.slot(nested)
+                if slot.is_static and (
+                    slot_above is None or slot_above.floor_watts < slot.floor_watts
+                ):
                     return plan_slot(
                         session,
                         above.domain_id,
@@ -488,7 +508,7 @@ def _rack_layouts(
     layouts = {}
     unknown = []
     errors = list[str]()
-    for rack in (one for one in site.values() if is_rack_domain(one.domain_id)):
+    for rack in (domain for domain in site.values() if is_rack_domain(domain.domain_id)):
         if config := context.all_domain_configs.get(rack.domain_id):
             layouts[rack.domain_id] = occupied_layout(config)
         elif rack.racks[0] not in context.racks:
@@ -522,8 +542,8 @@ def _refusals(
     session: Session, context: PowerContext, site: Site, changes: Sequence[SiteChange]
 ) -> Iterator[str]:
     """Try each step that does not depend on an earlier one, so that none fails half-way."""
-    lowered = {one.domain_id for one in changes if one.action is Action.LOWER}
-    pending = {key for key, one in context.domain_configs.items() if one.layout.pending}
+    lowered = {change.domain_id for change in changes if change.action is Action.LOWER}
+    pending = {key for key, config in context.domain_configs.items() if config.layout.pending}
     divided = context.divided_domains
     in_minority = minority_refusals(context)
     reshaped: set[PowerDomainId] = set()
@@ -543,10 +563,11 @@ def _refusals(
             reshaped.add(change.domain_id)
         if is_resumed:
             continue
-        names = (rack_domain_id(rack) for rack in change.racks)
-        needed = (*names, *[change.domain_id] * (change.action is Action.CHANGE_RACKS))
+        needed = [rack_domain_id(rack) for rack in change.racks]
+        if change.action is Action.CHANGE_RACKS:
+            needed.append(change.domain_id)
         is_ready = change.layout is not None and all(
-            one in context.domain_configs for one in needed
+            key in context.domain_configs for key in needed
         )
         is_in_division = change.action is Action.RAISE and divided
         is_dependent = change.is_late or not lowered.isdisjoint(map(rack_domain_id, change.fixed))
@@ -571,16 +592,18 @@ def describe(change: SiteChange) -> str:
     if change.wiring_step is not None:
         return change.wiring_step.line
     name = name_in_file(change.domain_id)
-    before, after = (budget_text(*one) if one else "" for one in (change.before, change.after))
+    before = budget_text(*change.before) if change.before else ""
+    after = budget_text(*change.after) if change.after else ""
     racks = shortened_list(change.racks, 8)
-    (load, watts) = change.load
+    racks_suffix = f": {racks}" if racks else ""
+    load, watts = change.load
     return {
         Action.FALLBACK: f"set the fallback of {name} to {change.fallback or 'none'}",
         Action.CREATE_RACK: f"create a budget of {after} for {name}",
         Action.LOWER: f"lower {name} from {before} to {after}",
         Action.FLOOR: f"set the floor of {load} in {name} to {watts:,} W",
         Action.STATIC_LOAD: f"reserve {watts:,} W in {name} for {load}",
-        Action.CREATE_DOMAIN: f"create a budget of {after} for {name}" + f": {racks}" * bool(racks),
+        Action.CREATE_DOMAIN: f"create a budget of {after} for {name}{racks_suffix}",
         Action.CHANGE_RACKS: f"change the racks of {name} to {racks}",
         Action.METERS: f"set the meters of {name} to {shortened_list(change.meters or ['none'])}",
         Action.FIXED_RACK: f"count {domain_argument(load)} in {name} as {watts:,} W",

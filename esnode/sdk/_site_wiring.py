@@ -118,12 +118,13 @@ def _plan_rack(
     for plan in plans:
         if plan.has_nodes:
             domains = result.kept if plan.existing else result.created
+            budget_watts, peak_watts = plan.budget
             domains[plan.domain_id] = SiteDomain(
                 name=plan.domain_id,
                 domain_id=plan.domain_id,
                 place=table.place,
-                budget_watts=plan.budget[0],
-                peak_watts=plan.budget[1],
+                budget_watts=budget_watts,
+                peak_watts=peak_watts,
                 nodes=plan.circuit.loads,
             )
 

@@ -25,7 +25,7 @@ def absent_holders(context: PowerContext, config: DomainConfig) -> list[NodeId]:
     reporting = {node.node_id for node in context.machines if node.is_reporting}
     absent = [node_id for node_id in config.holders if node_id not in reporting]
     if not is_majority(config.holders, absent):
-        names = shortened_list([context.names.get(one, one.short) for one in absent])
+        names = shortened_list([context.names.get(node_id, node_id.short) for node_id in absent])
         advice = udp_advice(context.machines, absent) or (
             "Start their agents, or run `esnode cluster recover NODE --powered-off`"
         )
@@ -41,7 +41,11 @@ def lock_slot(run: Run, context: PowerContext, join: JoinCommand) -> PowerContex
     config = find_domain_config(join.domain_id, context.domain_configs, context.racks)
     claim = claim_slot(join.domain_id, find_slot(config, join.slot), join.node_id)
     absent = absent_holders(context, config)
-    names = [name for one in absent for name in (one.short, context.names.get(one, one.short))]
+    names = [
+        name
+        for node_id in absent
+        for name in (node_id.short, context.names.get(node_id, node_id.short))
+    ]
     prepare_change(run, context, claim, names)
     holders = (node for node in context.machines if node.node_id in config.holders)
     domains = read_first_power(run.session.endpoint, holders)["currencies"]
@@ -53,6 +57,7 @@ def lock_slot(run: Run, context: PowerContext, join: JoinCommand) -> PowerContex
         change != claim and any(slot.name == join.slot for slot in change.slots)
         for change in pending.values()
     )
+    # A node that has a pending change which this agent's log lacks may know of another claim.
     is_behind = any(
         change["id"] not in pending
         for domain in domains

@@ -142,23 +142,23 @@ def _static_node(
 def _resized_slot(
     context: PowerContext, config: DomainConfig, name: str, watts: int, *, is_static: bool
 ) -> Slot:
-    found = find_slot(config, name)
-    if found.is_static != is_static:
-        kind = "a static load; use --static" if found.is_static else "a node slot; use --floor"
-        raise InvalidRequest(f"slot {found.name} is {kind}")
-    machine = next((node for node in context.machines if node.node_id == found.node_id), None)
+    slot = find_slot(config, name)
+    if slot.is_static != is_static:
+        kind = "a static load; use --static" if slot.is_static else "a node slot; use --floor"
+        raise InvalidRequest(f"slot {slot.name} is {kind}")
+    machine = next((node for node in context.machines if node.node_id == slot.node_id), None)
     if machine is not None and machine.node_id in config.holders:
         watts = floor_for(machine, watts)
-    return Slot(name=found.name, floor_watts=watts, is_static=found.is_static)
+    return Slot(name=slot.name, floor_watts=watts, is_static=slot.is_static)
 
 
 def plan_slot_removal(session: Session, rack: str, name: str) -> LayoutPlan:
     """Plan the removal of an empty slot or a static load."""
     context, config = _fetch_config(session, rack)
-    found = find_slot(config, name)
-    check_removable(config, found, context.machines)
+    slot = find_slot(config, name)
+    check_removable(config, slot, context.machines)
     return _plan_everywhere(
-        session, context, ChangePrepared(domain_id=config.domain_id, removed=(found.name,))
+        session, context, ChangePrepared(domain_id=config.domain_id, removed=(slot.name,))
     )
 
 
@@ -209,15 +209,16 @@ def _plan_everywhere(session: Session, context: PowerContext, change: ChangePrep
                 check_removable(config, find_slot(config, name), context.machines)
             above.append(plan_layout(session, context, nested))
     notes = [
-        f"{one.config.domain_id} changes too: {change_text(one.effect.change)}" for one in above
+        f"{upper.config.domain_id} changes too: {change_text(upper.effect.change)}"
+        for upper in above
     ]
-    notes += [line for one in above for line in one.effect.notes]
+    notes += [line for upper in above for line in upper.effect.notes]
     return replace(
         plan,
-        steps=(*(step for one in above for step in one.steps), *plan.steps),
-        warnings=tuple(dict.fromkeys(line for one in (*above, plan) for line in one.warnings)),
+        steps=(*(step for upper in above for step in upper.steps), *plan.steps),
+        warnings=tuple(dict.fromkeys(line for upper in (*above, plan) for line in upper.warnings)),
         effect=replace_fields(plan.effect, notes=(*plan.effect.notes, *notes)),
-        above=tuple(one.effect for one in above),
+        above=tuple(upper.effect for upper in above),
     )
 
 
@@ -226,10 +227,10 @@ def plan_layout(
 ) -> LayoutPlan:
     """Validate a change. If it is pending already, the plan finishes it."""
     config = context.domain_configs[change.domain_id]
-    known = fetch_domain(session, context, config.domain_id)
+    state = fetch_domain(session, context, config.domain_id)
     is_nested = not is_rack_domain(config.domain_id) or bool(configs_above(context, config))
     effect = plan_change(
-        config, change, domain=known, machines=context.machines, is_nested=is_nested
+        config, change, domain=state, machines=context.machines, is_nested=is_nested
     )
     planned = Planned(domain_id=config.domain_id, layout=effect.after, is_connected=is_connected)
     unmet = compare_bounds(session, context, planned)
@@ -238,9 +239,10 @@ def plan_layout(
         f"lower the caps of {config.domain_id} for the change: {change_text(change)}",
         "commit the change when every node has acknowledged it",
     ]
-    is_pending = change in config.layout.pending.values()
+    if change in config.layout.pending.values():
+        steps = steps[1:]  # it is prepared already
     return LayoutPlan(
-        steps=tuple(steps[is_pending:]),
+        steps=tuple(steps),
         warnings=(*context.warnings, *parked_warnings(effect.parked), *effect.notes),
         log_heads=log_heads(context.log),
         context=context,
@@ -274,11 +276,16 @@ def check_ledgers_run(
     """Refuse to change a domain's racks if a `needed` node, or else every member, only observes."""
     domains = read_domain_power(session, context, config.domain_id)["currencies"]
     slots = (
-        slot for one in domains if one["currency"] == config.domain_id for slot in one["slots"]
+        slot
+        for domain in domains
+        if domain["currency"] == config.domain_id
+        for slot in domain["slots"]
     )
     observing = {slot["node_id"] for slot in slots if slot.get("is_observing")}
     nodes = config.holders if needed is None else needed
-    names = [context.names.get(one, one.short) for one in nodes if one.hex() in observing]
+    names = [
+        context.names.get(node_id, node_id.short) for node_id in nodes if node_id.hex() in observing
+    ]
     if names and (needed is not None or len(names) == len(nodes)):
         raise Rejected(
             f"the racks of {config.domain_id} cannot change in shadow mode "
@@ -304,6 +311,7 @@ def apply_change(
     context = fetch_context(session)
     change_id = _pending_id(context, change)
     config = context.domain_configs[domain_id]
+    # The acknowledgements were for another change or other members, so wait for them again.
     if change_id not in before.layout.pending or config.holders != before.holders:
         return apply_change(run, context, change, is_last=is_last, covered=covered)
     check_room(config, change)

@@ -51,7 +51,7 @@ def overlapping_domains(
 ) -> list[DomainConfig]:
     """Return the domains that have a node of `domains`, including those themselves."""
     nodes = {slot.node_id for domain in domains for slot in domain.slots}
-    return [one for one in configs if not nodes.isdisjoint(one.holders)]
+    return [config for config in configs if not nodes.isdisjoint(config.holders)]
 
 
 def setting_of(config: DomainConfig) -> Setting:
@@ -85,16 +85,16 @@ def other_slowdowns(
         rack = None
     whole = setting_of(config)
     present = known_demands(read_slots(socket, context.machines, whole.layout))
-    own = {slot.node_id for slot in node_slots((rack or whole).layout)}
+    node_ids = {slot.node_id for slot in node_slots((rack or whole).layout)}
     others = [
         setting_of(other)
         for other in overlapping_domains(context.domain_configs.values(), [config])
-        if is_rack_domain(other.domain_id) and own.isdisjoint(other.holders)
+        if is_rack_domain(other.domain_id) and node_ids.isdisjoint(other.holders)
     ]
     ratios = []
     for demands, is_full in ((present, False), (at_full_load(present), True)):
         setting = rack_part(rack, whole, others, demands) if rack else whole
-        members = {node_id: node for node_id, node in demands.items() if node_id in own}
+        members = {node_id: node for node_id, node in demands.items() if node_id in node_ids}
         ratios.append(slowdown_ratio(setting, members, is_full))
     return ratios, is_idle((rack or whole).layout, present)
 
@@ -116,12 +116,13 @@ def floor_lines(
             slot_watts = slots[node_id].floor_watts if node_id in slots else None
             if only_faults and not (slot_watts and _is_floor_off(parts["floor_watts"], slot_watts)):
                 continue
-            kinds[
+            kind = (
                 round(parts["floor_watts"], -2),
                 parts["reserve_watts"],
                 parts["reserve_source"],
                 slot_watts,
-            ].append(node_id)
+            )
+            kinds[kind].append(node_id)
     lines = []
     for node_ids in sorted(kinds.values(), key=len, reverse=True)[:_FLOOR_LINES_MAX]:
         place = slot_of(config, node_ids[0])

@@ -37,12 +37,17 @@ def planned_conditions(
 
 def blocks_work(layout: Layout, documents: Mapping[NodeId, Mapping[str, Any]]) -> bool:
     """Whether a budget would close a node's gate, so that no slowdown can be predicted."""
-    return any(one.blocks_work for one in planned_conditions(slot_floors(layout), documents))
+    return any(
+        condition.blocks_work for condition in planned_conditions(slot_floors(layout), documents)
+    )
 
 
 def preview_lines(conditions: Sequence[UnmetCondition]) -> list[str]:
     """Describe the conditions, faults first, and count those of too many racks."""
-    lines = [one.text for one in sorted(conditions, key=lambda one: not one.is_fault)]
+    lines = [
+        condition.text
+        for condition in sorted(conditions, key=lambda condition: not condition.is_fault)
+    ]
     if len(lines) > _LINES_MAX:
         count = len(lines) - _LINES_MAX
         lines[_LINES_MAX:] = [f"{count} more unmet conditions; preview one rack to see its own"]

@@ -34,14 +34,21 @@ class Watch:
         for position, goal in enumerate(self.goals):
             if not self.results[position].is_final:
                 self.results[position] = rollout(goal, self._document(goal, read))
-        waiting = [one for one in zip(self.goals, self.results, strict=True) if not one[1].is_final]
+        waiting = [
+            (goal, result)
+            for goal, result in zip(self.goals, self.results, strict=True)
+            if not result.is_final
+        ]
+        count = (
+            f"{sum(result.holds for result in self.results)} of {len(self.goals)} {self._summary}"
+        )
+        if not waiting:
+            return True, count if self._summary else self.results[-1].reason
+        goal, result = waiting[0]
         if not self._summary:
-            return not waiting, (waiting[0][1] if waiting else self.results[-1]).reason
-        line = f"{sum(one.holds for one in self.results)} of {len(self.goals)} {self._summary}"
-        for goal, result in waiting[:1]:
-            name = "" if isinstance(goal, ClusterGoal) else f"{name_in_file(goal.domain_id)}: "
-            line += f"; {name}{result.reason}"
-        return not waiting, line
+            return False, result.reason
+        name = "" if isinstance(goal, ClusterGoal) else f"{name_in_file(goal.domain_id)}: "
+        return False, f"{count}; {name}{result.reason}"
 
     def _read_power(self, name: str) -> dict[str, Any]:
         return read_rack_power(self._endpoint, name, "") if name else read_power(self._endpoint)
@@ -61,4 +68,5 @@ class Watch:
                     return read(name)
         if is_local or is_complete_view(local, goal.domain_id):
             return local
-        return whole if (whole := read(name))["currencies"] else local
+        whole = read(name)
+        return whole if whole["currencies"] else local

@@ -36,6 +36,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     domains = [
         domain
         for domain in (cluster.get("domains", ()) if cluster else ())
+        # A rack's own circuits are listed here only if they have a problem.
         if domain.get("problem") or not rack_tag_in(domain["id"])
     ]
     domains.sort(key=lambda domain: not domain.get("problem"))
@@ -65,4 +66,5 @@ def _without_cluster(scene: Scene) -> Headline:
 
 
 def _attention(rack: RackStatus) -> tuple[int, bool]:
+    """Sort key that puts the worst protected racks first."""
     return LEVELS.index(protection_level(rack["verdict"])), rack["state"] == "ok"

@@ -35,11 +35,11 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         raise NotFound(f"{where} lists no job with the ID {scene.address.subject}.{missing}")
     # A Slurm job has a row for each of its nodes, and the slowest sets its pace.
     job = min(rows, key=lambda row: 1.0 if row["speed_ratio"] is None else row["speed_ratio"])
-    places = {row["node_name"] for row in rows if row["state"] in LIVE_STATES}
+    node_names = {row["node_name"] for row in rows if row["state"] in LIVE_STATES}
     gpus = [
         gpu
         for gpu in scene.gpus
-        if gpu["node_name"] in places and job["id"] in gpu.get("job_ids", ())
+        if gpu["node_name"] in node_names and job["id"] in gpu.get("job_ids", ())
     ]
     charts = []
     if gpus:

@@ -46,6 +46,9 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     gpus = [gpu for gpu in scene.gpus if gpu["node_name"] == name]
     jobs = [job for job in scene.jobs if job["node_name"] == name]
     is_silent = member is not None and _is_silent(member)
+    charts = []
+    if not is_silent:
+        charts = [_power_chart(scene, trends, member), *gpu_charts(scene, trends, gpus)]
     return {
         "title": name,
         "node": member,
@@ -55,9 +58,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "jobs": by_attention(jobs)[:_JOBS_MAX],
         "job_count": len(jobs),
         "alerts": alerts_of(scene, lambda alert: alert["node"] == name),
-        "charts": []
-        if is_silent
-        else [_power_chart(scene, trends, member), *gpu_charts(scene, trends, gpus)],
+        "charts": charts,
         "own_page": _own_page(scene),
         "events": events_of(scene),
     }

@@ -48,6 +48,9 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     domain = next(iter(scene.document("power").get("currencies", ())), None)
     jobs = [job for job in scene.jobs if scene.racks_of_nodes.get(job["node_name"]) == name]
     domains = cluster.get("domains", ())
+    headroom = []
+    if domain and verdict["usable_watts"] is not None:
+        headroom = headroom_parts(domain | {"verdict": verdict})
     return {
         "title": f"Rack {name}",
         "rack": rack,
@@ -56,12 +59,16 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
         "work": work_of({name: verdict}),
         "chart": _chart(scene, trends, verdict),
         "slots": list(map(_slot, domain["slots"])) if domain else [],
-        "headroom": headroom_parts(domain | {"verdict": verdict})
-        if domain and verdict["usable_watts"] is not None
-        else [],
+        "headroom": headroom,
         "limits": limit_facts(domain) if domain else [],
-        "circuits": [one for one in domains if rack_tag_in(one["id"]) == rack_tag(name)],
-        "domains": [one for one in domains if name in one["racks"] and not rack_tag_in(one["id"])],
+        "circuits": [
+            summary for summary in domains if rack_tag_in(summary["id"]) == rack_tag(name)
+        ],
+        "domains": [
+            summary
+            for summary in domains
+            if name in summary["racks"] and not rack_tag_in(summary["id"])
+        ],
         "alerts": alerts_of(scene, lambda alert: alert["rack"] == name),
         "map": gpu_map(scene, name),
         "jobs": by_attention(jobs)[:_JOBS_MAX],

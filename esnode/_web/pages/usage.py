@@ -55,16 +55,15 @@ async def read(scene: Scene) -> None:
 def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     """Return the values of `usage.html`."""
     report = scene.document("user")
-    errors = [scene.answers[by].error for by in ("user", "job")]
+    errors = [scene.answers[by].error for by in ("user", "job") if scene.answers[by].error]
+    warnings = [*errors, *(usage_warnings(report) if report else ())]
     return {
         "title": "Usage",
         "total": report.get("total"),
         "total_cells": figure_cells(report["total"]) if report else {},
         "by_user": _table(report),
         "by_job": _table(scene.document("job")),
-        "warnings": list(
-            dict.fromkeys([*filter(None, errors), *(usage_warnings(report) if report else ())])
-        )[:_ROWS_MAX],
+        "warnings": list(dict.fromkeys(warnings))[:_ROWS_MAX],
         "notes": list(usage_notes(report)) if report else [],
     }
 

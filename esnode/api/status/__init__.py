@@ -17,10 +17,11 @@ from esnode.readings.schemas.status import (
     CollectorStatus,
     HealthFields,
     HostFields,
+    NodeDraw,
     PowerFields,
     SnapshotStatus,
 )
-from esnode.readings.snapshot import GpuJob, GroupUse, Snapshot
+from esnode.readings.snapshot import GpuJob, GroupUse, InterfaceUsage, Snapshot
 from esnode.runtime.documents import Document
 
 SCHEMA = "esnode.status/1"
@@ -77,12 +78,12 @@ def is_healthy(snapshot: Snapshot) -> bool:
 
 
 def _errors(snapshot: Snapshot, unix_seconds: float) -> list[Document]:
-    clock_began = unix_seconds - snapshot.taken_at_seconds
+    clock_offset_seconds = unix_seconds - snapshot.taken_at_seconds
     errors: list[Document] = []
     for status in snapshot.sources:
         if status.state in ("failed", "stalled"):
-            at = status.last_error_at_seconds
-            unix_ms = None if at is None else int((clock_began + at) * 1000)
+            failed_at = status.last_error_at_seconds
+            unix_ms = None if failed_at is None else int((clock_offset_seconds + failed_at) * 1000)
             errors.append({"collector": status.name, "message": status.reason, "unix_ms": unix_ms})
     return errors[:10]
 
@@ -94,24 +95,19 @@ def _host(snapshot: Snapshot) -> HostFields:
     root = next(
         (fs for fs in snapshot.filesystems if fs.mount.mountpoint in ROOT_MOUNTPOINTS), None
     )
-    busiest = max(
-        snapshot.rates.interfaces,
-        key=lambda usage: (
-            (usage.receive_bytes_per_second or 0) + (usage.transmit_bytes_per_second or 0)
-            if usage.interface != "lo"
-            else -1.0
-        ),
-        default=None,
-    )
+    busiest = max(snapshot.rates.interfaces, key=_traffic, default=None)
     return {
         "load_avg_1m": cpu.load1 if cpu else None,
         "load_avg_5m": cpu.load5 if cpu else None,
         "load_avg_15m": cpu.load15 if cpu else None,
-        "cpu_cores": len(cpu.cpu_mode_seconds) or None if cpu else None,
+        "cpu_cores": (len(cpu.cpu_mode_seconds) or None) if cpu else None,
         "cpu_util_percent": None if usage is None else round(usage * 100, 2),
         "cpu_temperatures": [
-            {"sensor": f"{t.chip} {t.label or t.sensor}", "celsius": t.temperature_celsius}
-            for t in (cpu.temperatures if cpu else ())
+            {
+                "sensor": f"{sensor.chip} {sensor.label or sensor.sensor}",
+                "celsius": sensor.temperature_celsius,
+            }
+            for sensor in (cpu.temperatures if cpu else ())
         ],
         "bmc_temperatures": [
             {"sensor": sensor.sensor, "celsius": sensor.temperature_celsius}
@@ -134,6 +130,13 @@ def _host(snapshot: Snapshot) -> HostFields:
     }
 
 
+def _traffic(usage: InterfaceUsage) -> float:
+    """Return an interface's bytes per second. The loopback ranks below any other."""
+    if usage.interface == "lo":
+        return -1.0
+    return (usage.receive_bytes_per_second or 0) + (usage.transmit_bytes_per_second or 0)
+
+
 def _unusable_bytes(memory: MemoryReading) -> int | None:
     if memory.total_bytes is None or memory.usable_bytes is None:
         return None
@@ -143,16 +146,17 @@ def _unusable_bytes(memory: MemoryReading) -> int | None:
 def _power(snapshot: Snapshot) -> PowerFields:
     power = snapshot.power
     node = power.node
-    return {
-        "node_power_watts": node.power_watts if node else None,
-        "node_power": {
+    node_power: NodeDraw | None = None
+    if node:
+        node_power = {
             "watts": node.power_watts,
             "source": node.source,
             "estimated": node.is_estimated,
             "age_seconds": round(node.age_seconds, 3),
         }
-        if node
-        else None,
+    return {
+        "node_power_watts": node.power_watts if node else None,
+        "node_power": node_power,
         "node_energy_joules_total": power.node_energy_joules_total,
         "node_power_envelope_watts": power.envelope_watts,
         "node_power_envelope_exceeded": power.is_envelope_exceeded,
@@ -328,7 +332,9 @@ def _absences(snapshot: Snapshot) -> dict[str, list[AbsentValue]]:
         ("gpu", snapshot.gpu_inventory),
         *((f"app:{endpoint.endpoint}", endpoint) for endpoint in snapshot.app.endpoints),
     )
-    absences = {name: [describe_absence(a) for a in part.absent] for name, part in parts if part}
+    absences = {
+        name: [describe_absence(absence) for absence in part.absent] for name, part in parts if part
+    }
     for status in snapshot.sources:
         if status.state == "unavailable" and not status.target:
             absences.setdefault(status.collector, []).append(
@@ -336,7 +342,9 @@ def _absences(snapshot: Snapshot) -> dict[str, list[AbsentValue]]:
             )
     if snapshot.gpu_jobs.unplaced:
         reason = "allocated to a job or pod, but matches no known GPU"
-        absences["gpu_jobs"] = [{"what": d, "reason": reason} for d in snapshot.gpu_jobs.unplaced]
+        absences["gpu_jobs"] = [
+            {"what": device, "reason": reason} for device in snapshot.gpu_jobs.unplaced
+        ]
     if snapshot.power.node is None:
         absences["node_power"].append({"what": "node_power", "reason": NO_NODE_POWER})
-    return {name: absences for name, absences in absences.items() if absences}
+    return {name: values for name, values in absences.items() if values}

@@ -2,7 +2,7 @@
 
 from esnode.api.status.gpu_detail import absences_of, describe_detail
 from esnode.readings._clock_causes import core_clock_hertz
-from esnode.readings.gpu import GpuInventory, GpuReading
+from esnode.readings.gpu import GpuInventory, GpuReading, ProcessOwner
 from esnode.readings.host import Absence
 from esnode.readings.schemas.status import AbsentValue, GpuDriver, GpuStatus
 from esnode.readings.snapshot import GpuState, Snapshot
@@ -162,9 +162,11 @@ def _processes(reading: GpuReading) -> list[Document] | None:
             "name": process.name,
             "kind": process.kind,
             "memory_used_bytes": process.memory_used_bytes,
-            "keeper": None
-            if process.owner is None
-            else {"kind": process.owner.kind, "name": process.owner.name},
+            "keeper": _owner(process.owner),
         }
         for process in reading.processes
     ]
+
+
+def _owner(owner: ProcessOwner | None) -> Document | None:
+    return None if owner is None else {"kind": owner.kind, "name": owner.name}

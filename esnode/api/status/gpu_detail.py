@@ -12,6 +12,18 @@ def describe_detail(detail: GpuDetail | None) -> GpuDetailFields:
     """Return the detail fields of a GPU; they are null before the first slow reading."""
     if detail is None:
         return {"activity": None, "pcie": None, "nvlink": None, "fabric": None, "mig_tree": None}
+    fabric: Document | None = None
+    if detail.fabric is not None:
+        fabric = {
+            "state": detail.fabric.state,
+            "status": detail.fabric.status,
+            "cluster_uuid": detail.fabric.cluster_uuid,
+            "clique_id": detail.fabric.clique_id,
+            "problems": None if detail.fabric.problems is None else list(detail.fabric.problems),
+        }
+    mig_tree = None
+    if detail.instances is not None:
+        mig_tree = [_instance(instance) for instance in detail.instances]
     return {
         "activity": dict(detail.activity) or None,
         "pcie": {
@@ -23,24 +35,14 @@ def describe_detail(detail: GpuDetail | None) -> GpuDetailFields:
             },
         },
         "nvlink": _links(detail) if detail.links else None,
-        "fabric": None
-        if detail.fabric is None
-        else {
-            "state": detail.fabric.state,
-            "status": detail.fabric.status,
-            "cluster_uuid": detail.fabric.cluster_uuid,
-            "clique_id": detail.fabric.clique_id,
-            "problems": None if detail.fabric.problems is None else list(detail.fabric.problems),
-        },
+        "fabric": fabric,
         "neighbours": {
             link.uuid: {"path": link.path, "nvlink": link.has_nvlink} for link in detail.neighbours
         },
         "scope_power_watts": dict(detail.scope_power_watts),
         "remap_banks": dict(detail.remap_banks),
         "page_retirement_pending": detail.is_retirement_pending,
-        "mig_tree": None
-        if detail.instances is None
-        else [_instance(instance) for instance in detail.instances],
+        "mig_tree": mig_tree,
     }
 
 
@@ -64,11 +66,11 @@ def _links(reading: GpuDetail) -> Document:
         "tx_bytes_total": sent,
         "rx_bytes_total": received,
         "errors": errors,
-        "not_well": [_link(link) for link in reading.links if _is_not_well(link)],
+        "not_well": [_link(link) for link in reading.links if _is_faulty(link)],
     }
 
 
-def _is_not_well(link: GpuLink) -> bool:
+def _is_faulty(link: GpuLink) -> bool:
     return link.state not in (ACTIVE, None) or any(count for _, count in link.errors)
 
 

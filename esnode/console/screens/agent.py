@@ -71,15 +71,15 @@ def _membership(view: View) -> list[Fact]:
     if not cluster:
         is_alone = view.store.entries[CLUSTER].error_code == "no-cluster"
         return [("Mode", "STANDALONE" if is_alone else "-"), ("Cluster", view.why_missing(CLUSTER))]
-    own = view.route.node.id if view.route.node else cluster["asked"]["id"]
-    node = {node["id"]: node for node in cluster["nodes"]}[own]
+    node_id = view.route.node.id if view.route.node else cluster["asked"]["id"]
+    node = {node["id"]: node for node in cluster["nodes"]}[node_id]
     others = [node] if view.route.node else [row for row in cluster["nodes"] if row is not node]
     contact_ages = [
         row["last_heard_seconds"] for row in others if row["last_heard_seconds"] is not None
     ]
     return [
         ("Mode", f"CLUSTER {cluster['cluster']['name']} ({cluster['cluster']['id'][:8]})"),
-        ("Node", f"{node['name']} ({own[:8]}) in rack {node['rack']}"),
+        ("Node", f"{node['name']} ({node_id[:8]}) in rack {node['rack']}"),
         ("Address", node["address"] or "-"),
         ("State", state(node["state"])),
         ("Last contact", f"{short_duration(min(contact_ages))} ago" if contact_ages else "-"),

@@ -24,15 +24,11 @@ def _next_step(incident: Row) -> str:
 def _confidence(incident: Row) -> str:
     """Confidence only orders the causes; a percentage would read as a probability."""
     value = incident["confidence"]
-    return (
-        UNKNOWN
-        if value is None
-        else "high"
-        if value >= 0.8
-        else "medium"
-        if value >= 0.5
-        else "low"
-    )
+    if value is None:
+        return UNKNOWN
+    if value >= 0.8:
+        return "high"
+    return "medium" if value >= 0.5 else "low"
 
 
 def _level(incident: Row) -> str:

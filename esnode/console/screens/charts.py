@@ -95,12 +95,12 @@ def history(view: View, signal: Signal, seconds: int, points: int = _POINTS) -> 
     scale = 100 if signal.metric.endswith("_ratio") else 1
     buckets = defaultdict(list)
     for series in document["series"]:
-        for at, value in series["points"]:
+        for time_ms, value in series["points"]:
             if value is not None:
-                buckets[(at - start) // step].append(scale * value)
+                buckets[(time_ms - start) // step].append(scale * value)
     combine = signal.per_gpu or fmean
     count = min(points, (document["to_ms"] - start) // step) + 1
-    return [combine(buckets[at]) if at in buckets else None for at in range(count)]
+    return [combine(buckets[index]) if index in buckets else None for index in range(count)]
 
 
 def _top(signal: Signal, status: NodeStatus) -> float | None:
@@ -123,10 +123,14 @@ def _caps(view: View, signal: Signal, seconds: int) -> list[float | None]:
     if cap is _GPU_CAP:
         live = view.store.sample(view.of_node(STATUS), cap.title, cap.read(view.status))
     else:  # only the members of a cluster have a node cap
-        own = opened.id if opened else find(cluster, "asked", "id")
-        nodes = [node for node in cluster["nodes"] if node["id"] == own] if cluster else []
-        live = sample_power(view.store, nodes[0], "cap")[1] if nodes else []
-    return (history(view, cap, seconds) or live[-1:]) if seconds else live
+        node_id = opened.id if opened else find(cluster, "asked", "id")
+        nodes = [node for node in cluster["nodes"] if node["id"] == node_id] if cluster else []
+        live = []
+        if nodes:
+            _, live = sample_power(view.store, nodes[0], "cap")
+    if not seconds:
+        return live
+    return history(view, cap, seconds) or live[-1:]
 
 
 def live_chart(
@@ -154,7 +158,7 @@ def charts(view: View, *signals: Signal) -> list[Chart]:
     status = view.status
     seconds = view.history_seconds
     result = []
-    for at, signal in enumerate(signals):
+    for index, signal in enumerate(signals):
         live = view.store.sample(view.of_node(STATUS), signal.title, signal.read(status))
         stored = history(view, signal, seconds) if signal.metric and seconds else []
         stored = list(dropwhile(lambda value: value is None, stored))
@@ -162,8 +166,9 @@ def charts(view: View, *signals: Signal) -> list[Chart]:
             stored = []  # too short to say more than the samples do
         caps = _caps(view, signal, seconds if stored else 0)
         chart = live_chart(view, f"{signal.title} {signal.text(status)}", stored or live, caps)
-        chart.write, chart.top = signal.write, _top(signal, status)
-        chart.style = SERIES[at % len(SERIES)]
+        chart.write = signal.write
+        chart.top = _top(signal, status)
+        chart.style = SERIES[index % len(SERIES)]
         if stored:
             chart.values = stored
             chart.step_seconds = seconds / _POINTS
@@ -175,12 +180,14 @@ def charts(view: View, *signals: Signal) -> list[Chart]:
 
 
 def _shown_racks(store: Store) -> list[Row]:
-    """Return the racks that get a chart: overloaded ones first, then the own."""
+    """Return the racks that get a chart: overloaded ones first, then this node's."""
     if not (cluster := store.cluster):
         return []
-    over = overloaded_racks(store)
-    own = cluster["asked"]["rack"]
-    racks = sorted(cluster["racks"], key=lambda rack: (rack["id"] not in over, rack["id"] != own))
+    overloaded = overloaded_racks(store)
+    own_rack = cluster["asked"]["rack"]
+    racks = sorted(
+        cluster["racks"], key=lambda rack: (rack["id"] not in overloaded, rack["id"] != own_rack)
+    )
     return list(racks[:_RACK_CHARTS_MAX])
 
 

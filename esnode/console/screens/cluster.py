@@ -95,13 +95,14 @@ def page(view: View) -> Page:
     overloaded = overloaded_racks(view.store)
     rack_keys = [] if opened else [RowKey("enter", "Open", _open_rack)]
     node_keys = [RowKey("enter", "Open", open_node), *_DRAIN_KEYS]
-    given = cluster["warnings"]
-    if is_large := not opened and (len(nodes) > ROWS_MAX or "summarized_racks" in cluster):
-        subjects = {one["subject"] for one in given}
+    warning_rows = cluster["warnings"]
+    is_large = not opened and (len(nodes) > ROWS_MAX or "summarized_racks" in cluster)
+    if is_large:
+        subjects = {warning["subject"] for warning in warning_rows}
         nodes = [node for node in nodes if node["name"] in subjects]
         racks = sorted(racks, key=lambda rack: rack["state"] == "ok")
-        given = list(folded_warnings(given, runs_max=3))
-    warnings = Table("Warnings", _WARNINGS, given, level=lambda row: row["severity"])
+        warning_rows = list(folded_warnings(warning_rows, runs_max=3))
+    warnings = Table("Warnings", _WARNINGS, warning_rows, level=lambda row: row["severity"])
     rack_table = Table(
         "Racks",
         RACK_COLUMNS,
@@ -113,26 +114,37 @@ def page(view: View) -> Page:
     title = "Nodes with warnings" if is_large else "Nodes"
     return [
         [_summary(cluster["cluster"], is_over=bool(overloaded))],
-        [warnings] if given and is_large else [],
+        [warnings] if warning_rows and is_large else [],
         [rack_table],
         [_node_table(view, title, nodes, node_keys)] if nodes or not is_large else [],
-        [warnings] if given and not is_large else [],
+        [warnings] if warning_rows and not is_large else [],
         charts.rack_charts(view, opened and opened.id),
     ]
 
 
 def _summary(cluster: ClusterSummary, *, is_over: bool) -> Facts:
     def counts(part: Mapping[str, int | None] | None) -> str:
-        known = {name: n for name, n in (part or {}).items() if n is not None}
-        shown = [f"{count(n)} {name}" for name, n in known.items() if n and name != "total"]
+        known = {name: amount for name, amount in (part or {}).items() if amount is not None}
+        shown = [
+            f"{count(amount)} {name}"
+            for name, amount in known.items()
+            if amount and name != "total"
+        ]
         return ", ".join(shown) or ("none" if known else "-")
 
     draw = quantity(cluster["power"]["draw_watts"], long_watts)
     budget = quantity(cluster["power"]["budget_watts"], long_watts)
     scale = watts_of(cluster, "budget")
     text = f"{draw} of {budget}" if scale else f"{draw}, no cluster-wide budget"
-    is_whole = not any(n for state, n in cluster["nodes"].items() if level_of(state) in MARKS)
-    level = "critical" if cluster["state"] == "isolated" else "ok" if is_whole else "warning"
+    has_problems = any(
+        amount for state, amount in cluster["nodes"].items() if level_of(state) in MARKS
+    )
+    if cluster["state"] == "isolated":
+        level = "critical"
+    elif has_problems:
+        level = "warning"
+    else:
+        level = "ok"
     facts: list[Fact] = [
         ("Nodes", marked(counts(cluster["nodes"]), level)),
         ("Work", f"GPUs: {counts(cluster['gpus'])}   Jobs: {counts(cluster['jobs'])}"),

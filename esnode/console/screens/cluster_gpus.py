@@ -32,6 +32,7 @@ def page(view: View) -> Page:
         raise Unavailable(view.why_missing(_CLUSTER_GPUS))
     gpus = document["gpus"]
     scale = max((gpu["cap_watts"] or gpu["power_watts"] or 0 for gpu in gpus), default=0)
+    # Reversed, so that the worst alert of a GPU is entered last and stays.
     alerts = [alert for alert in view.store.alerts[::-1] if alert["severity"] != "info"]
     levels = {alert["subject"]: alert["severity"] for alert in alerts}
     offenders = cap_ignorers(view.store)
@@ -48,7 +49,7 @@ def page(view: View) -> Page:
 
     def open_gpu(gpu: Row) -> Route | None:
         nodes = view.watch(CLUSTER).get("nodes", ())
-        return next((open_node(n) for n in nodes if n["name"] == gpu["node_name"]), None)
+        return next((open_node(node) for node in nodes if node["name"] == gpu["node_name"]), None)
 
     states = Counter(gpu["state"] for gpu in gpus)
     table = Table(

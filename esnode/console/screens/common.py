@@ -30,7 +30,12 @@ def overloaded_racks(store: Store) -> set[str | None]:
 
 def alert_levels(store: Store) -> dict[str | None, str]:
     """Return the severity of each node's worst alert, if that needs attention."""
-    return {a["node"]: a["severity"] for a in store.alerts[::-1] if a["severity"] != "info"}
+    # Reversed, so that a node's worst alert is entered last and stays.
+    return {
+        alert["node"]: alert["severity"]
+        for alert in reversed(store.alerts)
+        if alert["severity"] != "info"
+    }
 
 
 def cap_ignorers(store: Store) -> set[str | None]:
@@ -65,7 +70,9 @@ def degradation(status: NodeStatus) -> Segment:
     flags = dict.fromkeys([*(condition["flag"] for condition in problems), *kinds])
     summaries = (KIND_TRAITS[flag].summary if flag in KIND_TRAITS else flag for flag in flags)
     text = f"{'. '.join(summaries) or 'no flags'} (score {number(status['degradation_score'])})"
-    return marked(text, problems[0]["severity"] if problems else "warning" if flags else "ok")
+    if problems:
+        return marked(text, problems[0]["severity"])
+    return marked(text, "warning" if flags else "ok")
 
 
 def usage(status: NodeStatus, name: str) -> Graphic:

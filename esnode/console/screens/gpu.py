@@ -33,7 +33,9 @@ def throttling(gpu: Row) -> str | None:
         return "DOWN"
     if gpu.get("thermal_throttle") is None:
         return None
-    return "THERM" if gpu["thermal_throttle"] else "PWR" if gpu["power_throttle"] else "NO"
+    if gpu["thermal_throttle"]:
+        return "THERM"
+    return "PWR" if gpu["power_throttle"] else "NO"
 
 
 def gpu_level(gpu: Row) -> str:
@@ -60,7 +62,7 @@ _GPUS = (
     fields.numeric("MHZ", "clock_sm_mhz", keeps=2),
     fields.percent("FAN", "fan_percent", keeps=3),
     fields.text(
-        "ECC", lambda row: "/".join(count(_ecc(row, e)) for e in ("corrected", "uncorrected"))
+        "ECC", lambda row: f"{count(_ecc(row, 'corrected'))}/{count(_ecc(row, 'uncorrected'))}"
     ),
     fields.text("THROTTLE", throttling),
     fields.text("UUID", "uuid", is_wide=True),
@@ -137,14 +139,23 @@ def node_power(view: View) -> list[Fact]:
     power = view.get(view.of_node(POWER))
     kinds = {condition["kind"] for condition in status.get("conditions") or ()}
     is_over = "power_cap_ignored" in kinds
-    cap, highest = (find(power, "cap", f"{name}_watts") for name in ("in_force", "highest"))
-    cap = (find(power, "cap", "wanted_watts") or cap) if is_over else cap
+    cap = find(power, "cap", "in_force_watts")
+    highest = find(power, "cap", "highest_watts")
+    if is_over:
+        cap = find(power, "cap", "wanted_watts") or cap
     envelope = status["node_power_envelope_watts"]
     limit = cap or envelope or highest
     text = f"{node_draw(status)}/{limit:,.0f} W" if limit else node_draw(status)
-    limits = f"cap {number(cap, ' W')}" if cap else "no cap" if power else "cap -"
+    if cap:
+        limits = f"cap {number(cap, ' W')}"
+    elif power:
+        limits = "no cap"
+    else:
+        limits = "cap -"
     if envelope:
         limits += f", alert above {number(envelope, ' W')}"
+    if status["node_power_envelope_exceeded"]:
+        limits += " (EXCEEDED)"
     source = cell_text(find(status, "node_power", "source"))
     state = cell_text(power.get("state"))
     control = span(f"{_CONTROL_STATES.get(state, state)}, meter: {source}")
@@ -155,20 +166,20 @@ def node_power(view: View) -> list[Fact]:
             "Node draw",
             gauge(status["node_power_watts"], limit, text, warns=False, is_critical=is_over),
         ),
-        ("Limit", limits + " (EXCEEDED)" * bool(status["node_power_envelope_exceeded"])),
+        ("Limit", limits),
         ("Control", control),
     ]
 
 
-def _owner(view: View, keeper: Row | None) -> dict[str, str | None]:
+def _owner(view: View, owner: Row | None) -> dict[str, str | None]:
     """Return the name and the user of the workload that a process belongs to."""
-    if not keeper:
+    if not owner:
         return {}
-    query = {"esnode": JOBS, "slurm": SCHEDULER}.get(keeper["kind"])
+    query = {"esnode": JOBS, "slurm": SCHEDULER}.get(owner["kind"])
     jobs = view.watch(view.of_node(query)).get("jobs", ()) if query else ()
-    if job := next((job for job in jobs if job["id"] == keeper["name"]), None):
+    if job := next((job for job in jobs if job["id"] == owner["name"]), None):
         return {"workload": job["name"], "user": job.get("user")}
-    return {"workload": ProcessOwner(kind=keeper["kind"], name=keeper["name"]).line}
+    return {"workload": ProcessOwner(kind=owner["kind"], name=owner["name"]).line}
 
 
 def page(view: View) -> Page:

@@ -77,16 +77,20 @@ def _io(status: NodeStatus) -> str:
 
 def _power(view: View) -> list[Fact]:
     status = view.status
-    used, total = (charts.over_gpus(status, f"memory_{n}_bytes", sum) for n in ("used", "total"))
+    used = charts.over_gpus(status, "memory_used_bytes", sum)
+    total = charts.over_gpus(status, "memory_total_bytes", sum)
     up = sum(device["up"] is True for device in status["gpus"])
     gpus = f"{up}/{len(status['gpus'])} up, avg draw {charts.GPU_DRAW.text(status)}"
-    busy = charts.GPU_UTIL
+    utilization = charts.GPU_UTIL
     return [
         *gpu.node_power(view),
         ("Peak in 24 h", _spikes(view)),
         ("Temperature", _temperatures(status)),
         ("GPUs", gpus if status["gpus"] else "No GPUs detected."),
-        ("GPU util", gauge(busy.read(status), 100, f"{busy.text(status)} avg", warns=False)),
+        (
+            "GPU util",
+            gauge(utilization.read(status), 100, f"{utilization.text(status)} avg", warns=False),
+        ),
         ("VRAM", gauge(used, total, f"{size(used)}/{size(total)}", warns=False)),
         ("Tokens/W", number(status["app_tokens_per_watt"], " per second", 2)),
     ]
@@ -98,6 +102,7 @@ def _spikes(view: View) -> str:
     if not known:
         return f"{UNKNOWN} (needs history: enable_local_tsdb)"
     limit = view.status["node_power_envelope_watts"] or SPIKE_RATIO * sum(known) / len(known)
+    # Consecutive minutes above the limit are one spike.
     count = sum(is_above for is_above, _ in groupby(watts > limit for watts in known))
     spikes = {0: "no spike", 1: "1 spike"}.get(count, f"{count} spikes")
     return f"{max(known):,.0f} W, {spikes} above {limit:,.0f} W"

@@ -40,7 +40,7 @@ _MIGRATIONS = (
     fields.text("TO", "to_name"),
     fields.text(
         "STATE",
-        lambda row: row["state"] + f" {row['tries']} times" * (row["tries"] > 1),
+        lambda row: f"{row['state']} {row['tries']} times" if row["tries"] > 1 else row["state"],
         keeps=ALWAYS,
     ),
     fields.age("AGE", "began_at", keeps=4),
@@ -88,9 +88,11 @@ def job_table(view: View, node: str | None = None) -> Table:
     query = CLUSTER_JOBS
     listing = view.watch(query)
     rows = [job for job in listing.get("jobs", ()) if node in (None, job["node"])]
-    notes = list(missing_jobs([n for n in listing.get("nodes", ()) if node in (None, n["node"])]))
+    sources = [source for source in listing.get("nodes", ()) if node in (None, source["node"])]
+    notes = list(missing_jobs(sources))
     notes += _speed_notes(listing.get("jobs", ()))
     entry = view.store.entries[query]
+    # Without the cluster's list, show the jobs of the connected node.
     if not listing and entry.error and node is None:
         query = JOBS
         rows = [job | {"why": job_reason(job)} for job in view.get(query).get("jobs", ())]
@@ -120,11 +122,17 @@ def page(view: View) -> Page:
 
 
 def _migrations(view: View) -> Table:
+    """List the migrations that the nodes have started, and the jobs that cannot migrate."""
     cluster = view.get(CLUSTER)
     rack = find(cluster, "asked", "rack")
     nodes = [node for node in cluster.get("nodes", ()) if node["state"] in ("alive", "degraded")]
+    # Only the first nodes are asked: the connected one, then those that migrate a job.
     nodes.sort(
-        key=lambda n: (not n["is_asked"], not find(n, "jobs", "migrating"), n["rack"] != rack)
+        key=lambda node: (
+            not node["is_asked"],
+            not find(node, "jobs", "migrating"),
+            node["rack"] != rack,
+        )
     )
     jobs = {job["id"]: job for job in view.watch(CLUSTER_JOBS).get("jobs", ())}
     rows = []
@@ -174,11 +182,11 @@ def _migration_level(row: Row) -> str:
 
 def _without_repeats(rows: list[Document]) -> list[Document]:
     """Keep the latest of each job's aborted migrations, with their number."""
-    kept: dict[object, Document] = {}
-    for at, row in enumerate(rows):
-        key = (row["job"], row["from_name"]) if row["state"] == "aborted" else at
-        kept.setdefault(key, row | {"tries": 0})["tries"] += 1
-    return list(kept.values())
+    rows_by_key: dict[object, Document] = {}
+    for index, row in enumerate(rows):
+        key = (row["job"], row["from_name"]) if row["state"] == "aborted" else index
+        rows_by_key.setdefault(key, row | {"tries": 0})["tries"] += 1
+    return list(rows_by_key.values())
 
 
 def log_page(view: View) -> Page:

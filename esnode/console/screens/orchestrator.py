@@ -73,7 +73,10 @@ def _autonomy(control: Document) -> str:
 def _device(device: GpuStatus, running: list[Row], control: Document) -> Row:
     jobs = ", ".join(job["name"] for job in running if device["uuid"] in job["gpus"])
     busy = device.get("util_percent")
-    state = "active" if jobs or busy else None if busy is None else "standby"
+    if jobs or busy:
+        state: str | None = "active"
+    else:
+        state = None if busy is None else "standby"
     if any(limit["gpu"] == device["uuid"] for limit in control["held_limits"]):
         state = "cooling"
     limited = {"DOWN": "down", "THERM": "throttled", "PWR": "capped"}

@@ -48,6 +48,12 @@ def _watts_column(name: str, key: str) -> Column:
     return replace(column, write=lambda row, _: quantity(row.get(key), write))
 
 
+def _change_text(watts: float) -> str:
+    if not watts:
+        return ""
+    return f"{'▲' if watts > 0 else '▼'}{abs(watts):,.0f} W"
+
+
 _COLUMNS = (
     fields.text("NAME", "name", keeps=ALWAYS),
     _watts_column("DRAW", "draw"),
@@ -55,7 +61,7 @@ _COLUMNS = (
     fields.watts(
         "CHANGE",
         "change",
-        write=lambda w: f"{'▲' if w > 0 else '▼'}{abs(w):,.0f} W" if w else "",
+        write=_change_text,
         keeps=5,
     ),
     fields.watts("DEMAND", "demand", keeps=1),
@@ -85,34 +91,40 @@ def _slots(view: View, rack: str) -> list[SlotStatus]:
 
 
 def _change(view: View, query: Query, key: str, cap: float | None) -> float | None:
+    """Return by how much a cap has changed in the last `CHANGE_SECONDS`."""
     caps = view.store.sample(query, f"cap {key}", cap)
-    before = caps[-1 - max(1, round(CHANGE_SECONDS / view.store.interval_seconds)) :][0]
+    steps = max(1, round(CHANGE_SECONDS / view.store.interval_seconds))
+    before = caps[max(0, len(caps) - 1 - steps)]
     return None if cap is None or before is None else cap - before
 
 
 def page(view: View) -> Page:
-    """The own rack's budget above the tree of all racks. A standalone node shows its devices."""
+    """The budget of this node's rack, above the tree of all racks.
+
+    A standalone node shows only its devices.
+    """
     cluster = view.cluster
     notes = list[str]()
     if not cluster:
         rows = list(_devices(view, "", "", theme.ACCENT, notes))
         return [[_table(view, rows, [view.why_missing(CLUSTER), *notes])]]
-    own = cluster["asked"]["rack"]
+    own_rack = cluster["asked"]["rack"]
     rows = []
     overloaded = overloaded_racks(view.store)
-    for rack in sorted(cluster["racks"], key=lambda rack: rack["id"] != own):
-        is_open = (rack["id"] == own) != (rack["id"] in view.toggled)
+    for rack in sorted(cluster["racks"], key=lambda rack: rack["id"] != own_rack):
+        # This node's rack starts expanded, and the others collapsed.
+        is_open = (rack["id"] == own_rack) != (rack["id"] in view.toggled)
         rows.append(_rack(rack, is_open=is_open, is_over=rack["id"] in overloaded))
         if is_open:
             rows += _nodes(view, rack["id"], notes)
-    nodes = [node for node in cluster["nodes"] if node["rack"] == own]
+    nodes = [node for node in cluster["nodes"] if node["rack"] == own_rack]
     charted = nodes if len(nodes) <= EXPANDED_NODES_MAX else []
     return [
-        [_summary(view, own)],
+        [_summary(view, own_rack)],
         [_table(view, rows, notes)],
         site_tables(view),
         [_chart(view, node) for node in charted],
-        _rack_chart(view, own),
+        _rack_chart(view, own_rack),
     ]
 
 
@@ -148,7 +160,10 @@ def _table(view: View, rows: list[Document], notes: list[str]) -> Table:
         level=_level,
         graphics={"■ DRAW □ CAP": draw},
         needs_graphics=True,
-        keys=[RowKey("enter", "Expand", enter), RowKey("o", "Open node", lambda r: r.get("route"))],
+        keys=[
+            RowKey("enter", "Expand", enter),
+            RowKey("o", "Open node", lambda row: row.get("route")),
+        ],
     )
 
 
@@ -162,16 +177,17 @@ def _chart(view: View, node: Row) -> Chart:
 
 def _rack_chart(view: View, rack: str) -> list[Chart]:
     """Chart the rack against the lower of its budget and a temporary limit."""
-    found = charts.rack_charts(view, rack)
+    rack_charts = charts.rack_charts(view, rack)
     budget = _budget(view, rack)
-    if found and budget:
+    if rack_charts and budget:
+        chart = rack_charts[0]
         watts = _allowed_watts(budget)
         limits = view.store.sample(CLUSTER, f"allowed {rack}", watts)
-        found[0].limits = [*found[0].limits[: -len(limits)], *limits]
+        chart.limits = [*chart.limits[: -len(limits)], *limits]
         if watts < budget["budget_watts"]:
             is_fallback = find(budget, "limit", "id") == FALLBACK_ID
-            found[0].caption = "─ fallback" if is_fallback else "─ temporary limit"
-    return found
+            chart.caption = "─ fallback" if is_fallback else "─ temporary limit"
+    return rack_charts
 
 
 def _allowed_watts(budget: DomainStatus) -> int:
@@ -179,8 +195,12 @@ def _allowed_watts(budget: DomainStatus) -> int:
 
 
 def _rack(rack: Row, *, is_open: bool, is_over: bool) -> Document:
-    state = "not enforcing" if rack["power"].get("grade") == "C" else rack["state"]
-    state = "observing" if rack["power"].get("is_shadow") and rack["state"] == "ok" else state
+    if rack["power"].get("is_shadow") and rack["state"] == "ok":
+        state = "observing"
+    elif rack["power"].get("grade") == "C":
+        state = "not enforcing"
+    else:
+        state = rack["state"]
     budget = watts_of(rack, "budget")
     return {
         "id": rack["id"],
@@ -196,14 +216,14 @@ def _rack(rack: Row, *, is_open: bool, is_over: bool) -> Document:
 
 
 def _nodes(view: View, rack: str, notes: list[str]) -> Iterator[Document]:
+    """Yield the rows of a rack's nodes, each followed by its devices if it is expanded."""
     slots: dict[str | None, Row] = {slot["node_id"]: slot for slot in _slots(view, rack)}
     colors = _colors(view, rack)
     offenders = cap_ignorers(view.store)
     nodes = [node for node in view.require_cluster()["nodes"] if node["rack"] == rack]
     for node in nodes:
         slot = slots.get(node["id"], {})
-        style = colors.get(node["id"], theme.ACCENT)
-        style = theme.RED if node["name"] in offenders else style
+        style = theme.RED if node["name"] in offenders else colors.get(node["id"], theme.ACCENT)
         is_live = node["state"] in ("alive", "degraded")
         is_open = (len(nodes) <= EXPANDED_NODES_MAX) != (node["id"] in view.toggled)
         yield {
@@ -232,6 +252,7 @@ def _nodes(view: View, rack: str, notes: list[str]) -> Iterator[Document]:
 def _devices(
     view: View, node: str, prefix: str, style: Style, notes: list[str]
 ) -> Iterator[Document]:
+    """Yield the rows of a node's devices. An empty `node` is the connected one."""
     query = POWER._replace(node=node)
     power = view.power(query)
     if error := view.store.entries[query].error:
@@ -287,7 +308,7 @@ def _set_by(device: Row, *, has_budget: bool) -> str | None:
 
 def _colors(view: View, rack: str) -> dict[str | None, Style]:
     slots = enumerate(_slots(view, rack))
-    return {slot["node_id"]: theme.SERIES[at % len(theme.SERIES)] for at, slot in slots}
+    return {slot["node_id"]: theme.SERIES[index % len(theme.SERIES)] for index, slot in slots}
 
 
 def _summary(view: View, rack: str) -> Facts:
@@ -307,26 +328,28 @@ def _summary(view: View, rack: str) -> Facts:
             text += f": {verdict['reason']}"
         elif verdict["protection"] == "enforced" and budget["grade"] == "A":
             text += " and metered"
-    budget = (
-        _with_predictions(view, budget) if is_observed else _with_table_figures(view, rack, budget)
-    )
-    is_predicted = any(slot.get("predicted_cap_watts") for slot in budget["slots"])
-    bar = "Caps" if not is_observed else "Predicted" if is_predicted else "Floors"
+    if is_observed:
+        budget = _with_predictions(view, budget)
+        is_predicted = any(slot.get("predicted_cap_watts") for slot in budget["slots"])
+        bar_label = "Predicted" if is_predicted else "Floors"
+    else:
+        budget = _with_table_figures(view, rack, budget)
+        bar_label = "Caps"
     facts: list[Fact] = [
         ("Budget", text if is_observed else marked(text, theme.level_of(word))),
         ("Draw", _draw_gauge(view, rack, budget)),
-        *([("Jobs", "; ".join(work))] if verdict and (work := work_lines(verdict)) else ()),
-        *_peak_facts(budget),
-        *(
-            (label.capitalize(), f"{watts:,} W, {text}")
-            for label, watts, text in limit_facts(budget)
-        ),
-        (bar, partial(_shares, budget, is_legend=False)),
-        ("", partial(_shares, budget, is_legend=True)),
-        *(() if view.is_narrow else _headroom_facts(budget)),
-        *_meter_facts(view),
-        *(("Alarm", marked(alarm, "critical")) for alarm in budget["alarms"][:2]),
     ]
+    if verdict and (work := work_lines(verdict)):
+        facts.append(("Jobs", "; ".join(work)))
+    facts += _peak_facts(budget)
+    for label, watts, detail in limit_facts(budget):
+        facts.append((label.capitalize(), f"{watts:,} W, {detail}"))
+    facts.append((bar_label, partial(_shares, budget, is_legend=False)))
+    facts.append(("", partial(_shares, budget, is_legend=True)))
+    if not view.is_narrow:
+        facts += _headroom_facts(budget)
+    facts += _meter_facts(view)
+    facts += [("Alarm", marked(alarm, "critical")) for alarm in budget["alarms"][:2]]
     caption = f"caps {number(budget['caps_watts'], ' W')}, margin {budget['margin_ratio']:.0%}"
     if view.is_narrow:
         for _, watts, _ in headroom_parts(budget)[:1]:
@@ -366,7 +389,7 @@ def _with_predictions(view: View, budget: DomainStatus) -> DomainStatus:
     source = min(("" if node["is_asked"] else node["id"] for node in nodes), default="")
     power = view.power(POWER._replace(node=source))
     domains = power["currencies"] if power else []
-    return next((one for one in domains if one["currency"] == budget["currency"]), budget)
+    return next((domain for domain in domains if domain["currency"] == budget["currency"]), budget)
 
 
 def _draw_gauge(view: View, rack: str, budget: DomainStatus) -> Graphic:
@@ -411,14 +434,17 @@ def _meter_facts(view: View) -> Iterator[Fact]:
 def _shares(budget: DomainStatus, width: int, *, is_legend: bool) -> Line:
     """Draw the budget as one bar with a section per slot. The borders move as power does."""
     caps = [
-        s["cap_watts"] or s.get("predicted_cap_watts") or s["share_watts"] or s["floor_watts"]
-        for s in budget["slots"]
+        slot["cap_watts"]
+        or slot.get("predicted_cap_watts")
+        or slot["share_watts"]
+        or slot["floor_watts"]
+        for slot in budget["slots"]
     ]
     scale = width / max(budget["budget_watts"], sum(caps))
     line = []
     start = 0
     total = 0
-    for at, (slot, cap) in enumerate(zip(budget["slots"], caps, strict=True)):
+    for index, (slot, cap) in enumerate(zip(budget["slots"], caps, strict=True)):
         total += cap
         cells = round(total * scale) - start
         start += cells
@@ -430,5 +456,5 @@ def _shares(budget: DomainStatus, width: int, *, is_legend: bool) -> Line:
             text = "?" * cells
         else:
             text = ("█" * round(slot["draw_watts"] * scale)).ljust(cells, "░")[:cells]
-        line.append(span(text, theme.SERIES[at % len(theme.SERIES)]))
+        line.append(span(text, theme.SERIES[index % len(theme.SERIES)]))
     return line if is_legend else [*line, span("·" * (width - start), theme.FAINT)]

@@ -33,7 +33,9 @@ _HELP = (
 def _toggle(row: Row) -> SetSwitches:
     question = f"Turn {row['id']} {'off' if row['is_on'] else 'on'}?"
     is_gpu_off = row["is_on"] and "enable_gpu" in row["keys"]
-    caution = "Power capping, thermal management and GPU scheduling depend on it." * is_gpu_off
+    caution = ""
+    if is_gpu_off:
+        caution = "Power capping, thermal management and GPU scheduling depend on it."
     return SetSwitches(question, dict.fromkeys(row["keys"], not row["is_on"]), caution)
 
 
@@ -45,7 +47,9 @@ def page(view: View) -> Page:
         sources = (row for row in view.status["sources"] if f"enable_{row['collector']}" in keys)
         states = {source["state"] for source in sources} - {"disabled"}
         is_on = any(switches[key]["value"] for key in keys) if switches else bool(states)
-        worst = next((s for s in ("failed", "stalled", "ok", "unavailable") if s in states), None)
+        worst = next(
+            (state for state in ("failed", "stalled", "ok", "unavailable") if state in states), None
+        )
         state = worst if is_on else "off"
         rows.append({"id": name, "purpose": purpose, "keys": keys, "is_on": is_on, "state": state})
     toggles = [RowKey(key, "Toggle", _toggle, writes=True) for key in ("space", "enter")]

@@ -46,5 +46,7 @@ def page(view: View) -> Page:
         caption = "as seen by this node, newest first"
     events = filter(MigrationFolder(document["events"]).is_shown, document["events"])
     rows = [row | {"id": (row.get("node"), row["id"])} for row in events][::-1]
-    silent = [f"No events from {n}: {why}" for n, why in document.get("unreachable", {}).items()]
+    silent = [
+        f"No events from {node}: {why}" for node, why in document.get("unreachable", {}).items()
+    ]
     return [[Table("Events", _COLUMNS, rows, caption=caption, notes=few(silent), level=_level)]]
