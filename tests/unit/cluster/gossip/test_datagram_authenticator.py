@@ -9,6 +9,7 @@ from cluster.base.fields import DecodeError
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.gossip.envelope import (
+    _SOURCES_MAX,
     PAYLOAD_BYTES_MAX,
     DatagramAuthenticator,
     DropReason,
@@ -17,7 +18,7 @@ from cluster.gossip.envelope import (
 )
 from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.statements import read_member
+from cluster.gossip.statements import read_member, read_summary
 
 CLUSTER = ClusterId(bytes(16))
 SETTINGS = GossipSettings()
@@ -106,3 +107,35 @@ def test_new_incarnation_starts_with_an_empty_replay_window(authenticator, seque
 
     assert authenticator.open(datagram(sequence=2), SOURCE, 0.0) is DropReason.REPLAYED
     assert isinstance(authenticator.open(first, SOURCE, 0.0), Envelope)
+
+
+def test_relayed_ack_with_a_forged_signature_is_dropped(authenticator):
+    forged = datagram(signer=KEYRING.new_signer(random.Random(2).randbytes))
+
+    assert authenticator.open_relayed(forged, SENDER, SOURCE, 0.0) is DropReason.SIGNATURE
+
+
+def test_new_incarnation_may_start_below_the_previous_sequence(authenticator):
+    authenticator.open(datagram(sequence=1000), SOURCE, 0.0)
+    version = Version(epoch=2, sequence=1)
+    first = seal(b"payload", cluster_id=CLUSTER, sender=SENDER, version=version, signer=SIGNER)
+
+    authenticator.floor(SENDER, 2)
+
+    assert isinstance(authenticator.open(first, SOURCE, 0.0), Envelope)
+
+
+def test_unknown_sender_is_not_anchored(authenticator):
+    assert not authenticator.is_anchored(SENDER)
+
+
+def test_forgeries_from_ever_new_addresses_cannot_grow_the_table_of_sources(authenticator):
+    for port in range(1, 2 * _SOURCES_MAX):
+        authenticator.verify(lambda: False, Address(f"10.0.0.2:{port}"), now=port)
+
+    assert len(authenticator._unfamiliar) == _SOURCES_MAX
+
+
+def test_summary_with_an_invalid_rack_is_a_decode_error():
+    with pytest.raises(DecodeError):
+        read_summary(encode_document(("not a rack!", b"")))

@@ -408,3 +408,24 @@ def test_planned_poll_delay_extends_the_bound_by_a_limited_time(delay_seconds, e
 
 def test_actuator_without_a_target_wants_nothing_lower() -> None:
     assert not made().is_lower_wanted(500)
+
+
+@pytest.mark.parametrize(("watts", "is_written"), [(400, True), (500, False), (600, False)])
+def test_only_a_lower_target_bypasses_the_backoff(watts: int, is_written: bool) -> None:
+    actuator = settled(900)
+    actuator.set_target(500, 10.0)
+    for _ in range(TRIES_MAX):
+        actuator.handle_write_result(900, 10.0)
+
+    assert bool(writes(actuator.set_target(watts, 10.0))) is is_written
+
+
+def test_settled_actuator_wakes_when_its_poll_expires() -> None:
+    assert settled(500).deadline() == 10.0 + POLL_AGE_SECONDS_MAX
+
+
+def test_unreadable_write_is_retried_at_once_unless_the_driver_is_busy() -> None:
+    actuator = settled(500)
+    actuator.set_target(900, 10.0)
+
+    assert writes(actuator.handle_write_result(None, 10.0)) == [900]

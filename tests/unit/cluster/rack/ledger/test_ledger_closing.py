@@ -446,3 +446,19 @@ def test_retired_node_that_receives_every_statement_does_not_switch() -> None:
         third.receive(signer, signer.messages(ClosingMessage)[0])
 
     assert Switched not in third.written
+
+
+def test_statements_are_resent_to_a_late_peer_once_per_interval_and_not_to_a_retired_one() -> None:
+    bench = Bench()
+    _, second, third = bench.begin()
+    old_rows = {node: node.ledger.row(0.0) for node in (second, third)}
+    first, _ = retire_third(bench)
+    bench.settle()
+    first.wait(60.0)
+
+    def is_helped(node: BenchNode) -> bool:
+        first.said.clear()
+        first.receive(node, AccountUpdate(row=old_rows[node]))
+        return bool(first.messages(SwitchMessage))
+
+    assert [is_helped(second), is_helped(second), is_helped(third)] == [True, False, False]

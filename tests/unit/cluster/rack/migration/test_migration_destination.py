@@ -233,3 +233,29 @@ def test_number_of_reservations_is_bounded() -> None:
     ]
 
     assert [type(reply) for reply in replies] == [Reserved] * RESERVATIONS_MAX + [Refused]
+
+
+def test_admission_decides_a_new_reservation_but_not_its_renewal() -> None:
+    node = Node()
+    destination = reserved(node)
+    node.why_no_place = lambda job, source, work: "no free GPU"
+    request = Reserve(job=JOB, epoch=4, decision="d", work=b"work")
+
+    assert isinstance(destination.receive(request, SOURCE_ID, 1.0).reply, Reserved)
+    assert arrivals(node).receive(request, SOURCE_ID, 1.0).reply.reason == "no free GPU"
+
+
+def test_deadline_is_that_of_the_oldest_reservation() -> None:
+    destination = reserved(Node())
+
+    destination.receive(Reserve(job="later", epoch=1, decision="d", work=b""), OTHER, 50.0)
+
+    assert destination.deadline() == TTL_SECONDS
+
+
+def test_stale_token_is_not_accepted_because_its_source_sent_the_job_again() -> None:
+    held = JobOwnership(status=OwnershipStatus.HELD, epoch=7, arrival_epoch=7, source=SOURCE_ID)
+
+    response = arrivals(Node(on_disk=held)).receive(commit(4), SOURCE_ID, 0.0)
+
+    assert isinstance(response.reply, Superseded)

@@ -14,6 +14,7 @@ from cluster.rack.migration.effects import (
     OutboundRecordKind,
     PersistOutcome,
     SendRequest,
+    TransferOwnership,
     WritePersisted,
 )
 from cluster.rack.migration.messages import (
@@ -266,3 +267,13 @@ def test_refusal_is_answered_with_a_cancel_only_if_a_reservation_may_exist(step,
 
     assert requests(source.receive(Refused(**JOB, reason="no room"), 1.0)) == messages
     assert (source.step, source.reason) == (MigrationStep.ABORTED, "no room")
+
+
+@pytest.mark.parametrize(("checkpoint", "digest"), [(None, b""), (CHECKPOINT, CHECKPOINT.digest)])
+def test_token_names_the_checkpoint_that_was_transferred(checkpoint, digest):
+    source = source_in(MigrationStep.STOPPING)
+
+    effects = source.receive(JobStopped(checkpoint=checkpoint), 1.0)
+    effects += source.receive(Staged(**JOB), 2.0)
+
+    assert effects[-1] == TransferOwnership(data_digest=digest)

@@ -167,3 +167,18 @@ async def test_gpu_that_cannot_be_capped_without_nvml_is_described_with_the_driv
 
     assert with_nvml.nvml_problem == ""
     assert without_nvml.nvml_problem == "no driver lists this GPU (no library)"
+
+
+async def test_setter_error_is_one_alarm_and_its_end_is_none() -> None:
+    setter = ScriptedSetter()
+    notices = []
+    devices = PowerDevices(settle_seconds=0.2, rest_watts=100)
+    writer = CapWriter(setter, devices, clock=boottime_seconds, notify=notices.append)
+    setter.is_reachable = False
+
+    assert await writer.discover() == ("the helper is not running",)
+    await writer.poll()
+    setter.is_reachable = True
+    await writer.poll()
+
+    assert [notice.is_alarm for notice in notices] == [True]

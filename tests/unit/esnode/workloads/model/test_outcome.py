@@ -190,3 +190,20 @@ def test_failed_save_names_the_lost_steps_and_the_error():
     loss = record_of(running(checkpoint="app"), end).progress_lost
 
     assert loss.endswith("at step 10 (at least 2); the disk is full")
+
+
+def test_job_without_checkpoints_gets_no_evidence_of_one():
+    assert record_of(running(), REBOOTED).checkpoint is None
+
+
+@pytest.mark.parametrize(
+    ("training", "loss"),
+    [
+        (TrainingProgress(problem="the loop is not supported"), SINCE_CHECKPOINT),
+        (TrainingProgress(step=10, saved_step=10, failure="an earlier save failed"), ""),
+    ],
+)
+def test_hook_decides_the_loss_only_if_it_counts_steps(training, loss):
+    end = replace(REBOOTED, training=training)
+
+    assert record_of(running(checkpoint="app"), end).progress_lost == loss
