@@ -12,7 +12,9 @@ from typing import NoReturn, TypeVar
 from esnode.runtime.clock import monotonic_seconds
 from simulations.model_checker import ModelCheckResult
 
-OK, VIOLATED, USAGE = 0, 1, 2
+OK = 0
+VIOLATED = 1
+USAGE = 2
 _Input = TypeVar("_Input")
 _Result = TypeVar("_Result")
 
@@ -29,7 +31,8 @@ class Progress:
     """A progress line on stderr, for runs longer than a second."""
 
     def __init__(self, what: str, unit: str = "s simulated") -> None:
-        self._what, self._unit = what, unit
+        self._what = what
+        self._unit = unit
         self._began_seconds = monotonic_seconds()
         self._next_seconds = 1.0
 

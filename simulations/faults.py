@@ -35,7 +35,9 @@ def restart(fleet: Fleet, node: Node, *, is_host_up: bool = True) -> None:
 
 def reset_disk(node: Node) -> None:
     """Erase all persisted state except the key. The caller must restart the node."""
-    node.epoch, node.heads, node.records = 0, {}, []
+    node.epoch = 0
+    node.heads = {}
+    node.records = []
 
 
 def move(fleet: Fleet, node: Node, address: Address) -> None:

@@ -194,7 +194,8 @@ class Fleet:
     def _live(self, node: Node, ground: SharedBaseline, seeds: Iterable[Node]) -> None:
         node.epoch += 1
         node.seeds = tuple(seed.address for seed in seeds) or node.seeds
-        node.is_paused, node.is_host_up = False, True
+        node.is_paused = False
+        node.is_host_up = True
         node.inbox.clear()
         node.statuses = {}
         node.assumed = ground.indexes

@@ -93,7 +93,8 @@ class _Trace:
 
     def events(self) -> tuple[Event, ...]:
         """Return the events, oldest first."""
-        events, way = list[Event](), self
+        events = list[Event]()
+        way = self
         while way.before is not None:
             events.append(way.event)
             way = way.before
@@ -119,7 +120,8 @@ class ModelChecker(Generic[State]):
 
     def explore(self, states_max: int) -> ModelCheckResult:
         """Explore the reachable states, up to `states_max`."""
-        world, seen = self._world, _Seen()
+        world = self._world
+        seen = _Seen()
         begin = world.first()
         first = _Step(begin, world.fingerprint(begin), world.freedom(begin), None)
         seen.add(first.fingerprint, first.freedom)
@@ -133,7 +135,8 @@ class ModelChecker(Generic[State]):
             for event in world.events(here.state):
                 events_total += 1
                 state = world.happen(here.state, event)
-                fingerprint, freedom = world.fingerprint(state), world.freedom(state)
+                fingerprint = world.fingerprint(state)
+                freedom = world.freedom(state)
                 if not seen.add(fingerprint, freedom):
                     continue
                 way = _Trace(event, here.way)

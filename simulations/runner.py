@@ -26,7 +26,8 @@ def play(
         context.checkers.check_all()
     except Exception as error:
         context.checkers.accuse("all", describe_exception(error))
-    fleet, checkers = context.fleet, context.checkers
+    fleet = context.fleet
+    checkers = context.checkers
     return Report(
         scenario=scenario.name,
         nodes=count,

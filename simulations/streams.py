@@ -287,7 +287,8 @@ class Streams:
 
     def _take(self, call: _Call, parts: tuple[bytes, ...] | None) -> None:
         """Finish an exchange after the client has read the response."""
-        node, sync_state = call.node, call.sync_state
+        node = call.node
+        sync_state = call.sync_state
         if parts is not None and node.core is sync_state.core:
             self._handle_response(call, (encode_membership_record(call.other.chain), *parts))
             if node.core is sync_state.core:

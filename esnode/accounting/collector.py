@@ -45,9 +45,12 @@ async def collect_report(
     `removed` has the name and removal time of former members, whose usage left with them. `roster`
     adds the members that gossip does not know.
     """
-    removed, known = removed or {}, {peer.node_id: peer for peer in (*roster, *peers.members())}
+    removed = removed or {}
+    known = {peer.node_id: peer for peer in (*roster, *peers.members())}
     members = [peer for peer in known.values() if not (peer.is_replaced or peer.node_id in removed)]
-    own, answers, row_count = peers.own(), [], 0
+    own = peers.own()
+    answers = []
+    row_count = 0
     unreachable: dict[str, str] = {}
     limiter = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
 
@@ -66,7 +69,8 @@ async def collect_report(
         name: str, rack: str, read: Callable[[UsageQuery], Awaitable[UsagePage]]
     ) -> None:
         nonlocal row_count
-        whole, unreachable[name] = UsagePage(), "timed out"
+        whole = UsagePage()
+        unreachable[name] = "timed out"
         async with limiter:
             while row_count <= ROWS_MAX:
                 try:

@@ -25,7 +25,8 @@ class LatencyMeter:
         # A server that misses scrapes is likely to be slow, so its baseline must survive.
         owned = {app.endpoint: app for app in snapshot.app.endpoints if gpus.get(app.endpoint)}
         silent = [item for item in self._last.items() if item[0] not in owned]
-        last, self._last = self._last, dict(silent[-_SILENT_MAX:]) | owned
+        last = self._last
+        self._last = dict(silent[-_SILENT_MAX:]) | owned
         for endpoint, app in owned.items():
             users = [one for one in workloads if set(one.gpus) & set(gpus[endpoint])]
             users = [one for one in users if one.app == app] or users

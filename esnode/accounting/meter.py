@@ -128,7 +128,8 @@ class UsageMeter:
         for gpu in snapshot.gpus:
             if gpu.reading is None:
                 continue
-            now, mark = snapshot.taken_at_seconds - (gpu.age_seconds or 0), self.marks.get(gpu.uuid)
+            now = snapshot.taken_at_seconds - (gpu.age_seconds or 0)
+            mark = self.marks.get(gpu.uuid)
             if mark is not None and abs(now - mark.at_seconds) < 1e-3:
                 continue
             shares = _shares(gpu, consumers) if consumers else _IDLE
@@ -175,7 +176,8 @@ class UsageMeter:
         context: MeterContext,
     ) -> dict[Consumer, float]:
         """Update speeds and optimizer savings. Return what fixed policy limits save per GPU."""
-        self.speeds, saved_watts = {}, {}
+        self.speeds = {}
+        saved_watts = {}
         self.measured = set()
         for workload, consumer in consumers:
             own = [readings[uuid] for uuid in workload.gpus if uuid in readings]
@@ -240,7 +242,8 @@ class UsageMeter:
         is_use_known = gpu.reading.utilization_ratio is not None
         for hour, part in _hours(context.unix_seconds, seconds):
             for consumer, share in shares.items():
-                usage, held = self._usage(hour, consumer, context), seconds * part * share
+                usage = self._usage(hour, consumer, context)
+                held = seconds * part * share
                 usage.gpu_seconds += held
                 weight = 1.0 if not busy else 0.0 if consumer.kind == IDLE else share / busy
                 held_joules = (joules or 0.0) * part * weight
@@ -312,9 +315,11 @@ def _energy(
 ) -> tuple[float | None, bool]:
     """Return the energy since the mark, and whether the hardware counted it."""
     assert gpu.reading is not None
-    total, is_counter = gpu.energy_joules_total, gpu.energy_source == "counter"
+    total = gpu.energy_joules_total
+    is_counter = gpu.energy_source == "counter"
     most = gpu.reading.plausible_watts_max * (seconds + _STALE_SECONDS)
-    draw, is_measured = gpu.reading.power_watts, is_counter and mark.is_counter
+    draw = gpu.reading.power_watts
+    is_measured = is_counter and mark.is_counter
     if total is not None and mark.joules is not None and (is_measured or not is_gap):
         least = _GAP_DRAW_RATIO_MIN * (draw or 0.0) * seconds if is_gap else 0.0
         if least <= total - mark.joules <= most:
@@ -329,7 +334,8 @@ def _energy(
 def _hours(end: float, seconds: float) -> Iterator[tuple[int, float]]:
     """Yield each hour that an interval touches, with its part of the interval."""
     seconds = min(seconds, _GAP_HOURS_MAX * HOUR_SECONDS)
-    start, last = end - seconds, int(end // HOUR_SECONDS)
+    start = end - seconds
+    last = int(end // HOUR_SECONDS)
     if start >= last * HOUR_SECONDS:
         yield last, 1.0
         return
@@ -343,11 +349,13 @@ def _consumer(workload: Workload) -> Consumer:
     """Name a workload. A pod's user is its namespace, and job mapping files count as Slurm."""
     kind = workload.manager
     job = workload.tracked
-    name, user = workload.name, workload.labels.get("user", "")
+    name = workload.name
+    user = workload.labels.get("user", "")
     if kind == "kubernetes":
         user = workload.id.rpartition("/")[0]
     elif job is not None:
-        name, user = job.job.name, job.job.user
+        name = job.job.name
+        user = job.job.user
     texts = (text[:_TEXT_CHARACTERS_MAX] for text in (workload.id, name, user))
     return Consumer(kind, *(text.encode(errors="replace").decode() for text in texts))
 

@@ -138,8 +138,10 @@ class UsageRecorder:
         )
 
     def _add_node_energy(self, snapshot: Snapshot) -> None:
-        total, node = snapshot.power.node_energy_joules_total, snapshot.power.node
-        before, self._node_joules = self._node_joules, total
+        total = snapshot.power.node_energy_joules_total
+        node = snapshot.power.node
+        before = self._node_joules
+        self._node_joules = total
         if node is not None and total is not None and before is not None and total > before:
             energy = self._node_energy.setdefault(int(unix_seconds() // HOUR_SECONDS), NodeEnergy())
             energy.joules += total - before
@@ -166,7 +168,8 @@ class UsageRecorder:
         if self._downtime is not None:
             with trio.move_on_after(_START_SECONDS):
                 await self._downtime.wait()
-        rates, meter = self._sources.rates(), self._meter or UsageMeter()
+        rates = self._sources.rates()
+        meter = self._meter or UsageMeter()
         await self._look_up_users(meter)
         async with self._lock:
             try:
@@ -253,8 +256,10 @@ class UsageRecorder:
                 taken.setdefault(named, Usage()).add(usage)
             position = _Position(self._boot_id, unix_seconds(), copy.deepcopy(meter.marks))
             position.uncapped_draws = self._draws.records()
-            renamed, node_energy = dict(meter.renamed), copy.deepcopy(self._node_energy)
-            meter.pending, self._is_writing = {}, True
+            renamed = dict(meter.renamed)
+            node_energy = copy.deepcopy(self._node_energy)
+            meter.pending = {}
+            self._is_writing = True
 
             async def add() -> None:
                 position.losses = self._losses

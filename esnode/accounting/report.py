@@ -143,7 +143,8 @@ def build_report(
 ) -> Report:
     """Merge each (node, rack, all its rows), with the highest energy first."""
     sums: dict[tuple[str, str], _Sum] = {}
-    total, nodes = _Sum(Consumer("")), []
+    total = _Sum(Consumer(""))
+    nodes = []
     for node, rack, page in answers:
         for row in page.rows:
             group = _group(query.by, row.consumer, node, rack)
@@ -192,7 +193,8 @@ def _group(by: str, consumer: Consumer, node: str, rack: str) -> Consumer:
 
 
 def _row(entry: _Sum, by: str) -> ReportRow:
-    consumer, speed = entry.consumer, entry.speed_ratio
+    consumer = entry.consumer
+    speed = entry.speed_ratio
     return {
         "name": consumer.name,
         "kind": consumer.kind,

@@ -24,7 +24,8 @@ from esnode.workloads.manager import WorkloadManager
 if TYPE_CHECKING:
     from esnode.schedulers.service import SchedulerService
 
-_SETTLE_SECONDS, _START_SECONDS = 2.0, 10.0
+_SETTLE_SECONDS = 2.0
+_START_SECONDS = 10.0
 _STATIC_REFRESH_SECONDS = 5.0
 
 
@@ -41,8 +42,12 @@ class UsageSources:
         curves: LearnedCurves,
         scheduler: "SchedulerService | None",
     ) -> None:
-        self._config, self._jobs, self._power = config, jobs, power
-        self._policies, self._curves, self._scheduler = policies, curves, scheduler
+        self._config = config
+        self._jobs = jobs
+        self._power = power
+        self._policies = policies
+        self._curves = curves
+        self._scheduler = scheduler
         self._static: tuple[float, float | None] = (-math.inf, None)
 
     async def wait_until_ready(self) -> None:
@@ -94,7 +99,8 @@ class UsageSources:
 
     def _static_position(self) -> float | None:
         """Locate the node's lowest static equal cap, of any domain, in its range of caps."""
-        hardware, rack = self._power.hardware, self._power.rack_state
+        hardware = self._power.hardware
+        rack = self._power.rack_state
         if isinstance(hardware, NoPowerHardware) or hardware.devices.cap_watts is None:
             return None
         caps = [
@@ -102,7 +108,8 @@ class UsageSources:
             for domain_id, config in rack.domain_configs.items()
             if (cap := _static_cap(config, rack.own_id, rack.domain_limits.get(domain_id, ())))
         ]
-        lowest, highest = hardware.devices.lowest_watts, hardware.devices.highest_watts
+        lowest = hardware.devices.lowest_watts
+        highest = hardware.devices.highest_watts
         if not caps or highest <= lowest:
             return None
         return min(1.0, max(0.0, (min(caps) - lowest) / (highest - lowest)))
@@ -112,7 +119,8 @@ def _static_cap(
     config: DomainConfig, node_id: NodeId | None, limits: Sequence[RackLimit]
 ) -> float | None:
     """Return a member's floor plus an equal part of the shared watts; None for any other node."""
-    holders, now = config.holders, unix_seconds()
+    holders = config.holders
+    now = unix_seconds()
     if node_id not in holders:
         return None
     floor_watts = next(slot.floor_watts for slot in config.slots if slot.node_id == node_id)

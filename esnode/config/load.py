@@ -316,7 +316,8 @@ def _unknown_variables(environment: Mapping[str, str]) -> tuple[list[str], list[
     known = _environment_names()
     # Compared without the common prefix, which would make all names similar.
     ours = [name.removeprefix("ESNODE_") for name in known if name.startswith("ESNODE_")]
-    errors, warnings = [], []
+    errors = []
+    warnings = []
     for variable, value in sorted(environment.items()):
         if variable in known or not _may_mean_a_key(variable, value):
             continue
@@ -427,7 +428,8 @@ def state_directory(config: Config, environment: Mapping[str, str]) -> Path:
 
 def agent_folder(loaded: LoadedConfig, environment: Mapping[str, str] = os.environ) -> Path:
     """Return the local agent's state directory. A user who has none gets the system service's."""
-    own, system = state_directory(loaded.config, environment), Path("/var/lib/esnode")
+    own = state_directory(loaded.config, environment)
+    system = Path("/var/lib/esnode")
     has_own = loaded.config.state_dir is not None or os.path.exists(own)
     return system if not has_own and os.path.exists(system / "agent.sock") else own
 

@@ -88,7 +88,8 @@ def parse_mapping(text: str, is_meter: bool) -> PointSpec:
     topic, kind, unit, path, scale = _fields(
         _with_every_field(text), "TOPIC:TYPE:UNIT:JSON_PATH:SCALE", required=3
     )
-    kind, factor = _sensor_type(kind), _scale(scale)
+    kind = _sensor_type(kind)
+    factor = _scale(scale)
     if not scale and re.fullmatch(r"[0-9]*\.[0-9]+|10+", path):
         raise BadValue(
             f"has a number as its JSON path; for a scale, write {topic}:{kind}:{unit}::{path}, "

@@ -83,7 +83,8 @@ class _Table:
             raise BadValue(f"{key} {error}") from None
 
     def secret(self, key: str) -> Secret | None:
-        text, path = self.get(key, _verbatim, ""), self.get(f"{key}_file", parse_text, "")
+        text = self.get(key, _verbatim, "")
+        path = self.get(f"{key}_file", parse_text, "")
         if text and path:
             raise BadValue(f"{key} and {key}_file are both set; keep one")
         if path:
@@ -264,7 +265,8 @@ def _mqtt(table: _Table, role: str, tls: specs.TlsOptions | None) -> specs.MqttO
 
 
 def _login(table: _Table) -> tuple[str, Secret | None]:
-    username, password = table.get("username", _verbatim, ""), table.secret("password")
+    username = table.get("username", _verbatim, "")
+    password = table.secret("password")
     if password and not username:
         raise BadValue("password needs a username")
     return username, password
@@ -296,7 +298,8 @@ def _target(value: object, protocol: str) -> tuple[str, str, int | None]:
     malformed = BadValue("is not HOST or HOST:PORT; put an IPv6 address in brackets")
     try:
         url = urlsplit(text if "://" in text else f"//{text}")
-        host, port = url.hostname or "", url.port
+        host = url.hostname or ""
+        port = url.port
     except ValueError:
         raise malformed from None
     if not re.fullmatch(r"([\w-]{1,63}\.)*[\w-]{1,63}\.?|[0-9a-f]*:[\w:.%]+", host, re.ASCII):

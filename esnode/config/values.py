@@ -233,7 +233,8 @@ def parse_url(value: object) -> str:
     text = parse_text(value)
     try:
         parts = urlsplit(text)
-        host, _ = parts.hostname, parts.port
+        host = parts.hostname
+        _ = parts.port
     except ValueError:
         host = None
     if host is None or parts.scheme not in ("http", "https"):

@@ -7,7 +7,8 @@ _SLOW_SECONDS = 0.003
 _CONGESTED_SECONDS = 0.1
 """Includes the wait behind other threads' calls. A power poll makes five calls per GPU."""
 _WINDOW_CALLS = 200
-_SLOW_RATIO, _RECOVERED_RATIO = 0.6, 0.2
+_SLOW_RATIO = 0.6
+_RECOVERED_RATIO = 0.2
 """Shares of slow calls. A mean duration would follow single stalls and waits for the GIL."""
 
 

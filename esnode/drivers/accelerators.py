@@ -73,7 +73,8 @@ class AcceleratorScanner:
         if isinstance(text, Unreadable):
             return {}
         event = dict(line.partition("=")[::2] for line in text.lower().splitlines())
-        address, pci_id = event.get("pci_slot_name"), event.get("pci_id", "")
+        address = event.get("pci_slot_name")
+        pci_id = event.get("pci_id", "")
         kind = event.get("pci_class", f"{_VGA_CLASS}00").zfill(6)[:4]
         vendor = _VENDORS.get(pci_id[:4])
         if not address or not (kind in _COMPUTE_CLASSES or (kind == _VGA_CLASS and vendor)):
@@ -83,7 +84,8 @@ class AcceleratorScanner:
 
 
 def _reason(address: str, event: dict[str, str]) -> str:
-    driver, pci_id = event.get("driver", ""), event.get("pci_id", "")
+    driver = event.get("driver", "")
+    pci_id = event.get("pci_id", "")
     reason = _REASONS.get(driver, f"uses the driver {driver}, which esnode does not support")
     return f"{_VENDORS.get(pci_id[:4], 'PCI')} device {pci_id} at {address} {reason}"
 

@@ -50,7 +50,8 @@ class DescriptorCache:
 
     def begin_round(self) -> None:
         """Close files not read in the last round, such as those of removed devices."""
-        self._before, self._files = self._files, {}
+        self._before = self._files
+        self._files = {}
 
     def __call__(self, path: str) -> str | Unreadable:
         """Read an attribute, reopening the path if the cached descriptor fails."""

@@ -19,12 +19,14 @@ QueueDrop = tuple[str, str, int]
 
 ETHTOOL = 0x8946
 """SIOCETHTOOL."""
-GET_STRINGS, GET_STATS = 0x1B, 0x1D
+GET_STRINGS = 0x1B
+GET_STATS = 0x1D
 _STATS = 1
 """ETH_SS_STATS."""
 _REQUEST = struct.Struct("=16sQ16x")
 """struct ifreq."""
-_STRINGS, _VALUES = struct.Struct("=III"), struct.Struct("=II")
+_STRINGS = struct.Struct("=III")
+_VALUES = struct.Struct("=II")
 NAME_BYTES = 32
 
 BUFFER_BYTES = 8 << 20
@@ -32,7 +34,9 @@ BUFFER_BYTES = 8 << 20
 use no memory.
 """
 
-_WAY, _QUEUE, _WORD = r"(?P<way>rx|tx)", r"(?P<queue>\d+)", r"(?P<word>\w*(?:drop|discard)\w*)"
+_WAY = r"(?P<way>rx|tx)"
+_QUEUE = r"(?P<queue>\d+)"
+_WORD = r"(?P<word>\w*(?:drop|discard)\w*)"
 _LOSSES = (
     re.compile(rf"{_WAY}(?:_queue_|_|-|q)?{_QUEUE}[_.]{_WORD}"),
     re.compile(rf"\[{_QUEUE}\]: {_WAY}_{_WORD}"),

@@ -25,7 +25,8 @@ from esnode.readings.power import PowerSensorReading
 MAX_POWER_WATTS = 100_000.0
 """Higher values indicate a broken sensor."""
 
-_COLDEST_CELSIUS, _HOTTEST_CELSIUS = -60.0, 200.0
+_COLDEST_CELSIUS = -60.0
+_HOTTEST_CELSIUS = 200.0
 """Plausible range; -128 and 255 are common "no value" codes."""
 
 _CHANNEL = re.compile(r"(temp|power|fan)(\d+)_(input|average)")

@@ -261,7 +261,8 @@ def parse_dcmi(text: str) -> DcmiPowerReading | Absence:
     for key, label in _DCMI_LABELS.items():
         number, _, unit = lines.get(label, "").partition(" ")
         values[key] = parse_value(number) if unit.strip() == "Watts" else None
-    watts, state = values["now"], lines.get("power reading state is")
+    watts = values["now"]
+    state = lines.get("power reading state is")
     if watts is None:
         return Absence(what="dcmi", reason="the output has no instantaneous power reading")
     if state != "activated":

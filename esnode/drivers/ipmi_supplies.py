@@ -56,9 +56,11 @@ def _missing_supplies(text: str, seen: set[str]) -> tuple[str, ...]:
     Many chassis have spare bays, and three supplies can be redundant. `seen` collects the filled
     bays.
     """
-    filled, empty = list[str](), dict[str, str]()
+    filled = list[str]()
+    empty = dict[str, str]()
     for sensor, _, _, entity, state in _rows(text):
-        family, states = re.sub(r"\d+", "", sensor), _asserted_states(state)
+        family = re.sub(r"\d+", "", sensor)
+        states = _asserted_states(state)
         name = sensor if family != sensor else f"{sensor} {entity}"
         if states & _FILLED:
             filled.append(family)

@@ -68,7 +68,8 @@ def parse_pod_resources(answer: bytes) -> tuple[Allocation, ...]:
         if number != 1:
             continue
         fields = list(read_fields(pod))
-        name, namespace = _text(fields, 1), _text(fields, 2)
+        name = _text(fields, 1)
+        namespace = _text(fields, 2)
         for container in (content for field, content in fields if field == 3):
             parts = list(read_fields(container))
             for device in _devices(parts):

@@ -72,8 +72,10 @@ def connect(folder: Path, *, create: bool = False) -> sqlite3.Connection:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     db = sqlite3.connect(
         f"{path.as_uri()}?mode={'rwc' if create else 'rw'}",
-        uri=True, isolation_level=None, check_same_thread=False,
-    )  # fmt: skip
+        uri=True,
+        isolation_level=None,
+        check_same_thread=False,
+    )
     try:
         (version,) = db.execute("PRAGMA user_version").fetchone()
         if version > FORMAT_VERSION:

@@ -81,7 +81,8 @@ def _node_samples(snapshot: Snapshot) -> Iterator[tuple[str, float | None]]:
     for gpu in snapshot.gpus:
         if (reading := gpu.reading) is None:
             continue
-        labels, reasons = {"uuid": gpu.uuid}, reading.throttle_reasons
+        labels = {"uuid": gpu.uuid}
+        reasons = reading.throttle_reasons
         yield series_key(record.DRAW, labels), reading.power_watts
         yield series_key(record.LIMIT, labels), reading.power_limit_enforced_watts
         if reasons is not None:

@@ -71,7 +71,8 @@ class _Summary:
     """Statistics of the raw samples, so that averaging hides no spike."""
 
     def __init__(self) -> None:
-        self._low, self._high = math.inf, -math.inf
+        self._low = math.inf
+        self._high = -math.inf
         self._sum = self._last = 0.0
         self._count = 0
 

@@ -46,9 +46,11 @@ def find_blocks(path: Path) -> list[Path]:
 
 def read_block(path: Path) -> LegacyBlock:
     """Parse a sample file. Raises `OSError` or `BadDocument`."""
-    digest, decoder = hashlib.sha256(), msgspec.json.Decoder(_Sample)
+    digest = hashlib.sha256()
+    decoder = msgspec.json.Decoder(_Sample)
     pairs: dict[str, array[float]] = {}
-    invalid_count, first_error = 0, ""
+    invalid_count = 0
+    first_error = ""
     with path.open("rb") as file:
         for number, raw in enumerate(iter(partial(file.readline, LINE_BYTES_MAX), b""), 1):
             digest.update(raw)

@@ -32,7 +32,8 @@ class Query:
         self, folder: Path, selectors: Sequence[Selector], from_ms: int, to_ms: int
     ) -> None:
         self._folder = folder
-        self.from_ms, self.to_ms = from_ms, to_ms
+        self.from_ms = from_ms
+        self.to_ms = to_ms
         with closing(connect(folder)) as db, transaction(db, "DEFERRED"):
             self.known_names: set[str] = set()
             """All recorded metrics, selected or not."""

@@ -66,9 +66,12 @@ class Recorder:
             await self._due.wait()
             self._due, self._writing_since = trio.Event(), self._tick_seconds
             await trio.to_thread.run_sync(
-                self.record, self._tick_seconds, *self._latest(),
-                abandon_on_cancel=True, limiter=limiter,
-            )  # fmt: skip
+                self.record,
+                self._tick_seconds,
+                *self._latest(),
+                abandon_on_cancel=True,
+                limiter=limiter,
+            )
             self._writing_since = math.inf
 
     def record(self, monotonic_seconds: float, unix_seconds: float, exposition: bytes) -> None:

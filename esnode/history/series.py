@@ -26,7 +26,8 @@ class Selector:
 
     def matches(self, key: str) -> bool:
         """Whether the series is selected."""
-        name, stem = key.partition("{")[0], self.name.removesuffix("*")
+        name = key.partition("{")[0]
+        stem = self.name.removesuffix("*")
         spellings = (stem, f"esnode_{stem}")
         if not (name in spellings if stem == self.name else name.startswith(spellings)):
             return False

@@ -57,7 +57,8 @@ class TimelineLog:
             try:
                 async with self._files:
                     await trio.to_thread.run_sync(write, abandon_on_cancel=True)
-                    self._written_id, reported = int(str(new[-1]["id"])), ""
+                    self._written_id = int(str(new[-1]["id"]))
+                    reported = ""
             except OSError as error:
                 if str(error) != reported:
                     log.warning("timeline_not_persisted", detail=(reported := str(error)))

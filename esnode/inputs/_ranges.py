@@ -53,13 +53,15 @@ def range_list(names: Iterable[str], runs_max: int = 8) -> str:
     for name, some in splits.items():  # vary the number that the most names differ in
         frame, digits = max(some[::-1], key=lambda one: shared[one[0]], default=((name, None), ""))
         groups.setdefault(frame, []).append(digits)
-    parts, left = [], len(splits)
+    parts = []
+    left = len(splits)
     for (before, after), numbers in groups.items():
         if runs := list(islice(_runs(numbers), runs_max)):
             count = sum(map(len, runs))
             text = ",".join(f"{run[0]}-{run[-1]}" if run[1:] else run[0] for run in runs)
             parts.append(before + (f"[{text}]" if count > 1 else text) + (after or ""))
-            runs_max, left = runs_max - len(runs), left - count
+            runs_max = runs_max - len(runs)
+            left = left - count
     return ",".join(parts) + f" and {left:,} more" * bool(left)
 
 

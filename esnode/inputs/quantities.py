@@ -104,14 +104,17 @@ def parse_seconds(value: object, *, bare_unit: str = "") -> float:
         if not bare_unit and number != "0":
             raise BadValue("has no unit; write e.g. 5s, 250ms, 2m, 1h")
         text += bare_unit or "s"
-    total, position, previous_scale = Decimal(0), 0, float("inf")
+    total = Decimal(0)
+    position = 0
+    previous_scale = float("inf")
     while position == 0 or position < len(text):
         term = _TERM.match(text, position)
         scale = _MILLISECONDS.get(term[2].lower()) if term else None
         if term is None or scale is None or scale >= previous_scale:
             raise NotADuration("is not a duration; write e.g. 5s, 250ms, 2m, 1h")
         total += _decimal(term[1], term[2], ambiguous="." if scale == 1 else ",") * scale
-        position, previous_scale = term.end(), scale
+        position = term.end()
+        previous_scale = scale
     seconds = float(total / 1000)
     if seconds == float("inf"):
         raise BadValue("is too long a duration")

@@ -35,7 +35,8 @@ class ZonedTime(NamedTuple):
     def on(self, day: date, *, strict: bool = True) -> int:
         """Return the Unix time on a day. Unless `strict`, a clock change does not raise."""
         moment = datetime.combine(day, self.clock, self.zone)
-        first, second = moment.timestamp(), moment.replace(fold=1).timestamp()
+        first = moment.timestamp()
+        second = moment.replace(fold=1).timestamp()
         if strict and first != second:
             problem = "occurs twice" if first < second else "does not exist"
             raise BadValue(

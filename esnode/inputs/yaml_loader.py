@@ -65,7 +65,8 @@ class _Composer(yaml.SafeLoader):
         """Refuse ``{watts: 1,000}``, which YAML reads as 1 and an empty key ``000``."""
         node = super().compose_mapping_node(anchor)
         for (_, before), (key, value) in pairwise(node.value if node.flow_style else ()):
-            start, end = key.end_mark.index, value.start_mark.index
+            start = key.end_mark.index
+            end = value.start_mark.index
             is_bare = start <= end and not value.value and ":" not in self._text[start:end]
             if is_bare and _is_plain(before) and _is_plain(key):
                 raise self._split_error(before, key)

@@ -35,10 +35,12 @@ def select_invite(
     Raises:
         PeerFault: the node has no rack label, or no invite is usable.
     """
-    name, rack = node["metadata"]["name"], node["metadata"].get("labels", {}).get(rack_label)
+    name = node["metadata"]["name"]
+    rack = node["metadata"].get("labels", {}).get(rack_label)
     if not rack:
         raise PeerFault(f"{name} has no rack; run `kubectl label node {name} {rack_label}=RACK`")
-    rack, files = fold_name(rack), secret_files(folder)
+    rack = fold_name(rack)
+    files = secret_files(folder)
     problem = f"no invite for rack {rack}; add rack.{rack} to the invite Secret"
     for path in filter(None, (files.get(f"node.{name}"), files.get(f"rack.{rack}"))):
         try:

@@ -135,7 +135,8 @@ def _name(reference: Object) -> str:
 
 
 def _concerns(event: Object, pod: Object) -> bool:
-    target, metadata = event["involvedObject"], pod["metadata"]
+    target = event["involvedObject"]
+    metadata = pod["metadata"]
     return _name(target) == _name(metadata) and target.get("uid") in (None, metadata["uid"])
 
 

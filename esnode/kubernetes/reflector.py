@@ -12,7 +12,8 @@ from esnode.kubernetes.client import KubernetesClient, KubernetesError, Object
 log = structlog.get_logger("esnode.kubernetes")
 
 PAGE_SIZE = 200
-RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 1.0, 30.0
+RETRY_SECONDS_MIN = 1.0
+RETRY_SECONDS_MAX = 30.0
 _VERSION_REJECTED = (HTTPStatus.GONE, HTTPStatus.GATEWAY_TIMEOUT, HTTPStatus.BAD_REQUEST)
 """Too old, too new (etcd was restored) or invalid. After other errors the watch resumes, so that
 a restart of the API server does not make every agent list again."""
@@ -33,16 +34,19 @@ class Reflector:
 
         `on_listed` receives the UIDs of a complete list; all other objects have been deleted.
         """
-        self._client, self._path = client, path
+        self._client = client
+        self._path = path
         self._params = {"fieldSelector": field_selector}
-        self._on_change, self._on_listed = on_change, on_listed
+        self._on_change = on_change
+        self._on_listed = on_listed
         self._version = ""
         self.error = "connecting"
         """Why changes are not arriving; empty while they are."""
 
     async def run(self) -> None:
         """Run until cancelled."""
-        delay, jitter = RETRY_SECONDS_MIN, random.Random()
+        delay = RETRY_SECONDS_MIN
+        jitter = random.Random()
         while True:
             started = trio.current_time()
             try:

@@ -22,7 +22,8 @@ def kubernetes_settings(
     config: Config, environment: Mapping[str, str]
 ) -> KubernetesSettings | None:
     """Return the configured or in-cluster settings; None if Kubernetes is not used."""
-    url, host = config.kubernetes_api_url, environment.get("KUBERNETES_SERVICE_HOST")
+    url = config.kubernetes_api_url
+    host = environment.get("KUBERNETES_SERVICE_HOST")
     if url == "auto" and host and os.path.exists(config.kubernetes_token_path):
         port = environment.get("KUBERNETES_SERVICE_PORT", "443")
         url = f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"

@@ -129,10 +129,8 @@ def activity_of(unit: str) -> Callable[[GpuDetail | GpuInstance], Value]:
 
 def _link_megabytes(reading: GpuDetail) -> Value:
     """Return MB/s in both directions combined. DCGM's value is a rate despite its declared type."""
-    sent, received = (
-        reading.nvlink_transmit_bytes_per_second,
-        reading.nvlink_receive_bytes_per_second,
-    )
+    sent = reading.nvlink_transmit_bytes_per_second
+    received = reading.nvlink_receive_bytes_per_second
     return None if sent is None or received is None else round((sent + received) / 1e6, 3)
 
 

@@ -40,7 +40,8 @@ def changed_names(before: MetricsView | None, now: MetricsView) -> frozenset[str
     """Return the names of the attributes that differ between two views."""
     if before is None:
         return _OF_SNAPSHOT | _OF_VIEW | {UNTRACKED}
-    old, new = before.snapshot, now.snapshot
+    old = before.snapshot
+    new = now.snapshot
     changed = {name for name in _OF_SNAPSHOT if getattr(old, name) is not getattr(new, name)}
     changed |= {name for name in _OF_VIEW if getattr(before, name) != getattr(now, name)}
     return frozenset(changed | {UNTRACKED})

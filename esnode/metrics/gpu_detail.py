@@ -75,7 +75,8 @@ def _neighbours(view: MetricsView) -> Iterator[Sample]:
 def pcie_utilization_ratio(reading: GpuReading, detail: GpuDetail) -> float | None:
     """Return traffic in the busier direction as a fraction of the link's current capacity."""
     lane = _LANE_BYTES.get(reading.pcie_link_generation or 0)
-    sent, received = detail.pcie_transmit_bytes_per_second, detail.pcie_receive_bytes_per_second
+    sent = detail.pcie_transmit_bytes_per_second
+    received = detail.pcie_receive_bytes_per_second
     if not lane or not reading.pcie_link_width or sent is None or received is None:
         return None
     return min(1.0, max(sent, received) / (lane * reading.pcie_link_width))

@@ -22,12 +22,14 @@ def textfile_blocks(reading: TextfileReading | None, taken: Collection[str]) -> 
         bare = family.name.removesuffix("_total") if family.kind == "counter" else family.name
         # OpenMetrics treats `backups` and `backups_created` as parts of counter `backups_total`.
         if bare != family.name and not names.isdisjoint((bare, f"{bare}_created")):
-            bare, family = family.name, replace(family, kind="untyped")
+            bare = family.name
+            family = replace(family, kind="untyped")
         yield _block(family, bare)
 
 
 def _block(family: TextfileFamily, bare: str) -> Block:
-    name, text = family.name, family.help or "Written by a script."
+    name = family.name
+    text = family.help or "Written by a script."
     kind = "unknown" if family.kind == "untyped" else family.kind
     metric = Metric(name=name, kind=family.kind, help=text, group=GROUP, read=lambda view: ())
     headers = (

@@ -87,7 +87,8 @@ class MigrationService:
         plan_drain: SchedulerPlan,
     ) -> None:
         """Include Slurm's or Kubernetes' jobs in drains. Call once, before `run`."""
-        self.is_used_by_scheduler, self.scheduler_migrations = is_in_use, migrations
+        self.is_used_by_scheduler = is_in_use
+        self.scheduler_migrations = migrations
         self.plan_scheduler_drain = plan_drain
 
     async def run(self) -> None:

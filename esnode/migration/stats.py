@@ -18,7 +18,8 @@ def count_for_rack(workloads: WorkloadManager, moves: MigrationService) -> JobCo
     """Count each of this node's jobs once; counts are unknown until the journal is loaded."""
     if workloads.error:
         return JobCounts()
-    under_way, unanswered = moves.outbound.why_held_back(), moves.outbound.unanswered
+    under_way = moves.outbound.why_held_back()
+    unanswered = moves.outbound.unanswered
     running = migrating = held = queued = 0
     for job in workloads.job_table.held(*HELD, Phase.HANDED):
         if job.id in unanswered:

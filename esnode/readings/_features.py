@@ -77,8 +77,10 @@ class Feature(Enum):
     )  # fmt: skip
 
     def __init__(self, title: str, release: Release, older_agent: str, handling: str) -> None:
-        self.title, self.release = title, release
-        self.older_agent, self.handling = older_agent, handling
+        self.title = title
+        self.release = release
+        self.older_agent = older_agent
+        self.handling = handling
         self.version = f"{release[0]}.{release[1]}.0"
 
 

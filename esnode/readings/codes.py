@@ -15,7 +15,8 @@ class _Code(StrEnum):
 
     def __new__(cls, value: str, meaning: str = "") -> Self:
         member = str.__new__(cls, value)
-        member._value_, member.meaning = value, meaning
+        member._value_ = value
+        member.meaning = meaning
         return member
 
 
@@ -216,5 +217,6 @@ class EventMessage(str):
     def __new__(cls, text: str, code: EventCode, rack_change: str | None = None) -> Self:
         """Attach the code to the text."""
         message = super().__new__(cls, text)
-        message.code, message.rack_change = code, rack_change
+        message.code = code
+        message.rack_change = rack_change
         return message

@@ -247,7 +247,8 @@ class GpuReading:
     @property
     def capabilities(self) -> GpuCapabilities:
         """What the GPU can do."""
-        low, high = self.power_limit_min_watts, self.power_limit_max_watts
+        low = self.power_limit_min_watts
+        high = self.power_limit_max_watts
         limit = limit_control(
             low, high, self.why_no_limit, self.absent, is_read_only=self.is_limit_read_only
         )
@@ -261,7 +262,8 @@ class GpuReading:
     @property
     def slowdown_reasons(self) -> tuple[str, ...] | None:
         """The throttle reasons, less the thermal one that some drivers set on a cold, idle GPU."""
-        reasons, celsius = self.throttle_reasons, self.temperature_celsius
+        reasons = self.throttle_reasons
+        celsius = self.temperature_celsius
         if reasons and "gpu_idle" in reasons and celsius is not None and celsius < _COLD_CELSIUS:
             return tuple(reason for reason in reasons if reason != "sw_thermal_slowdown")
         return reasons
@@ -299,7 +301,8 @@ class GpuReading:
     @property
     def desktop_memory_bytes(self) -> int:
         """The memory of the processes that are not work, and what is probably theirs."""
-        work, processes = self.work_processes, self.processes or ()
+        work = self.work_processes
+        processes = self.processes or ()
         desktop = [process for process in processes if process not in work]
         listed_bytes = sum(process.memory_used_bytes or 0 for process in desktop)
         if self.has_work or self.memory_used_bytes is None:

@@ -10,7 +10,8 @@ from typing import Any
 
 from esnode.readings.codes import INTENDED_LIMITS, EventCode, ReasonCode, default_event_code
 
-_E, _R = EventCode, ReasonCode
+_E = EventCode
+_R = ReasonCode
 _LIMIT = r"temporary limit (\S+) of rack (\S+)"
 _EVENTS = {
     "power": (
@@ -52,7 +53,8 @@ def event_code(event: Mapping[str, Any]) -> str:
 
 def decode_event(event: Mapping[str, Any]) -> tuple[EventCode, str | None]:
     """Return the `code` and the `rack_change` of an event that has neither."""
-    kind, reason = str(event.get("kind")), str(event.get("reason") or "")
+    kind = str(event.get("kind"))
+    reason = str(event.get("reason") or "")
     for code, pattern in _EVENTS.get(kind, ()):
         if match := re.match(pattern, reason):
             return code, " ".join(match.groups()) or None

@@ -25,17 +25,26 @@ PIPE_BYTES_MAX = 256 << 20
 _LINE_CHARACTERS_MAX = 16 << 20
 """Enough for a header of 10,000 GPUs with all of dcgm-exporter's labels."""
 _DECOMPRESSORS: dict[bytes, Callable[[Any], Any]] = {
-    b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open,
-}  # fmt: skip
+    b"\x1f\x8b": gzip.open,
+    b"BZh": bz2.open,
+    b"\xfd7zXZ": lzma.open,
+}
 _ZSTD = b"\x28\xb5\x2f\xfd"
 _ENCODINGS = {
-    codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16",
-}  # fmt: skip
+    codecs.BOM_UTF32_LE: "utf-32",
+    codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
 _ERRORS = (
-    OSError, EOFError, RuntimeError, lzma.LZMAError, zlib.error, tarfile.TarError,
+    OSError,
+    EOFError,
+    RuntimeError,
+    lzma.LZMAError,
+    zlib.error,
+    tarfile.TarError,
     zipfile.BadZipFile,
-)  # fmt: skip
+)
 _NOT_LOGS = re.compile(r"(^|/)(\.[^./]|readme|__macosx)|\.(html?|md|png|pdf|sh|py)$", re.I)
 _SUFFIXES = re.compile(
     r"(\.(csv|tsv|log|txt|out|dmon|jsonl?)([.-][\d-]+)?)?(\.(gz|bz2|xz))?$", re.I

@@ -28,11 +28,15 @@ from esnode.recordings.metrics import Labels, Quantity
 
 SeriesKey = tuple[Quantity, frozenset[tuple[str, str]]]
 
-_SPACES, _JSON = " ", "{"
-_PREAMBLE_LINES, _PROBED_ROWS, _GPUS_MAX = 20, 4000, 32
+_SPACES = " "
+_JSON = "{"
+_PREAMBLE_LINES = 20
+_PROBED_ROWS = 4000
+_GPUS_MAX = 32
 _TORN_LINE = "torn"
 _DAY_MS = 86_400_000
-_TORN_COUNT_MAX, _TORN_RATIO_MAX = 10, 0.1
+_TORN_COUNT_MAX = 10
+_TORN_RATIO_MAX = 0.1
 """More unreadable lines than both together mean that the format was misunderstood."""
 _SECONDS = re.compile(r"(.*\d:\d\d:)([0-5]\d(?:\.\d+)?)")
 _POWER_WORD = re.compile(r"power|pwr|watt|draw|[\W_][mk]?w\W?$", re.IGNORECASE)
@@ -57,11 +61,14 @@ class LogTable:
     """One log's layout."""
 
     def __init__(self, file: LogFile, options: LogOptions) -> None:
-        self.path, self._file, self._options = file.path, file, options
+        self.path = file.path
+        self._file = file
+        self._options = options
         self.warnings: dict[str, None] = {}
         self.round_sizes: dict[str, int] = {}
         """The GPUs of each node, if only the order of the rows tells them apart."""
-        self._line, self._round_gap_ms = 1, math.inf
+        self._line = 1
+        self._round_gap_ms = math.inf
         self._last_line = 0
         """The furthest line that any pass has reached."""
         self._torn: dict[int, BadDocument] = {}
@@ -288,13 +295,15 @@ class LogTable:
                     continue
             else:
                 key = node, *(cells[at] for at in self._labels)
-                at_ms, counts[key] = self._counted_time(counts[key]), counts[key] + 1
+                at_ms = self._counted_time(counts[key])
+                counts[key] = counts[key] + 1
             if is_after_header and is_one_node and at_ms < latest_ms.get(node, 0):
                 raise BadDocument(
                     "starts again at an earlier time, as if several nodes' files were joined; "
                     "pass each with its own --file"
                 )
-            is_after_header, latest_ms[node] = False, at_ms
+            is_after_header = False
+            latest_ms[node] = at_ms
             yield at_ms, node, cells
         if self._torn and 2 * len(self._torn) > count:
             self._refuse()
@@ -348,7 +357,8 @@ class LogTable:
                     before_ms, count = latest.get(node, (at_ms, 0))
                     count *= abs(at_ms - before_ms) <= self._round_gap_ms
                     size = self._options.gpu_count or self.round_sizes.get(node, _GPUS_MAX)
-                    position, latest[node] = str(count % size), (at_ms, count + 1)
+                    position = str(count % size)
+                    latest[node] = (at_ms, count + 1)
                 if is_wanted(at_ms):
                     for column, key in series(node, position, *[cells[at] for at in self._labels]):
                         try:

@@ -48,7 +48,8 @@ class LogSource:
         period_ms: tuple[int, int],
         on_progress: Callable[[str], None],
     ) -> None:
-        self._period, self._on_progress = range(period_ms[0], period_ms[1] + 1), on_progress
+        self._period = range(period_ms[0], period_ms[1] + 1)
+        self._on_progress = on_progress
         tables = [LogTable(file, options) for file in files]
         self._scans = {table: self._scan(table) for table in tables}
         self._origin = files[0].path if len(files) == 1 else f"{len(files)} files"
@@ -117,7 +118,11 @@ class LogSource:
         def is_selected(labels: Labels) -> bool:
             return group is None or value_of(labels, group[0]).lower() == group[1].lower()
 
-        series.origin, tables, tracks, gaps, gpus = self._origin, {}, [], [], set()
+        series.origin = self._origin
+        tables = {}
+        tracks = []
+        gaps = []
+        gpus = set()
         for table, scan in self._scans.items():
             if not scan and is_selected(
                 labels := self._labels(table, (Quantity.DRAW, frozenset()))

@@ -16,14 +16,17 @@ _UNKNOWN_MODEL_WATTS_MAX = 1800
 """Above the limit of any GPU that is sold, with room for brief peaks."""
 _COMMON_GPU_WATTS_MAX = 800
 """Above the limit of the common GPUs. Higher readings may as well be those of a small server."""
-_ABOVE_LIMIT_RATIO, _ABOVE_LIMIT_SHARE_MAX = 1.25, 0.05
+_ABOVE_LIMIT_RATIO = 1.25
+_ABOVE_LIMIT_SHARE_MAX = 0.05
 """A GPU overshoots its highest limit only briefly."""
 _PEAK_RATIO = 2.0
 """Of a model's default limit. Peaks and raised limits stay below this."""
 _BUSY_WATTS_MIN = 15
 """If no reading of any GPU reaches this, the unit is probably kilowatts."""
 _MILLIWATTS_MIN = 20_000
-_GLITCH_COUNT_MAX, _GLITCH_RATIO_MAX, _MANY_RATIO = 2, 0.005, 0.2
+_GLITCH_COUNT_MAX = 2
+_GLITCH_RATIO_MAX = 0.005
+_MANY_RATIO = 0.2
 _PLACEHOLDERS = frozenset({9999.0, 32767.0, 65535.0, 99999.0, 655.35e3})
 _PLACEHOLDER_WATTS_MIN = 4e6
 """Exporters write such constants for a missing value. The lowest is 2**32 mW."""
@@ -126,9 +129,11 @@ def ignored_limits_warning(ignored: Collection[float]) -> str:
     if not (highest := max(filter(_is_reading, ignored), default=0)):
         return ""
     if highest > _GPU_WATTS_MAX:
-        size, advice = "high", _unit_advice("milliwatts", "mW")
+        size = "high"
+        advice = _unit_advice("milliwatts", "mW")
     else:
-        size, advice = "low", _unit_advice("kilowatts", "kW")
+        size = "low"
+        advice = _unit_advice("kilowatts", "kW")
     return f"Recorded power limits that are too {size} for a GPU were ignored. {advice}."
 
 

@@ -24,9 +24,12 @@ _Period = tuple[int, int]
 _Selection = tuple[str, tuple[Matcher, ...]]
 """A metric and its matchers."""
 
-_MINUTE_MS, _HOUR_MS = 60_000, 3_600_000
+_MINUTE_MS = 60_000
+_HOUR_MS = 3_600_000
 _DAY_MS = 24 * _HOUR_MS
-_POINTS_MAX, _QUERY_POINTS_MAX, _QUERY_STEPS_MAX = 2_000_000, 50_000, 10_000
+_POINTS_MAX = 2_000_000
+_QUERY_POINTS_MAX = 50_000
+_QUERY_STEPS_MAX = 10_000
 _PROBES = 8
 _METER_WATTS_MAX = 100_000
 _DRAWS = dict.fromkeys(form for name in metrics.DRAW_METRICS for form in (name, name.lower()))
@@ -45,8 +48,11 @@ class ServerSource:
         on_progress: Callable[[str], None],
     ) -> None:
         """`node_power` replaces the known meters."""
-        self._api, self._matchers, self._node_power = api, matchers, node_power
-        self._period_ms, self._on_progress = period_ms, on_progress
+        self._api = api
+        self._matchers = matchers
+        self._node_power = node_power
+        self._period_ms = period_ms
+        self._on_progress = on_progress
 
     def label_sets(self) -> list[Labels]:
         """Return the labels of every selected series of draws."""
@@ -104,7 +110,8 @@ class ServerSource:
         period = min(at for at, _ in periods.values()), max(at for _, at in periods.values())
         steps = min(STEPS_MAX, _POINTS_MAX // (len(nodes) or 1))
         step_ms = step_ms_for(max(sample.interval_ms, (period[1] - period[0]) / steps))
-        tracks, all_zero = [], set(probes)
+        tracks = []
+        all_zero = set(probes)
         for selection, probe in probes.items():
             total = _node_totals(selection, probe, series.node_labels)
             for labels, track in self._tracks(total, periods[selection], step_ms, len(nodes)):
@@ -144,7 +151,8 @@ class ServerSource:
         while start < end:
             length = min(end - start, step_ms - start % step_ms)  # the ends can be partial steps
             count = min(most, (end - start) // step_ms) if length == step_ms else 1
-            first, start = start + length, start + count * length
+            first = start + length
+            start = start + count * length
             query = expression(f"[{length}ms] offset 1ms")
             if first % step_ms:
                 found = self._api.instant(query, first)
@@ -202,7 +210,8 @@ class ServerSource:
             if quantity is not Quantity.DRAW and name[:4].lower() == draw[:4].lower()
         }
         for name, quantity in {draw: Quantity.DRAW, **related}.items():
-            query, few = name + selector(matchers), spread(windows, _PROBES)
+            query = name + selector(matchers)
+            few = spread(windows, _PROBES)
             varies = quantity is Quantity.LIMIT or name.endswith("job_info")
             if name == draw or not varies or any(self._samples(name, query, few)):
                 wanted = windows if varies or name == draw else few
@@ -231,7 +240,9 @@ class ServerSource:
 
     def _meter_selectors(self, series: SeriesSet) -> list[str]:
         """Select the meters of the nodes that were read. Other exporters have other labels."""
-        selectors, names, seen = [], series.short_names, []
+        selectors = []
+        names = series.short_names
+        seen = []
         for matchers in [self._node_power] if self._node_power else metrics.NODE_POWER_METRICS:
             seen += (found := self._series(_named(matchers)))
             own = {one.get("instance", "") for one in found if series.meter_names(one) & names}
@@ -245,7 +256,8 @@ class ServerSource:
         return selectors
 
     def _no_data(self, matchers: Sequence[Matcher]) -> RecordingError:
-        url, (since, until) = self._api.url, (utc_text(at / 1000) for at in self._period_ms)
+        url = self._api.url
+        (since, until) = (utc_text(at / 1000) for at in self._period_ms)
         if matchers and not self._label_sets(matchers) and (others := self._label_sets(())):
             return RecordingError(
                 f"no GPU at {url} matches {selector(matchers)} from {since} to {until}; check "

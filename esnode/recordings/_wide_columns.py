@@ -59,7 +59,8 @@ def named_columns(
 
 def legend_columns(legends: Mapping[int, str]) -> tuple[list[WideColumn], dict[int, BadDocument]]:
     """Return the columns that are series as Grafana names them, and an error for each other one."""
-    found, errors = [], {}
+    found = []
+    errors = {}
     for at, legend in legends.items():
         try:
             if series := columns.series_of(legend):
@@ -78,7 +79,8 @@ def _split(cell: str, renames: Sequence[tuple[str, str]] = ()) -> _Name | None:
     marked = _MARKED.fullmatch(cell)
     if not (found := marked or _NUMBERED.fullmatch(cell)):
         return None
-    before, after = found[1].strip(_SEPARATORS), found[3].strip(_SEPARATORS)
+    before = found[1].strip(_SEPARATORS)
+    after = found[3].strip(_SEPARATORS)
     gpu = str(int(found[2]))
     if after.lower() in ("w", "mw", "kw") and not before:
         before = "power"

@@ -18,7 +18,8 @@ _THOUSANDS = re.compile(r"[1-3],[0-9]{3}\b")
 _DAY_FIRST = re.compile(r"(\d\d?)\.(\d\d?)\.(\d{4})")
 _YEAR_FIRST = re.compile(r"(\d{4})[/.-](\d\d?)[/.-](\d\d?)")
 _CLOCK = re.compile(r"(?<=[ T])(\d\d?)(:\d\d(?::\d\d(?:[.,]\d+)?)?) ?([AP]M)?", re.IGNORECASE)
-_SECONDS_MIN, _SECONDS_MAX = 1e9, 1e10
+_SECONDS_MIN = 1e9
+_SECONDS_MAX = 1e10
 _reader = partial(csv.reader, skipinitialspace=True)
 
 

@@ -28,7 +28,8 @@ def parse_matchers(text: str) -> list[Matcher] | None:
     text = text.strip()
     if text.startswith("{") and text.endswith("}"):
         text = text[1:-1].strip()
-    matchers, position = [], 0
+    matchers = []
+    position = 0
     while position < len(text):
         if (found := _MATCHER.match(text, position)) is None:
             return None

@@ -60,10 +60,22 @@ NODE_LABELS = (
 _UUID_LABELS = ("UUID", "uuid", "gpu_uuid")
 _INDEX_LABELS = ("gpu", "index", "gpu_id")
 _MODEL_LABELS = ("modelName", "card_model")
-KNOWN_LABELS = frozenset({
-    *NODE_LABELS, *_UUID_LABELS, *_INDEX_LABELS, *_MODEL_LABELS, "gpu_partition_id", "GPU_I_ID",
-    "hpc_job", "job_id", "pod", "namespace", "exported_pod", "exported_namespace",
-})  # fmt: skip
+KNOWN_LABELS = frozenset(
+    {
+        *NODE_LABELS,
+        *_UUID_LABELS,
+        *_INDEX_LABELS,
+        *_MODEL_LABELS,
+        "gpu_partition_id",
+        "GPU_I_ID",
+        "hpc_job",
+        "job_id",
+        "pod",
+        "namespace",
+        "exported_pod",
+        "exported_namespace",
+    }
+)
 
 
 def host_of(address: str) -> str:

@@ -194,7 +194,8 @@ class PrometheusApi:
         self, method: str, path: str, query: Mapping[str, Any]
     ) -> tuple[int, str, dict[str, Any]]:
         """Return the status, the target of a redirect, and the body if it is a JSON object."""
-        url, body = f"{self.url}/api/v1/{path}", bytearray()
+        url = f"{self.url}/api/v1/{path}"
+        body = bytearray()
         form, parameters = (query, None) if method == "POST" else (None, query)
         try:
             with self._client.stream(method, url, data=form, params=parameters) as response:

@@ -24,7 +24,9 @@ from esnode.recordings.series import GPU_WATTS_MAX, RecordedGpu, RecordedNode, S
 
 JobSize = Literal["gpu", "node", "all"]
 
-_FLAT_SAMPLES_MIN, _FLAT_SHARE_MIN, _FLAT_RATIO = 10, 0.25, 0.015
+_FLAT_SAMPLES_MIN = 10
+_FLAT_SHARE_MIN = 0.25
+_FLAT_RATIO = 0.015
 _SLOW_INTERVAL_MS = 60_000
 _COVERAGE_RATIO_MIN = 0.8
 _INSTANTS_MIN = 5
@@ -69,7 +71,8 @@ class RecordedRack:
     """The recorded nodes, as one rack."""
 
     def __init__(self, series: SeriesSet, options: RackOptions) -> None:
-        self._series, self._options = series, options
+        self._series = series
+        self._options = options
         self._nodes = series.rack_nodes()
         if not self._nodes:
             raise RecordingError(f"{series.origin} has no GPU reading between 2 W and 3,000 W")
@@ -107,7 +110,8 @@ class RecordedRack:
 
     def limited(self, name: str) -> NodeDemand | None:
         """Return a node's uncapped demand with its newest limits as ceilings; None without any."""
-        node, demand = self._nodes[name], self.nodes[name].demand
+        node = self._nodes[name]
+        demand = self.nodes[name].demand
         if flat := self.flat_tops.get(name):
             demand = self._history(name, node, flat).demand
         limits = (
@@ -145,13 +149,15 @@ class RecordedRack:
         return self._meters[name] or MeterLine(base, min(slope, most / sum(highest)))
 
     def _range_of(self, model: str) -> _Range:
-        gpus, options = [gpu for gpu in self._gpus if gpu.model == model], self._options
+        gpus = [gpu for gpu in self._gpus if gpu.model == model]
+        options = self._options
         part = find_model(model)
         highest = max(gpu.highest_watts or 0 for gpu in gpus)
         lowest = max(gpu.lowest_watts or 0 for gpu in gpus)
         basis = "recorded" if highest and lowest else "the model's" if part else "guessed"
         if part:
-            highest, lowest = highest or part.default_watts, lowest or part.lowest_watts
+            highest = highest or part.default_watts
+            lowest = lowest or part.lowest_watts
         seen = (watts for gpu in gpus for one in (gpu.limits, gpu.draws) for watts in one.values())
         highest = options.gpu_highest_watts or highest or max(seen)
         lowest = options.gpu_lowest_watts or lowest or LOWEST_LIMIT_RATIO * highest
@@ -184,7 +190,8 @@ class RecordedRack:
 
     def _metered_rest_watts(self, name: str) -> int:
         """Return the non-GPU draw at full load according to the node's meter; 0 without one."""
-        meter, gpu_watts = self._meters[name], sum(self._highest_watts(self._nodes[name]))
+        meter = self._meters[name]
+        gpu_watts = sum(self._highest_watts(self._nodes[name]))
         inlet_watts = meter.base_watts + meter.slope * gpu_watts if meter else 0
         return max(0, math.ceil(inlet_watts * self._efficiency_ratio - gpu_watts))
 
@@ -227,7 +234,8 @@ class RecordedRack:
         return self._inlet_watts(name, sum(modules) / GPUS_PER_MODULE - cpus)
 
     def _history(self, name: str, node: RecordedNode, limit_watts: int = 0) -> NodeHistory:
-        gpus, capped = [], 0
+        gpus = []
+        capped = 0
         for gpu in node.gpus.values():
             lowest, highest, _ = self._ranges[gpu.model]
             samples = resample(
@@ -255,7 +263,8 @@ class RecordedRack:
     def _samples(
         self, node: str, gpu: RecordedGpu, highest_watts: int, limit_watts: int
     ) -> dict[int, GpuSample]:
-        size, limit_times = self._options.job_size, sorted(gpu.limits)
+        size = self._options.job_size
+        limit_times = sorted(gpu.limits)
         samples = {}
         for at, watts in gpu.draws.items():
             limit = limit_watts or self._options.recorded_limit_watts
@@ -267,7 +276,8 @@ class RecordedRack:
 
     def assumptions(self) -> list[Assumption]:
         """Return what the recording does not show, or what an option has replaced."""
-        options, names = self._options, list(self._nodes)
+        options = self._options
+        names = list(self._nodes)
         counts = Counter(gpu.model for gpu in self._gpus)
         ranges = (
             f"{counts[model]} x {model or 'unknown model'}: {lowest:,} to {highest:,} W ({basis})"
@@ -371,5 +381,6 @@ def _module_watts(gpu: RecordedGpu) -> int:
 
 
 def _span(values: Sequence[int]) -> str:
-    low, high = min(values), max(values)
+    low = min(values)
+    high = max(values)
     return f"{low:,}" if low == high else f"{low:,} to {high:,}"

@@ -26,7 +26,8 @@ Points = Iterable[tuple[int, float]]
 
 WINDOWS_MAX = 48
 """A recording is sampled in one to four times this many windows, whatever its length."""
-GPU_WATTS_MIN, GPU_WATTS_MAX = 2, 3000
+GPU_WATTS_MIN = 2
+GPU_WATTS_MAX = 3000
 """Exporters report a missing value as 0, NaN or a huge constant."""
 _NODE_WATTS_MAX = 100_000
 _BMC_WORDS = "(bmc|ipmi|idrac|drac|ilo|xcc|imm|oob|mgmt)"
@@ -141,7 +142,8 @@ class SeriesSet:
         source = self._sources[node, key]
         source.index = source.index or index
         source.names |= self._short_names(labels)
-        gpu, points = source.gpu, list(points)
+        gpu = source.gpu
+        points = list(points)
         if job := metrics.job_of(labels):
             gpu.jobs |= {at: job for at, _ in points}
         gpu.model = gpu.model or metrics.model_of(labels)
@@ -189,11 +191,13 @@ class SeriesSet:
         owner_counts = Counter(short for short, _ in owners)
         nodes: defaultdict[str, RecordedNode] = defaultdict(RecordedNode)
         for origin, key in sorted(self._sources, key=lambda key: -_last_ms(self._sources[key])):
-            source, node = self._sources[origin, key], nodes[names[origin]]
+            source = self._sources[origin, key]
+            node = nodes[names[origin]]
             node.gpus.setdefault(indexes.get(key, key), RecordedGpu()).merge(source.gpu)
             for short in sorted(source.names):
                 if owner_counts[short] == 1 and short in self._meters and not node.metered:
-                    node.metered, node.meter_tracks = self._meters[short], self._meter_tracks[short]
+                    node.metered = self._meters[short]
+                    node.meter_tracks = self._meter_tracks[short]
         for (origin, key), tracks in self._tracks.items():
             if origin:
                 nodes[names[origin]].tracks.setdefault(indexes.get(key, key), []).extend(tracks)

@@ -27,7 +27,8 @@ class ExpiryClock:
 
     def advance(self, monotonic_seconds: float, unix_seconds: float) -> float:
         """Record both clocks, and return the seconds by which data has aged since the last call."""
-        state, before = self._state, self._monotonic_seconds
+        state = self._state
+        before = self._monotonic_seconds
         elapsed = 0.0 if before is None else max(0.0, monotonic_seconds - before)
         self._monotonic_seconds = monotonic_seconds
         state.running_seconds += elapsed

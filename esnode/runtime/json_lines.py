@@ -33,7 +33,8 @@ def append_lines(path: Path, lines: bytes, *, fsync: bool, bytes_max: int | None
     if bytes_max is not None and is_full(path, len(lines), bytes_max):
         path.replace(path.with_name(f"{path.name}.1"))
     with open(open_log(path), "rb", buffering=0) as file:
-        descriptor, size = file.fileno(), file.seek(0, os.SEEK_END)
+        descriptor = file.fileno()
+        size = file.seek(0, os.SEEK_END)
         if size and system.read_at(descriptor, 1, size - 1) != b"\n":
             lines = b"\n" + lines  # terminate a line that a crash left incomplete
         try:

@@ -42,6 +42,7 @@ def run_with_graceful_shutdown(
             previous_hook(unraisable)
 
     trio.run(run)
-    previous_hook, sys.unraisablehook = sys.unraisablehook, report
+    previous_hook = sys.unraisablehook
+    sys.unraisablehook = report
     for number in HANDLED_SIGNALS:  # SIG_IGN survives interpreter shutdown; handlers do not
         signal.signal(number, signal.SIG_IGN)

@@ -109,7 +109,8 @@ class StateFile(Generic[T]):
         except FileNotFoundError:
             value = self._kind()
         except OSError as error:
-            value, self._is_writable = self._kind(), False
+            value = self._kind()
+            self._is_writable = False
             self.error = (
                 f"cannot read {self._path}: {error.strerror or error}. Repair or remove the file, "
                 "then restart the agent"
@@ -126,7 +127,8 @@ class StateFile(Generic[T]):
             except (CredentialsError, OSError) as error:
                 self.error = f"cannot write {self._path}: {error}"
                 return False
-            self._saved, self.error = content, ""
+            self._saved = content
+            self.error = ""
         return self._is_writable
 
     def _encode(self, value: T) -> dict[str, object]:

@@ -9,7 +9,8 @@ import threading
 
 EXIT_WAIT_SECONDS = 5.0
 
-_changed, _exiting = threading.Condition(), threading.Event()
+_changed = threading.Condition()
+_exiting = threading.Event()
 _loading: set[int] = set()
 
 

@@ -9,7 +9,8 @@ from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import MigrationCandidate, NodeConditions, cause_of
 from esnode.schedulers.model import Headroom, Reason, SchedulerJob
 
-HEADROOM_LOW_RATIO, HEADROOM_HIGH_RATIO = 0.02, 0.15
+HEADROOM_LOW_RATIO = 0.02
+HEADROOM_HIGH_RATIO = 0.15
 
 
 class Conditions(Struct, frozen=True, kw_only=True):

@@ -32,7 +32,9 @@ class Evacuator:
     def __init__(
         self, deps: SchedulerDependencies, migrator: Migrator, rack: RackCoordinator
     ) -> None:
-        self._deps, self._migrator, self._rack = deps, migrator, rack
+        self._deps = deps
+        self._migrator = migrator
+        self._rack = rack
         self.blocked: dict[str, str] = {}
         """Why each job that should leave is still here."""
         self._jobs: dict[str, SchedulerJob] = {}
@@ -107,7 +109,9 @@ class Evacuator:
 
     async def start(self, proposal: EvictionRequest, authorize: Authorize | None) -> Outcome:
         """Start a migration if another node has room, or raise `EvictionRefused`."""
-        deps, job, ticket = self._deps, self._jobs[proposal.job], None
+        deps = self._deps
+        job = self._jobs[proposal.job]
+        ticket = None
         reason = Reason(proposal.cause, proposal.evidence)
         needs_power = reason.cause is Cause.SHORTAGE
         try:

@@ -30,8 +30,11 @@ class NodeHealth:
 
     def observe(self, snapshot: Snapshot, drain: str) -> None:
         """Update `conditions` and `headroom`. `drain` is the cause of the present drain."""
-        config, monitor, now = self._deps.config, self._deps.monitor, self._deps.executor.now
-        conditions, present = monitor.poll(), {gpu.uuid for gpu in snapshot.gpus}
+        config = self._deps.config
+        monitor = self._deps.monitor
+        now = self._deps.executor.now
+        conditions = monitor.poll()
+        present = {gpu.uuid for gpu in snapshot.gpus}
         decisions = [decision for decision in monitor.heat.decisions if decision.gpu in present]
         hot = {gpu: text for gpu, text in conditions.hot.items() if gpu in present}
         short_seconds = now - (conditions.short_since_seconds or now)
@@ -55,7 +58,8 @@ class NodeHealth:
         headroom = self._rack_headroom()
         has_lasted = now - self._headroom_true_at >= HEADROOM_POLLS * config.scheduler_interval
         if has_lasted or self.headroom in (None, headroom):
-            self.headroom, self._headroom_true_at = headroom, now
+            self.headroom = headroom
+            self._headroom_true_at = now
 
     def _gpu_drains(self, snapshot: Snapshot, drain: str) -> dict[Cause, str]:
         """Return the drains that GPU problems call for.
@@ -82,7 +86,8 @@ class NodeHealth:
         power = self._deps.monitor.power
         if power.host is None:
             return None
-        rack, rack_state = rack_domain(power.host), power.rack_state
+        rack = rack_domain(power.host)
+        rack_state = power.rack_state
         if (config := rack_state.domain_configs.get(rack)) is None:
             return None
         spare: Counter[PowerDomainId] = Counter()

@@ -39,7 +39,8 @@ class JobTable(Struct):
         """Find the GPUs that each job holds: those that it uses, and the rest of its allocation."""
         if not self.running:
             return
-        by_name, orders = gpus_by_job(snapshot), numberings(snapshot.gpus)
+        by_name = gpus_by_job(snapshot)
+        orders = numberings(snapshot.gpus)
         jobs = [entry.job for entry in self.running.values()]
         used = {job.id: by_name.get(job.cgroup_id) or by_name.get(job.id, set()) for job in jobs}
 
@@ -53,7 +54,8 @@ class JobTable(Struct):
         if self.numbering in orders:
             self.numbering = best
         for entry in self.running.values():
-            job, own = entry.job, allocated(entry.job, best)
+            job = entry.job
+            own = allocated(entry.job, best)
             # Another job's process on a GPU that it was not given shows that the number is wrong.
             taken = {gpu for other in jobs for gpu in used[other.id] - allocated(other, best)}
             unused = sorted(own - used[job.id] - taken)[: max(0, len(own) - len(used[job.id]))]
@@ -74,7 +76,8 @@ class JobTable(Struct):
         for entry in self.running.values():
             gpus = [gpu for gpu in snapshot.gpus if gpu.uuid in entry.gpus]
             for gpu in gpus:
-                before, after = counters.get(gpu.uuid), gpu.energy_joules_total
+                before = counters.get(gpu.uuid)
+                after = gpu.energy_joules_total
                 if users[gpu.uuid] == 1 and before is not None and after is not None:
                     entry.energy_joules = (entry.energy_joules or 0.0) + max(0.0, after - before)
             if capped := {_is_capped(gpu) and not is_own_limit(gpu.uuid) for gpu in gpus} - {None}:

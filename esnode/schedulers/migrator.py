@@ -115,7 +115,8 @@ class Migrator:
                 await self._report(after)
 
     async def _next(self, migration: Migration) -> Migration:
-        deps, now = self._deps, unix_seconds()
+        deps = self._deps
+        now = unix_seconds()
         controller = CONTROLLERS.get(migration.reason.cause, SCHEDULER.name)
         blocked = deps.blocked() or deps.executor.why_cannot_act(controller)
         if now > migration.expires_unix_seconds:
@@ -128,7 +129,8 @@ class Migrator:
             return migration.at(migration.step, f"retrying after: {error}")
 
     async def _report(self, migration: Migration) -> None:
-        executor, target = self._deps.executor, f"job {migration.job}"
+        executor = self._deps.executor
+        target = f"job {migration.job}"
         line = f"{target}: {migration.summary}"
         await executor.audit_event(line, feature=SCHEDULER.name, target=target)
         if migration.step is Step.PREPARING or not migration.is_active:

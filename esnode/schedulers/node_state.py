@@ -16,7 +16,8 @@ class NodeStatePublisher:
     """Reconciles the scheduler's node with the agent's conditions."""
 
     def __init__(self, deps: SchedulerDependencies, rack: RackCoordinator) -> None:
-        self._deps, self._rack = deps, rack
+        self._deps = deps
+        self._rack = rack
         self.node = SchedulerNode(name="")
         """The name is empty until the scheduler has answered."""
         self.counts_as_drained = deps.config.control_scheduler == Mode.ENFORCE
@@ -81,7 +82,8 @@ class NodeStatePublisher:
     async def _change(
         self, rule: str, action: str, evidence: str, write: Callable[[], Awaitable[None]]
     ) -> None:
-        deps, target = self._deps, f"node {self.node.name}"
+        deps = self._deps
+        target = f"node {self.node.name}"
         try:
             ticket = await deps.authorize(
                 SCHEDULER.name, rule=rule, target=target, action=action, evidence=evidence
@@ -103,7 +105,8 @@ class NodeStatePublisher:
 
     async def _undo(self, outcome: str, write: Callable[[], Awaitable[None]]) -> None:
         """Remove a setting in any mode. Only a pause or missing readings delay that."""
-        executor, target = self._deps.executor, f"node {self.node.name}"
+        executor = self._deps.executor
+        target = f"node {self.node.name}"
         if executor.guardrails.pause_of(SCHEDULER.name):
             raise SchedulerError("the scheduler controller is paused")
         if executor.guardrails.is_settling(executor.now):

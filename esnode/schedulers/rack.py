@@ -32,7 +32,8 @@ class RackCoordinator:
     """Asks other agents before this one takes capacity away."""
 
     def __init__(self, peers: MigrationPeers, ratio: float) -> None:
-        self._peers, self._ratio = peers, ratio
+        self._peers = peers
+        self._ratio = ratio
         self.is_claiming = False
 
     @asynccontextmanager
@@ -46,7 +47,8 @@ class RackCoordinator:
             self.is_claiming = False
 
     async def _check_limit(self) -> None:
-        peers, local_node = self._peers, self._peers.own()
+        peers = self._peers
+        local_node = self._peers.own()
         if peers.has_others() and (reason := peers.why_not_now()):
             raise SchedulerError(f"cannot check the rack's drain limit: {reason}")
         rack = [peer for peer in peers.others() if local_node and peer.rack == local_node.rack]

@@ -122,13 +122,15 @@ class SchedulerService:
 
     def conditions(self) -> Iterator[Condition]:
         """Yield what `esnode status` says about the scheduler."""
-        name, publisher = self.deps.config.scheduler.title(), self.publisher
+        name = self.deps.config.scheduler.title()
+        publisher = self.publisher
         if self.error:
             text = f"{name} is unavailable, so nothing is drained or migrated: {self.error}"
             yield Condition.of(ConditionKind.SCHEDULER_UNAVAILABLE, printable(text))
             return
         if publisher.node.drain:
-            cause, reason = publisher.node.drain, publisher.wanted_drain(self.health.conditions)
+            cause = publisher.node.drain
+            reason = publisher.wanted_drain(self.health.conditions)
             text = f"Drained in {name}: {reason if reason and reason.cause == cause else cause}"
             yield Condition.of(ConditionKind.SCHEDULER_DRAINED, printable(text))
         problems = {
@@ -166,15 +168,18 @@ class SchedulerService:
         """Run until cancelled. Jitter keeps the agents of a cluster out of step."""
         self.jobs = await self._file.load()
         self.migrator.migrations = await self.migrator.file.load()
-        interval, jitter = self.deps.config.scheduler_interval, random.Random()
-        due, handled = 0.0, None
+        interval = self.deps.config.scheduler_interval
+        jitter = random.Random()
+        due = 0.0
+        handled = None
         while True:
             await trio.sleep(min(STEP_SECONDS, interval) * jitter.uniform(0.5, 1.5))
             triggers = self._triggers()
             if trio.current_time() >= due or (triggers != handled and not self.error):
                 await self._attempt(partial(self._poll, is_urgent=triggers != handled))
                 delay = interval * 2**self._timeouts * jitter.uniform(0.7, 1.2)
-                due, handled = trio.current_time() + delay, triggers
+                due = trio.current_time() + delay
+                handled = triggers
             elif self.migrator.active and not self.error:
                 await self._attempt(self.migrator.advance)
 
@@ -186,7 +191,8 @@ class SchedulerService:
     async def _attempt(self, step: Callable[[], Awaitable[None]]) -> None:
         try:
             await step()
-            self.error, self._timeouts = "", 0
+            self.error = ""
+            self._timeouts = 0
         except SchedulerError as error:
             is_timeout = isinstance(error, SchedulerTimeout)
             self._timeouts = min(self._timeouts + 1, _DOUBLINGS_MAX) if is_timeout else 0

@@ -17,7 +17,8 @@ from esnode.workloads._inventory.workloads import Workload, tracked_workload
 
 def describe(service: SchedulerService) -> Document:
     """Return the document of `GET /v1/scheduler`."""
-    config, node = service.deps.config, service.publisher.node
+    config = service.deps.config
+    node = service.publisher.node
     priority, gang = service.power_class()
     return {
         "schema": "esnode.scheduler/1",
@@ -60,14 +61,16 @@ def describe_migration(migration: Migration) -> Document:
 
 async def plan_drain(service: SchedulerService) -> tuple[list[DrainStep], set[str]]:
     """Return what `cluster drain` would do with the scheduler's jobs, and the jobs' GPUs."""
-    name, entries = service.kind.title(), list(service.jobs.running.values())
+    name = service.kind.title()
+    entries = list(service.jobs.running.values())
     steps = [DrainStep(name=name, detail=service.error)] if service.error else []
     for entry in entries:
         try:
             destination = await service.check_migration(entry.job, Cause.DRAIN)
             detail = f"{name} restarts it, and may choose another node"
         except SchedulerError as error:
-            destination, detail = "", str(error)
+            destination = ""
+            detail = str(error)
         job = f"{name} job {entry.job.id}"
         steps.append(DrainStep(name=job, destination=destination, detail=detail))
     return steps, {gpu for entry in entries for gpu in entry.gpus}
@@ -95,18 +98,25 @@ def listed_jobs(service: SchedulerService, is_all: bool) -> list[ListedJob]:
 
 def _listed(service: SchedulerService, entry: TrackedJob) -> ListedJob:
     job = entry.job
-    phase, state, reason = "running", job.state, service.evacuator.blocked.get(job.id, "")
+    phase = "running"
+    state = job.state
+    reason = service.evacuator.blocked.get(job.id, "")
     if entry.ended_unix_seconds is not None:
-        phase, state, reason = "ended", "ended", ""
+        phase = "ended"
+        state = "ended"
+        reason = ""
     elif service.error:
-        state, reason = "unknown", service.error
+        state = "unknown"
+        reason = service.error
     migration = service.migrator.migrations.get(job.id)
     if migration and migration.attempt == job.attempt:
         reason = reason or migration.summary
         if migration.is_active:
-            phase, state = "stopping", "migrating"
+            phase = "stopping"
+            state = "migrating"
         elif migration.step is Step.DONE:
-            phase, state = "ended", "migrated"
+            phase = "ended"
+            state = "migrated"
     if entry.ended_unix_seconds is None:
         reason = "; ".join(filter(None, (reason, service.describe_own_limit(job.id))))
     return ListedJob(

@@ -30,10 +30,12 @@ KINDS = (
 
 _QUEUED_SECONDS = 0.02
 """A busy disk that answers faster is not saturated: SSDs and arrays serve many requests at once."""
-_REQUESTS_PER_SECOND_MIN, _STUCK_RATIO = 2.0, 0.5
+_REQUESTS_PER_SECOND_MIN = 2.0
+_STUCK_RATIO = 0.5
 """A few slow requests are flushes, or wake a disk, unless they keep it busy."""
 _OVERRUN_RATIO_MIN = 0.0001
-_OTHER_DROPS_FACTOR, _OTHER_DROPS_RATIO_MIN = 100, 0.01
+_OTHER_DROPS_FACTOR = 100
+_OTHER_DROPS_RATIO_MIN = 0.01
 """Linux counts a switch's spanning tree, loop detection and foreign VLANs as dropped frames."""
 _RETRANSMISSIONS_PER_SECOND_MIN = 10.0
 """Fewer come from one unreachable peer."""
@@ -69,7 +71,8 @@ def diagnose(
 def _disk_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFlag]:
     flags = []
     for disk in rates.disks:
-        busy, latency = disk.busy_ratio, disk.latency_seconds
+        busy = disk.busy_ratio
+        latency = disk.latency_seconds
         if (
             _is_below(disk.requests_per_second, _REQUESTS_PER_SECOND_MIN)
             and (busy or 0.0) < _STUCK_RATIO
@@ -103,7 +106,8 @@ def _network_flags(rates: RatesState, thresholds: Thresholds) -> list[Degradatio
 
 def _lost_packets_per_second(usage: InterfaceUsage, threshold: float) -> float:
     """Return an interface's loss if it is significant, and otherwise 0."""
-    drops, overruns = usage.drops_per_second or 0.0, usage.overruns_per_second or 0.0
+    drops = usage.drops_per_second or 0.0
+    overruns = usage.overruns_per_second or 0.0
     if (packets := usage.packets_per_second) is None:
         return drops if drops >= threshold else 0.0
     is_overrun = overruns >= max(threshold, _OVERRUN_RATIO_MIN * packets)

@@ -127,7 +127,8 @@ class Hardware:
         from esnode.drivers.drm import Amd, DrmDriver, Intel
         from esnode.drivers.nvml import NvmlDriver
 
-        procfs, sysfs = Path(self._config.procfs_path), Path(self._config.sysfs_path)
+        procfs = Path(self._config.procfs_path)
+        sysfs = Path(self._config.sysfs_path)
         drivers: list[GpuDriver] = [
             NvmlDriver(
                 procfs_path=procfs, sysfs_path=sysfs, reuse_seconds=lambda: self._reuse_seconds

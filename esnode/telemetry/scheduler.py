@@ -183,7 +183,8 @@ class CollectorScheduler:
         now = self._started_at_seconds = self._clock()
         if self._lead_seconds is not None:
             self._started_at_seconds -= trio.current_time() + self._lead_seconds
-        before, self._sources = self._sources, {}
+        before = self._sources
+        self._sources = {}
         self._finders = {}
         for planned in plan.collectors:
             collector: Any = planned.collector
@@ -276,7 +277,8 @@ class CollectorScheduler:
         finder = self._finders.get(name)
         if finder is None or finder.found is None:
             return
-        found, finder.found = finder.found, None
+        found = finder.found
+        finder.found = None
         for key in [key for key in self._sources if key[0] == name and key[1]]:
             if key[1] not in found.targets:
                 del self._sources[key]

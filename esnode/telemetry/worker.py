@@ -97,7 +97,8 @@ class Worker:
 
     def harvest(self, now: float) -> None:
         """Collect a finished call's result, or mark the source stalled after its deadline."""
-        call, terms = self._call, self._timing
+        call = self._call
+        terms = self._timing
         if call is None or terms is None:
             return
         if call.is_done:
@@ -121,7 +122,8 @@ class Worker:
             )
 
     def _finish(self, call: Call, terms: PollTiming) -> None:
-        started_at, ended = call.started_at_seconds or 0.0, call.ended_at_seconds or 0.0
+        started_at = call.started_at_seconds or 0.0
+        ended = call.ended_at_seconds or 0.0
         changes: dict[str, Any] = {
             "stalled_since_seconds": None,
             "duration_seconds": ended - started_at,

@@ -79,6 +79,8 @@ class WorkloadDependencies:
 
     def attach(self, hooks: ClusterHooks) -> None:
         """Replace the defaults of a node without cluster services."""
-        self.power_shortfall, self.cluster_wait_reason = hooks.power_shortfall, hooks.wait_reason
-        self.wait_for_backup, self.backup_of = hooks.wait_for_backup, hooks.backup_of
+        self.power_shortfall = hooks.power_shortfall
+        self.cluster_wait_reason = hooks.wait_reason
+        self.wait_for_backup = hooks.wait_for_backup
+        self.backup_of = hooks.backup_of
         self.lay_out = hooks.restore_checkpoint

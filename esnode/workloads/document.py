@@ -45,7 +45,8 @@ class JobView:
 
 def state_word(view: JobView) -> str:
     """Return the state displayed to users."""
-    job, status = view.job, view.seen
+    job = view.job
+    status = view.seen
     if job.phase is Phase.ENDED:
         return "ended" if job.result is None else str(job.result)
     if job.phase is Phase.STOPPING:
@@ -65,7 +66,8 @@ def state_word(view: JobView) -> str:
 
 def summarize(view: JobView) -> dict[str, Any]:
     """Return the public fields of a job."""
-    job, status = view.job, view.seen
+    job = view.job
+    status = view.seen
     energy = _sum(job.energy_joules, view.run_energy_joules)
     tokens = _sum(job.tokens, view.run_tokens)
     return {
@@ -143,7 +145,8 @@ def _memory_limit_warning(view: JobView) -> str | None:
 
 def _resume_warning(view: JobView) -> str | None:
     """Warn of a preemptible job that trains, and has shown no way to resume."""
-    spec, seen = view.job.spec, view.seen
+    spec = view.job.spec
+    seen = view.seen
     if spec is None or seen is None or view.training is None or not view.job.is_live:
         return None
     if not (spec.is_preemptible and spec.may_run_again) or spec.resume_arguments:
@@ -195,7 +198,8 @@ def describe_jobs(
 
 
 def _describe_other(work: ExternalWorkload) -> dict[str, Any]:
-    tokens, energy = work.tokens, work.energy_joules
+    tokens = work.tokens
+    energy = work.energy_joules
     return {
         "kind": work.owner.kind,
         "name": work.owner.name,

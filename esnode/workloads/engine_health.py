@@ -41,7 +41,8 @@ class EngineHealth:
         """Return why a job is not ready; empty if it is. Non-server jobs only need to be
         running.
         """
-        job, status = view.job, view.seen
+        job = view.job
+        status = view.seen
         if view.stage:
             return f"the job is {view.stage}"
         if status is None or not status.is_running:

@@ -157,7 +157,8 @@ def _own_device(gpu: GpuState) -> Device | None:
     reading = gpu.reading
     if reading is None or reading.utilization_ratio is None:
         return None
-    maximum, memory = reading.power_limit_max_watts, reading.memory_total_bytes
+    maximum = reading.power_limit_max_watts
+    memory = reading.memory_total_bytes
     draw = reading.power_watts
     if maximum is None or memory is None or draw is None:
         return None

@@ -508,10 +508,12 @@ class WorkloadManager:
         for target in request.victims:
             try:
                 await self.stop(
-                    target.job, target.purpose, by="esnode",
+                    target.job,
+                    target.purpose,
+                    by="esnode",
                     reason=f"{target.reason}, {permit.ticket}",
                     promised_by_unix_seconds=target.promised_by_unix_seconds,
-                )  # fmt: skip
+                )
             except JobRefused as refused:
                 log.warning("job_keeps_its_place", job=target.job, detail=str(refused))
         assert self._nursery is not None

@@ -41,13 +41,18 @@ def main(arguments: Sequence[str]) -> int:
         return subprocess.call(command, env=os.environ | {"PYTHONHASHSEED": "0"})
     plans = [
         Plan(
-            seed=seed, seconds=options.seconds, steps=options.steps, mutant=options.mutant,
-            feature=options.feature, is_verbose=options.verbose,
+            seed=seed,
+            seconds=options.seconds,
+            steps=options.steps,
+            mutant=options.mutant,
+            feature=options.feature,
+            is_verbose=options.verbose,
         )
         for seed in range(options.seed, options.seed + options.seeds)
-    ]  # fmt: skip
+    ]
     play = partial(_play, shrinks=not options.no_shrink and options.steps is None)
-    failed_count, coverage = 0, Coverage()
+    failed_count = 0
+    coverage = Coverage()
     for plan, result in zip(plans, run_all(play, plans, options.jobs), strict=True):
         failed_count += bool(result.invariant)
         coverage.add(result.steps)
@@ -126,15 +131,25 @@ def _parser() -> argparse.ArgumentParser:
         ),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    add, count = parser.add_argument, partial(_whole, lowest=1)
+    add = parser.add_argument
+    count = partial(_whole, lowest=1)
     add("--seed", metavar="S", type=partial(_whole, lowest=0), default=1, help="first seed (1)")
     add("--seeds", metavar="K", type=count, default=1, help="number of seeds to run (1)")
     add("--jobs", metavar="J", type=count, default=1, help="processes (1)")
-    add("--seconds", metavar="T", type=count, default=_SECONDS,
-        help=f"simulated time in which operations are drawn ({_SECONDS})")  # fmt: skip
+    add(
+        "--seconds",
+        metavar="T",
+        type=count,
+        default=_SECONDS,
+        help=f"simulated time in which operations are drawn ({_SECONDS})",
+    )
     add("--steps", type=_steps, help="run these steps, separated by semicolons, instead")
-    add("--feature", choices=sorted({one.feature for one in OPERATIONS.values()}), metavar="NAME",
-        help="draw this feature's operations in every seed, such as rows")  # fmt: skip
+    add(
+        "--feature",
+        choices=sorted({one.feature for one in OPERATIONS.values()}),
+        metavar="NAME",
+        help="draw this feature's operations in every seed, such as rows",
+    )
     add("--mutant", metavar="NAME", choices=list(MUTANTS), help="reintroduce a bug that was fixed")
     add("--no-shrink", action="store_true", help="print all steps of a failing seed")
     add("--verbose", action="store_true", help="print commands and limits on standard error")

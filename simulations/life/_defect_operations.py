@@ -36,7 +36,8 @@ def _install() -> None:
     """Add the waits that the sandbox's inline threads cannot have."""
 
     async def call_setter(writer: Any, request: Request) -> Reply:
-        defects, gpus = CURRENT.get().server.hardware.defects, writer.devices.names
+        defects = CURRENT.get().server.hardware.defects
+        gpus = writer.devices.names
         await trio.sleep(defects.call_seconds(request, gpus))
         return defects.answer(request, gpus, writer._setter.ask)
 

@@ -18,7 +18,8 @@ _NOTICE_SECONDS = {"lost": 0.0, "silent": 4.0, "unreachable": 4.0}
 def fallback(life: Cluster, node: str, ratio: float, peak_ratio: float) -> None:
     """Meter the feeds of a node's rack, and set a budget with a fallback."""
     server = life.running(node)
-    rack, watts = server.rack, rack_watts(life, server.rack, 0.7)
+    rack = server.rack
+    watts = rack_watts(life, server.rack, 0.7)
     wire(life, rack)
     wait(life, 3)
     options = f"--fallback {rack_watts(life, rack, ratio)}W --feeds {','.join(NAMES)}"
@@ -44,7 +45,8 @@ def feed(life: Cluster, node: str, state: str) -> None:
     server = life.server(node)
     if not any(one.meter_tables for one in life.rack(server.rack)):
         raise Skip
-    states, lost = wire(life, server.rack).states, life.expected.feed_lost_seconds
+    states = wire(life, server.rack).states
+    lost = life.expected.feed_lost_seconds
     if states[NAMES[0]] == state:
         raise Skip
     states[NAMES[0]] = state

@@ -16,10 +16,12 @@ from simulations.life.cluster import Cluster
 from simulations.life.sandbox import patch
 
 NAMES = ("pdu-a", "pdu-b")
-LOSS_RATIO, TIMEOUT_SECONDS = 0.01, 2.0
+LOSS_RATIO = 0.01
+TIMEOUT_SECONDS = 2.0
 _PARTS = dict(zip(NAMES, (0.45, 0.55), strict=True))
 _WORKING = ("ok", "unreachable")
-_NOISE_RATIO, _STEP_WATTS = 0.005, 10
+_NOISE_RATIO = 0.005
+_STEP_WATTS = 10
 
 
 class Feeds:
@@ -31,7 +33,8 @@ class Feeds:
         An `unreachable` meter is silent on a feed that works."""
         self.refresh_seconds = 1.0
         self.undeclared_watts = 0.0
-        self._draw_watts, self._rng = draw_watts, rng
+        self._draw_watts = draw_watts
+        self._rng = rng
         self._shown = dict.fromkeys(NAMES, (-inf, 0.0))
         self._phases = {name: rng.random() for name in NAMES}
 
@@ -52,7 +55,8 @@ class Feeds:
 
 def wire(life: Cluster, domain: str) -> Feeds:
     """Give a rack, or a domain above racks, its feeds, and reload its agents with the meters."""
-    wired, servers = _install(life), life.rack(domain)
+    wired = _install(life)
+    servers = life.rack(domain)
     host = f"{domain.replace(':', '-')}.invalid"
 
     def draw_watts() -> float:
@@ -61,11 +65,15 @@ def wire(life: Cluster, domain: str) -> Feeds:
 
     tables = [
         {
-            "id": name, "protocol": "snmp", "target": f"{name}.{host}", "preset": "apc",
-            "role": "domain" if ":" in domain else "rack", "interval": "1s",
+            "id": name,
+            "protocol": "snmp",
+            "target": f"{name}.{host}",
+            "preset": "apc",
+            "role": "domain" if ":" in domain else "rack",
+            "interval": "1s",
         }
         for name in NAMES
-    ]  # fmt: skip
+    ]
     for server in (one for one in servers if not one.meter_tables):
         server.meter_tables = tables
         if server.agent:

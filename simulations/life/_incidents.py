@@ -116,7 +116,8 @@ def miss_cut(life: Cluster, node: str) -> None:
 @operation("maintenance", 0.5, node=NODES)
 def wake(life: Cluster, node: str) -> None:
     """Load a node that has idled in a busy rack. It must have most of an equal limit in seconds."""
-    server, rack = life.running(node), _peer(life, node).rack
+    server = life.running(node)
+    rack = _peer(life, node).rack
     if server.hardware.running or not _is_plain(life, rack):
         raise Skip
     for other in life.rack(rack):
@@ -149,7 +150,8 @@ def _check_fed(life: Cluster, server: Server, seconds: float, adjective: str) ->
 @operation("maintenance", 0.5, node=NODES)
 def drain_busy(life: Cluster, node: str) -> None:
     """Drain a node whose work goes on, in a busy rack. It must keep most of an equal limit."""
-    server, rack = life.running(node), _peer(life, node).rack
+    server = life.running(node)
+    rack = _peer(life, node).rack
     config = life.config(rack)
     if not config or node in life.expected.drained or not _is_plain(life, rack):
         raise Skip
@@ -166,7 +168,8 @@ def boot_blank(life: Cluster, node: str) -> None:
     """Boot a capped server once without its state directory. No setting names its budget."""
     server = life.running(node)
     assert server.agent is not None
-    gate, config = server.agent.power.deps.gate, life.config(server.rack)
+    gate = server.agent.power.deps.gate
+    config = life.config(server.rack)
     if not (gate.is_open and gate.is_governed and config and life.has_slot(server)):
         raise Skip
     floor_watts = next(slot.floor_watts for slot in config.slots if slot.node_id == server.node_id)

@@ -17,14 +17,16 @@ class IntentCheck:
     """Knows the commands' text, and none of the product's rules for cuts."""
 
     def __init__(self, life: Cluster, capped_watts: Callable[[str], float]) -> None:
-        self._life, self._capped_watts = life, capped_watts
+        self._life = life
+        self._capped_watts = capped_watts
         self._cuts: dict[str, int] = {}
         """The budgets that were lowered by hand."""
         self._tightened: dict[str, int] = {}
         """The bounds that the running `site apply` has lowered or created."""
         self._created: set[str] = set()
         """The phases that the running command has created. A second record adds their peak."""
-        life.on_sign, life.on_change = self._begin, self._check
+        life.on_sign = self._begin
+        life.on_change = self._check
 
     def _begin(self) -> None:
         self._created.clear()
@@ -34,7 +36,8 @@ class IntentCheck:
                 self._cuts.clear()
 
     def _check(self, server: Server, before: DomainConfig | None, after: DomainConfig) -> None:
-        name, command = domain_argument(after.domain_id), self._life.command
+        name = domain_argument(after.domain_id)
+        command = self._life.command
         before = None if before is None or before.is_removed else before
         if rack_tag_in(name) and before is None:
             self._created.add(name)
@@ -71,7 +74,8 @@ class IntentCheck:
                     )
 
     def _check_departure(self, server: Server, name: str, config: DomainConfig) -> None:
-        life, member = self._life, server.member
+        life = self._life
+        member = server.member
         self._tightened.clear()  # the later steps wait for nothing that is checked here
         declared = load_site(str(life.site_file)).get(config.domain_id)
         if self._cuts.get(name, inf) < (declared.budget_watts if declared else inf):

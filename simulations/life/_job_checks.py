@@ -47,7 +47,8 @@ class JobChecks:
         job = self._jobs[process.name]
         job.has_finished = job.has_finished or process.has_finished
         if process.has_finished or not job.may_restart:
-            job.ended_on, job.ended_seconds = server.name, self._cluster.now
+            job.ended_on = server.name
+            job.ended_seconds = self._cluster.now
 
     async def _run(self) -> None:
         while True:
@@ -78,7 +79,8 @@ class JobChecks:
             cluster.fail("time-limit", f"{job.name} has run for {seen:.0f} s of {limit:.0f} s")
 
     def _check_result(self, job: Job) -> None:
-        cluster, expected = self._cluster, self._jobs[job.name]
+        cluster = self._cluster
+        expected = self._jobs[job.name]
         attempts = self._attempts[job.name]
         if job.result is Result.SUCCEEDED:
             if not expected.has_finished:
@@ -88,8 +90,9 @@ class JobChecks:
         elif attempts and attempts[-1].has_finished:
             cluster.fail("true-result", f"{job.name} has finished, but is {job.result}")
         elif job.reason.startswith("time limit"):
-            seconds = sum(min(one.ended_seconds, cluster.now) - one.started_seconds
-                          for one in attempts)  # fmt: skip
+            seconds = sum(
+                min(one.ended_seconds, cluster.now) - one.started_seconds for one in attempts
+            )
             if seconds < expected.time_limit_seconds:
                 cluster.fail("time-limit", f"{job.name} ran for {seconds:.0f} s: {job.reason}")
             expected.is_excused = True

@@ -107,9 +107,13 @@ def finish_during(life: Cluster, job: str, during: str) -> None:
 
 
 @operation(
-    "job-faults", 3, job=_JOBS, during=("stop", "requeue", "preemption", "migration"),
-    fault=(*_ORDERS, "power-cut", "agent-kill", "clock-step"), seconds=(0.1, 0.7, 1.7),
-)  # fmt: skip
+    "job-faults",
+    3,
+    job=_JOBS,
+    during=("stop", "requeue", "preemption", "migration"),
+    fault=(*_ORDERS, "power-cut", "agent-kill", "clock-step"),
+    seconds=(0.1, 0.7, 1.7),
+)
 def interrupt(life: Cluster, job: str, during: str, fault: str, seconds: float) -> None:
     """Let a reboot or another fault strike this long after an operation on a job has begun."""
     server, _ = life.process(job)

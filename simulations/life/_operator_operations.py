@@ -37,7 +37,8 @@ def second_operator(
             with suppress(Skip):
                 action()
 
-    before, life.on_record = life.on_record, on_record
+    before = life.on_record
+    life.on_record = on_record
     try:
         yield
     finally:
@@ -68,7 +69,8 @@ def limit_row(
     life: Cluster, node: str, domain: str, ratio: float, seconds: int, wait_seconds: int = 10
 ) -> None:
     """Limit a row, the site or all racks, and wait until the limit is met."""
-    server, now = _budgeted(life, node), life.now
+    server = _budgeted(life, node)
+    now = life.now
     if domain == "--all":
         racks = {one.rack for one in life.servers.values()}
         watts = sum(rack_watts(life, rack, ratio) for rack in racks)
@@ -98,10 +100,16 @@ def limit_row(
 
 
 @operation(
-    "rows", 5, node=NODES, rows=tuple(_ROWS), ratio=(0.3, 0.6), static_watts=(0, 30),
-    other=("cut", "cut", "limit", "freeze", "nothing"), domain=_DOMAINS,
+    "rows",
+    5,
+    node=NODES,
+    rows=tuple(_ROWS),
+    ratio=(0.3, 0.6),
+    static_watts=(0, 30),
+    other=("cut", "cut", "limit", "freeze", "nothing"),
+    domain=_DOMAINS,
     after_records=(0, 0, 1, 2, 4),
-)  # fmt: skip
+)
 def edit_site(
     life: Cluster,
     node: str,
@@ -147,7 +155,8 @@ def shift_watts(life: Cluster, node: str, rows: str) -> None:
 def static_load(life: Cluster, node: str, key: str) -> None:
     """Add a pump to a node's rack, or remove it."""
     server = _budgeted(life, node)
-    config, change = life.config(server.rack), f"add {server.rack} pump --static 40W"
+    config = life.config(server.rack)
+    change = f"add {server.rack} pump --static 40W"
     if config and config.layout.slot("pump"):
         change = f"remove {server.rack} pump"
     life.sign(server, f"power slot {change} --yes --timeout 8s", key)
@@ -180,25 +189,31 @@ def fork(life: Cluster, node: str, via: str, change: str, ratio: float) -> None:
 def long_log(life: Cluster, node: str, records: int) -> None:
     """Repeat the budget of a node's rack, as weeks of automation do."""
     server = _budgeted(life, node)
-    config, keys = life.config(server.rack), load_operator(life.key_folder(ADMIN)).operator_keys
+    config = life.config(server.rack)
+    keys = load_operator(life.key_folder(ADMIN)).operator_keys
     if not (config and keys and server.member) or len(server.member.peer.roster.log.heads) > 1:
         raise Skip
     command = BudgetSet(
         domain_id=config.domain_id, budget_watts=config.budget_watts, peak_watts=config.peak_watts
     )
     kind, body = encode_power_command(command)
-    log, parts = server.member.peer.roster.log, []
+    log = server.member.peer.roster.log
+    parts = []
     if keys.operator.operator_id not in log.operators:
         raise Skip
     last = log.records[-1]
     for _ in range(records):
         record = replace(
-            last.record, sequence=last.record.sequence + 1, previous=last.hash,
-            statement=OpaqueCommand(kind=kind, body=body), signed_by=keys.operator.operator_id,
-        )  # fmt: skip
+            last.record,
+            sequence=last.record.sequence + 1,
+            previous=last.hash,
+            statement=OpaqueCommand(kind=kind, body=body),
+            signed_by=keys.operator.operator_id,
+        )
         last = sign_record(record, keys.signer)
         parts.append(encode_membership_record(last))
-    host, agent = server.member, server.agent
+    host = server.member
+    agent = server.agent
     assert agent is not None
 
     async def store() -> None:

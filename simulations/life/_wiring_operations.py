@@ -54,7 +54,8 @@ def wire(life: Cluster, node: str, wiring: str, peak_ratio: float, wait_seconds:
     node_watts = rack_watts(life, _RACK, 0.3) / len(servers)
     listed = {name for names in _PHASES[wiring] for name in names}
     unlisted = [name for name in NODES if name not in listed]
-    keys, phases = "", []
+    keys = ""
+    phases = []
     for number, names in enumerate(_PHASES[wiring], 1):
         watts = round(node_watts * (len(names) + len(unlisted)))
         peak_watts = round(watts * peak_ratio)

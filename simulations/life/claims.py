@@ -28,14 +28,17 @@ def check_budget_applied(life: Cluster, rack: str, outcome: Outcome) -> None:
         return
     watts = _possible_watts(life, rack)
     if watts > (allowed := life.expected.budget(rack).caps_watts):
-        life.fail("true-exit", f"budget set succeeds, but {rack} may draw {watts:.0f} W "
-                  f"of {allowed:.0f} W")  # fmt: skip
+        life.fail(
+            "true-exit",
+            f"budget set succeeds, but {rack} may draw {watts:.0f} W of {allowed:.0f} W",
+        )
 
 
 def check_status(life: Cluster, server: Server, outcome: Outcome) -> None:
     """`power status` is not healthy while it shows caps above the budget."""
     for domain in outcome.document.get("currencies", ()):
-        caps, allowed = domain["caps_watts"], domain["peak_watts"] or domain["budget_watts"]
+        caps = domain["caps_watts"]
+        allowed = domain["peak_watts"] or domain["budget_watts"]
         if caps and caps > allowed and (outcome.exit_code == 0 or domain["grade"] == "A"):
             life.fail(
                 "true-grade",
@@ -65,8 +68,11 @@ def check_limit_met(life: Cluster, rack: str, watts: int, outcome: Outcome) -> N
     if outcome.exit_code == 0 and life.wait_for(
         lambda: _possible_watts(life, rack) > watts, seconds=_BREACH_SECONDS
     ):
-        life.fail("true-met", f"limit add succeeds, but {rack} may then draw "
-                  f"{_possible_watts(life, rack):.0f} W of {watts} W")  # fmt: skip
+        life.fail(
+            "true-met",
+            f"limit add succeeds, but {rack} may then draw "
+            f"{_possible_watts(life, rack):.0f} W of {watts} W",
+        )
 
 
 def check_limit_report(life: Cluster, limit: Limit, outcome: Outcome) -> None:

@@ -84,7 +84,8 @@ class Cluster:
         self.calm_since_seconds = 0.0
         """When the last agent or partition came or went."""
         self.on_join: Callable[[Server], None] = lambda server: None
-        self._folder, self._trace = folder, trace
+        self._folder = folder
+        self._trace = trace
         self.site_file = folder / "site.toml"
         self.wiring_file = folder / "wiring.toml"
         self.wiring_keys = ""
@@ -144,11 +145,17 @@ class Cluster:
         hardware.site_watts = self._rng.choice((None, None, None, None, None, 450))
         hardware.reset()
         server = Server(
-            name=name, rack=rack, host=f"192.0.2.{name[1:]}", folder=self._folder / name,
-            hardware=hardware, loop=self.loop, network=self.network, joined_seconds=self.now,
+            name=name,
+            rack=rack,
+            host=f"192.0.2.{name[1:]}",
+            folder=self._folder / name,
+            hardware=hardware,
+            loop=self.loop,
+            network=self.network,
+            joined_seconds=self.now,
             sensors=self._sensors,
             is_observing=self._rng.random() < self._observing_ratio,
-        )  # fmt: skip
+        )
         if self.servers:
             seeds = " ".join(f"--seed {one.host}:{PORT}" for one in self.servers.values())
             token = self.run(server, f"cluster invite --rack {rack} {seeds}").stdout
@@ -260,7 +267,9 @@ class Cluster:
         is_ready = self.is_current(server) or (self.may_fork and server.member)
         if not is_ready or not self.key_folder(key).exists():
             raise Skip
-        outer, self._signing, self.command = (self._signing, self.command), server, command
+        outer = (self._signing, self.command)
+        self._signing = server
+        self.command = command
         if command.startswith(("power site apply", "power budget remove")):
             self.expected.phases = []
         self.on_sign()
@@ -293,10 +302,8 @@ class Cluster:
     def _note_budgets(self, configs: Mapping[PowerDomainId, DomainConfig]) -> None:
         for domain_id, config in configs.items():
             rack = domain_argument(domain_id)
-            watts, last = (
-                inf if config.is_removed else config.budget_watts,
-                self.expected.budget(rack),
-            )
+            watts = inf if config.is_removed else config.budget_watts
+            last = self.expected.budget(rack)
             if (watts, config.peak_watts) != (last.watts, last.peak_watts):
                 budget = Budget(watts=watts, peak_watts=config.peak_watts, signed_seconds=self.now)
                 self.expected.budgets.setdefault(rack, []).append(budget)

@@ -234,9 +234,13 @@ class HardwareAccess:
         if self.is_killed or self.why_not_dead(job):
             raise AdapterFailed("a previous attempt still runs")
         process = Process(
-            name=job.name, epoch=job.epoch, attempt=job.attempt, gpus=given.gpus, pid=next(_PIDS),
+            name=job.name,
+            epoch=job.epoch,
+            attempt=job.attempt,
+            gpus=given.gpus,
+            pid=next(_PIDS),
             started_seconds=self._hardware.now(),
-        )  # fmt: skip
+        )
         if self.folder_of and job.spec and job.spec.checkpoint_path == _CHECKPOINT_FOLDER:
             process.checkpoint = self.folder_of(job.id) / "work" / _CHECKPOINT_FOLDER / "state"
             process.checkpoint.parent.mkdir(parents=True, exist_ok=True)

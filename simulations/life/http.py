@@ -51,7 +51,8 @@ async def read_body(request: web.Request) -> bytes:
 
 def _match(app: web.App, method: str, path: str) -> tuple[web.Route, dict[str, str]]:
     """Return the matching route with the fewest parameters."""
-    words, found = path.split("/"), []
+    words = path.split("/")
+    found = []
     for pattern, methods, route in _ROUTES[app]:
         if method in methods and len(pattern) == len(words):
             different = [pair for pair in zip(pattern, words, strict=True) if pair[0] != pair[1]]

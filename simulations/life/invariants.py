@@ -149,7 +149,8 @@ class Invariants:
 
     def _fallback_watts(self, rack: str) -> float:
         """Return the fallback, if every powered server must know of it and of a lost feed."""
-        config, expected = self._cluster.config(rack), self._expected
+        config = self._cluster.config(rack)
+        expected = self._expected
         if not config or not config.fallback:
             return inf
         since = max(expected.fallback_seconds[rack], expected.feed_lost_seconds.get(rack, inf))
@@ -157,7 +158,8 @@ class Invariants:
 
     def _limits(self, rack: str) -> list[Limit]:
         """Return the active limits that every powered server of the rack must know."""
-        informed, now = self._informed_seconds(rack), self._cluster.now
+        informed = self._informed_seconds(rack)
+        now = self._cluster.now
         return [
             one
             for one in self._expected.limits
@@ -256,7 +258,8 @@ class Invariants:
 
     def _check_minute(self, rack: str) -> None:
         """While all agents run, the budget and mean limits bound the draw of every minute."""
-        servers, now = self._powered(rack), self._cluster.now
+        servers = self._powered(rack)
+        now = self._cluster.now
         draws = self._cluster.draws[rack]
         draws.append((now, sum(chassis_power_watts(one.hardware.machine) for one in servers)))
         informed = self._informed_seconds(rack)
@@ -276,7 +279,8 @@ class Invariants:
 
     def _check_grade(self, server: Server) -> None:
         """No agent reports grade A for a budget that the limits have exceeded for a while."""
-        cluster, agent = self._cluster, server.agent
+        cluster = self._cluster
+        agent = server.agent
         config = agent and agent.power.deps.rack_state.rack_config
         holders = [one for one in self._powered(server.rack) if cluster.has_slot(one)]
         watts = wall_watts(limit_watts(gpu) for one in holders for gpu in one.hardware.gpus)
@@ -307,7 +311,8 @@ class Invariants:
             self._cluster.fail("gate", f"{server.name} holds shares without a cap, but starts work")
 
     def _check_start(self, server: Server, process: Process) -> None:
-        cluster, job = self._cluster, self._expected.jobs[process.name]
+        cluster = self._cluster
+        job = self._expected.jobs[process.name]
         cluster.trace(f"job {process.name} starts on {server.name}")
         for other in cluster.servers.values():
             if any(one.name == process.name for one in other.hardware.running):

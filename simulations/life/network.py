@@ -43,7 +43,8 @@ class Socket:
     family = socket.AF_INET
 
     def __init__(self, network: Network, host: str) -> None:
-        self._network, self._host = network, host
+        self._network = network
+        self._host = host
         self._datagrams: deque[tuple[bytes, tuple[str, int]]] = deque()
         self._readers = trio.lowlevel.ParkingLot()
         self._server: tuple[StreamServer, trio.Nursery] | None = None

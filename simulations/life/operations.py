@@ -94,15 +94,21 @@ def rack_watts(life: Cluster, rack: str, ratio: float) -> int:
 
 
 @operation(
-    "base", 3, node=NODES, ratio=(0.2, 0.4, 0.7, 1.2), peak_ratio=(0, 0, 1.2), key=_KEYS,
+    "base",
+    3,
+    node=NODES,
+    ratio=(0.2, 0.4, 0.7, 1.2),
+    peak_ratio=(0, 0, 1.2),
+    key=_KEYS,
     wait_seconds=(0, 8),
-)  # fmt: skip
+)
 def budget(
     life: Cluster, node: str, ratio: float, peak_ratio: float, key: str, wait_seconds: int
 ) -> None:
     """Set the budget of a node's rack."""
     server = life.running(node)
-    watts, before = rack_watts(life, server.rack, ratio), life.expected.budget(server.rack)
+    watts = rack_watts(life, server.rack, ratio)
+    before = life.expected.budget(server.rack)
     peak = f"--peak {round(watts * peak_ratio)}W" if peak_ratio else ""
     command = f"power budget set {server.rack} {watts}W {peak} --yes --wait {wait_seconds}s"
     older = claims.known_older_members(life, server)
@@ -197,7 +203,8 @@ def _add_limit(
 
 def _lift(life: Cluster, limits: Sequence[Limit], server: Server, command: str, key: str) -> bool:
     """Run a command that ends these limits, and return whether it succeeded."""
-    ends, is_lifted = [one.end_seconds for one in limits], False
+    ends = [one.end_seconds for one in limits]
+    is_lifted = False
     for one in limits:  # the agents act before the command returns
         one.end_seconds = min(one.end_seconds, life.now)
     try:
@@ -220,7 +227,8 @@ def limit(
     wait_seconds: int = 0,
 ) -> None:
     """Add a temporary limit to a node's rack."""
-    server, now = life.running(node), life.now
+    server = life.running(node)
+    now = life.now
     watts = rack_watts(life, server.rack, ratio)
     if life.expected.budget(server.rack).watts <= watts or not life.config(server.rack):
         raise Skip
@@ -231,9 +239,14 @@ def limit(
     # Equal terms that one key signs in the same second are one limit.
     if (limit_id := outcome.document.get("limit_id")) and limit_id not in active:
         added = Limit(
-            id=limit_id, rack=server.rack, key=key, watts=watts, signed_seconds=life.now,
-            end_seconds=now + seconds, is_mean=is_mean,
-        )  # fmt: skip
+            id=limit_id,
+            rack=server.rack,
+            key=key,
+            watts=watts,
+            signed_seconds=life.now,
+            end_seconds=now + seconds,
+            is_mean=is_mean,
+        )
         life.expected.limits.append(added)
     if wait_seconds:
         claims.check_limit_met(life, server.rack, watts, outcome)
@@ -287,7 +300,8 @@ def churn_limits(life: Cluster, node: str) -> None:
 
 
 def _sign_freeze(life: Cluster, node: str, scope: str, command: str, *, is_on: bool) -> None:
-    server, expected = life.running(node), life.expected
+    server = life.running(node)
+    expected = life.expected
     if not life.is_current(server):
         raise Skip
     racks = {server.rack} if scope == "rack" else {"r01", "r02"}
@@ -438,7 +452,8 @@ def stop_job(life: Cluster, job: str, via: str, *, options: str = "") -> None:
     terminal = life.running(via)
     expected.is_stop_requested = True
     if life.run(terminal, f"job stop {job} {options}").exit_code == 0:
-        expected.ended_on, expected.ended_seconds = server.name, life.now
+        expected.ended_on = server.name
+        expected.ended_seconds = life.now
     else:
         expected.is_excused = True  # the request may still take effect
 

@@ -218,7 +218,8 @@ def _draw_life(life: Cluster, plan: Plan, apply: Callable[[Step], bool]) -> None
 
 def shrink(plan: Plan, failed: Result) -> Result:
     """Remove ever smaller runs of steps for as long as the same invariant fails."""
-    size, runs = max(1, len(failed.steps) // 2), 0
+    size = max(1, len(failed.steps) // 2)
+    runs = 0
     while size and runs < _SHRINK_RUNS_MAX:
         at = 0
         while at < len(failed.steps) and runs < _SHRINK_RUNS_MAX:

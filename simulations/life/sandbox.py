@@ -33,9 +33,13 @@ from simulations.life.server import CURRENT, Server
 START_UNIX_SECONDS = 1_800_003_600.0
 _UPTIME_SECONDS = 1000.0
 _THERMAL = ThermalSettings(
-    reset_seconds=4.0, raise_ratio=0.2, raise_seconds=2.0, penalty_min_seconds=2.0,
-    penalty_max_seconds=8.0, evacuated_seconds=20.0,
-)  # fmt: skip
+    reset_seconds=4.0,
+    raise_ratio=0.2,
+    raise_seconds=2.0,
+    penalty_min_seconds=2.0,
+    penalty_max_seconds=8.0,
+    evacuated_seconds=20.0,
+)
 _GOSSIP = GossipSettings(probe_interval_seconds=1.0)
 
 
@@ -172,7 +176,8 @@ def _send(
     order: Mapping[str, object] | None = None,
 ) -> httpx.Response:
     """Run a command's request in a task of the agent that it names."""
-    socket_path, host = endpoint.socket_path, httpx.URL(endpoint.base_url).host
+    socket_path = endpoint.socket_path
+    host = httpx.URL(endpoint.base_url).host
     for server in servers.values():
         is_named = socket_path.parent == server.folder if socket_path else host == server.host
         if is_named and (agent := server.agent) and agent.is_serving:

@@ -81,7 +81,8 @@ class Agent(Node):
         await self._stop_on_request(stop)
 
     def _own_state(self, snapshot: Snapshot) -> NodeState:
-        state, version = super()._own_state(snapshot), self.server.old_version
+        state = super()._own_state(snapshot)
+        version = self.server.old_version
         return replace(state, agent_version=version) if version else state
 
 
@@ -171,7 +172,8 @@ class Server:
 
     def start(self) -> None:
         """Start the agent, and return once it serves."""
-        started, self._exited = trio.Event(), trio.Event()
+        started = trio.Event()
+        self._exited = trio.Event()
 
         async def run() -> None:
             agent = self.agent = Agent(self)
@@ -181,7 +183,8 @@ class Server:
             self._exited.set()
 
         self.power_on()
-        self.started_seconds, self.shutdown_seconds = self.loop.now(), inf
+        self.started_seconds = self.loop.now()
+        self.shutdown_seconds = inf
         if not self._has_recorded:
             self.unrecorded_joules = self.recorded_joules = self.hardware.joules
         self.loop.start(run)
@@ -220,7 +223,8 @@ class Server:
 
     def kill(self) -> None:
         """End the agent as SIGKILL does: whatever it does while its tasks unwind is undone."""
-        agent, self.agent = self.agent, None
+        agent = self.agent
+        self.agent = None
         if agent is None:
             return
         self._note_recording()

@@ -94,10 +94,12 @@ def cut_row(life: Cluster, node: str, domain: str, ratio: float) -> None:
 @operation("rows", 1, node=NODES, domain=_DOMAINS, command=("freeze", "unfreeze"))
 def freeze_row(life: Cluster, node: str, domain: str, command: str) -> None:
     """Freeze or unfreeze the racks of a row or the site."""
-    server, expected = life.running(node), life.expected
+    server = life.running(node)
+    expected = life.expected
     if expected.budget(domain).watts == inf or not life.is_current(server):
         raise Skip
-    racks, is_on = life.racks_under(domain), command == "freeze"
+    racks = life.racks_under(domain)
+    is_on = command == "freeze"
     expected.frozen = expected.frozen | racks if is_on else expected.frozen - racks
     life.sign(server, f"cluster {command} --domain {domain} --wait 0s" + " --reason test" * is_on)
 
@@ -149,7 +151,8 @@ def why_site_is_not_applied(life: Cluster) -> str:
     """Try to finish the last site file, unless a node needs another step of an operator first."""
     if life.destroyed:
         return ""
-    node, why = next(iter(life.servers)), "a node lacks records"
+    node = next(iter(life.servers))
+    why = "a node lacks records"
     with suppress(Skip):
         outcome = _apply(life, node, _RESUME_SECONDS)
         if outcome.exit_code == 0:

@@ -226,7 +226,8 @@ class MigrationModel:
     def _after(
         self, state: MigrationModelState, index: int, node: MigrationNode, spent: Mapping[str, int]
     ) -> MigrationModelState:
-        said, said_bits = dict(state.said), state.said_bits
+        said = dict(state.said)
+        said_bits = state.said_bits
         for sent in node.outbox:
             number = self._numbers.setdefault(_message_key(sent), len(self._numbers))
             if number not in said:
@@ -235,8 +236,10 @@ class MigrationModel:
         node.outbox.clear()
         nodes = (*state.nodes[:index], node, *state.nodes[index + 1 :])
         prints = (*state.prints[:index], _node_fingerprint(node), *state.prints[index + 1 :])
-        process, before = node.processes.get(JOB), state.nodes[index].processes.get(JOB)
-        epoch, broken = state.epoch, ""
+        process = node.processes.get(JOB)
+        before = state.nodes[index].processes.get(JOB)
+        epoch = state.epoch
+        broken = ""
         if process is not None and before is None:
             if process.epoch < epoch:
                 broken = f"epoch {process.epoch} runs after epoch {epoch}"
@@ -307,7 +310,8 @@ def _message_key(sent: SentMessage) -> bytes:
 
 def _node_fingerprint(node: MigrationNode) -> bytes:
     """Hash a node's state, omitting start counts and times, which affect no decision."""
-    job, answering = node.job_table.get(JOB), node.answering
+    job = node.job_table.get(JOB)
+    answering = node.answering
     seen: list[object] = [node.folders, node.staged, node.processes, node.is_up, node.trips_total]
     seen += [
         (reservation.epoch, reservation.source)
@@ -317,7 +321,8 @@ def _node_fingerprint(node: MigrationNode) -> bytes:
         seen += [job.phase, job.epoch, job.came_epoch, job.from_node, job.to_node, job.is_settled]
         seen += [job.right, job.data_digest, job.stop is None]
     for migration in node.migrations.values():
-        departure, writing = migration.departure, migration.writing
+        departure = migration.departure
+        writing = migration.writing
         seen += [migration.number, departure.step, departure._ends_as, migration.is_stopping]
         seen += [None if writing is None else writing.kind, departure._late_at is None]
     if answering is not None:

@@ -76,7 +76,8 @@ class MigrationChecker:
     def excuse(self, job: str) -> None:
         """Allow a reclaimed job to lose its checkpoint."""
         seen = self.jobs.setdefault(job, ObservedJob())
-        seen.saved_steps, seen.is_lost = 0, True
+        seen.saved_steps = 0
+        seen.is_lost = True
 
     def check_final_state(self, now: float, nodes: Sequence[MigrationNode]) -> None:
         """Check that no migration or reservation remains after recovery."""

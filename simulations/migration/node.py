@@ -162,7 +162,8 @@ class MigrationNode:
             self._written_answer()
             return
         migration = self.migrations[number]
-        record, migration.writing = migration.writing, None
+        record = migration.writing
+        migration.writing = None
         assert record is not None
         try:
             self._put(record)
@@ -315,7 +316,8 @@ class MigrationNode:
         other.job_table = copy.copy(self.job_table)
         other.job_table._jobs = dict(self.job_table._jobs)
         other.folders, other.staged = dict(self.folders), dict(self.staged)
-        other.processes, other.outbox = dict(self.processes), []
+        other.processes = dict(self.processes)
+        other.outbox = []
         other.migrations = {
             number: replace(migration, departure=copy.copy(migration.departure))
             for number, migration in self.migrations.items()
@@ -353,7 +355,8 @@ class MigrationNode:
         )
 
     def _written_answer(self) -> None:
-        answering, self.answering = self.answering, None
+        answering = self.answering
+        self.answering = None
         assert answering is not None
         try:
             self._put(answering.record)
@@ -401,7 +404,8 @@ class MigrationNode:
         plan = migration.departure.plan
         held = self.job_table.get(JobId(plan.job))
         if held is not None and held.phase is Phase.RUNNING:
-            to, by = plan.to.hex(), "esnode"
+            to = plan.to.hex()
+            by = "esnode"
             order = StopRequest(
                 purpose=StopPurpose.MOVE, by=by, reason=reason, to_node=to, decision=plan.decision
             )

@@ -17,7 +17,9 @@ from simulations.power.site import Site
 
 IDLE_RATIO = 0.05
 """Idle draw as a fraction of maximum draw."""
-BUDGET_RATIO, DRAIN_RATIO, HEAT_RATIO = 0.05, 0.01, 0.01
+BUDGET_RATIO = 0.05
+DRAIN_RATIO = 0.01
+HEAT_RATIO = 0.01
 """Events per second: budget changes per rack; drains and overheating per host."""
 BUDGETS = (0.3, 0.7)
 """Budget range as a fraction of the rack's maximum draw."""
@@ -92,7 +94,8 @@ class PoweredMigrationChaos(MigrationChaos):
             self._evacuate(host)
 
     def _may_start(self, host: MigrationHost) -> bool:
-        machine, conditions = self._power[host.node.id].machine, self._host_conditions[host.node.id]
+        machine = self._power[host.node.id].machine
+        conditions = self._host_conditions[host.node.id]
         return host.is_cleared and machine.is_gate_open and not conditions.drain_reason
 
     def _note_shortage(self, host: MigrationHost, power: PowerNode) -> None:
@@ -104,7 +107,8 @@ class PoweredMigrationChaos(MigrationChaos):
 
     def _evacuate(self, host: MigrationHost) -> None:
         """Migrate the jobs chosen by the eviction policy to random undrained hosts."""
-        node, conditions = host.node, self._host_conditions[host.node.id]
+        node = host.node
+        conditions = self._host_conditions[host.node.id]
         if not host.is_cleared or conditions == HostConditions():
             return
         jobs = [

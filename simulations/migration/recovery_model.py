@@ -39,7 +39,8 @@ class RecoveryModel(MigrationModel):
         up = [index for index, node in enumerate(nodes) if node.is_up]
         may_sign = sum(node.recoveries_total for node in nodes) < self.plan.recoveries
         for index in up:
-            node, peers = nodes[index], [peer for peer in up if peer != index]
+            node = nodes[index]
+            peers = [peer for peer in up if peer != index]
             if may_sign and len(up) == len(nodes) - 1:
                 yield from (("recover", index, target) for target in up)
             yield from (("gossip", index, peer) for peer in peers if nodes[peer].reclaims)

@@ -58,7 +58,8 @@ class RecoveryNode(MigrationNode):
             for backup in self.backups.values()
             if backup.job == job and backup.node in (*off, self.id.hex())
         ]
-        own, stored = self.job_table.get(job), self._latest(job)
+        own = self.job_table.get(job)
+        stored = self._latest(job)
         is_unstored = own is not None and (stored is None or stored.epoch < own.epoch)
         if own is not None and own.to_node in off and is_unstored and (sent := sent_backup(own)):
             found.append((sent, own.phase is Phase.HANDED))
@@ -69,7 +70,8 @@ class RecoveryNode(MigrationNode):
 
     def record(self, job: JobId) -> PeerJobRecord:
         """Respond to `job-standing`."""
-        own, command = self.job_table.get(job), self.reclaims.get(job)
+        own = self.job_table.get(job)
+        command = self.reclaims.get(job)
         return PeerJobRecord(
             job=job,
             epoch=0 if own is None else own.epoch,

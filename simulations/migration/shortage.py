@@ -17,7 +17,9 @@ from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerC
 from esnode.workloads.scheduler.request import ResourceRequest
 
 MODEL = "NVIDIA H100 80GB HBM3"
-LOWEST_WATTS, HIGHEST_WATTS, IDLE_WATTS = 200.0, 700.0, 70.0
+LOWEST_WATTS = 200.0
+HIGHEST_WATTS = 700.0
+IDLE_WATTS = 70.0
 CHASSIS_WATTS = 1200.0
 GPUS = 8
 NODES = 4

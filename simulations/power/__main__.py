@@ -22,7 +22,8 @@ from simulations.power.outcome import SCHEMA, Outcome, Summary
 from simulations.power.runner import RunRequest, play_all
 from simulations.power.scenarios import SCENARIOS
 
-NODES_MIN, NODES_MAX = 4, 200
+NODES_MIN = 4
+NODES_MAX = 200
 _CLUSTER_NODES_MAX = 2000
 """For the one scenario that divides its nodes into racks."""
 
@@ -154,7 +155,8 @@ def _play(
         RunRequest(scenario=what, nodes=nodes, seed=seed, loss_ratio=loss, mistake=mistake)
         for seed in seeds
     ]
-    progress, done = Progress(mistake or what, f"of {len(tickets)} seeds"), count(1)
+    progress = Progress(mistake or what, f"of {len(tickets)} seeds")
+    done = count(1)
 
     def print_outcome(outcome: Outcome) -> None:
         progress.show(next(done))

@@ -13,9 +13,11 @@ from esnode.readings.limits import EnforcedLimit, LimitRefused
 KINDS = ("slow-disk", "slow-driver", "gaps", "ripple")
 STALL = "stalled-driver"
 _FSYNC_SECONDS = 1.2
-_READ_SECONDS, _WRITE_SECONDS = 0.005, 0.02
+_READ_SECONDS = 0.005
+_WRITE_SECONDS = 0.02
 """Of one NVML call. A slow driver serves one call at a time."""
-_READS_PER_POLL, _READS_PER_WRITE = 5, 4
+_READS_PER_POLL = 5
+_READS_PER_WRITE = 4
 _GAPS_RATIO = 0.9
 """A job with short gaps is throttled at this part of its limit. As on AMD, polls have no flag."""
 _RIPPLE_RATIO = 0.15

@@ -21,7 +21,8 @@ from simulations.power.trace_rack import TraceRack
 
 METERS = ("node", "rack", "none")
 _SAMPLE_SECONDS = 0.1
-_POLL_SECONDS, _MAX_AGE_SECONDS = 2.0, 10.0
+_POLL_SECONDS = 2.0
+_MAX_AGE_SECONDS = 10.0
 """The defaults of a meter's table."""
 _GOSSIP_SECONDS = (0.05, 1.0)
 """A state waits for the node's next round of gossip."""
@@ -49,7 +50,8 @@ class TracePdu:
         self.is_stuck = False
         self.silent: set[NodeId] = set()
         """The nodes whose states are lost."""
-        self._rack, self._world = rack, rack.world
+        self._rack = rack
+        self._world = rack.world
         self._nodes = {node_id: rack.nodes[node_id] for node_id in node_ids or rack.nodes}
         self._chance = self._world.chance(f"pdu {min(self._nodes).short}")
         self._meter = SimulatedMeter(sensors, self._chance)
@@ -96,7 +98,8 @@ class TracePdu:
     def _exchange(
         self, own_id: NodeId, tracker: RackTotalTracker, state: NodeState
     ) -> RackSample | None:
-        now, own = self._world.now, self._nodes[own_id]
+        now = self._world.now
+        own = self._nodes[own_id]
         state = replace(state, meters=self._reports(own_id))
         if own_id not in self.silent:
             sent = decode_node_state(encode_node_state(state))

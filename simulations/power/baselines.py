@@ -117,7 +117,8 @@ class LeasePower(RackPower):
                 if node_id == self._own or domain.rebalancer.is_alive(node_id, now)
             ]
             if len(live) * 2 <= len(members) or min(live) != self._own:
-                self._assigned, self._leading_since = {}, None
+                self._assigned = {}
+                self._leading_since = None
                 continue
             if self._leading_since is None:
                 self._leading_since = now
@@ -167,7 +168,8 @@ class LeasePower(RackPower):
         return super().receive(sender, domain_id, message, now)
 
     def _take_lease(self, leader: NodeId, lease: Lease, now: float) -> None:
-        self._cap_watts, self._until_seconds = lease.cap_watts, now + LEASE_SECONDS
+        self._cap_watts = lease.cap_watts
+        self._until_seconds = now + LEASE_SECONDS
         self._reports.append((now + SETTLED_SECONDS, leader, lease.cap_watts))
 
     def _report(self, leader: NodeId, cap: int, now: float) -> None:

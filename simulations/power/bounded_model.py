@@ -263,13 +263,16 @@ class PowerModel:
             self._put(node, keep)
         if is_reboot:
             state.reboots_left -= 1
-            node.limit_watts, node.showing_watts = MAXIMUM_WATTS, 0
+            node.limit_watts = MAXIMUM_WATTS
+            node.showing_watts = 0
             node.is_gate_open = False
         self._restart(state, index)
 
     def _restart(self, state: PowerModelState, index: int) -> None:
         node = state.nodes[index]
-        node.waiting, node.is_reported, node.assumed_watts = (), False, MAXIMUM_WATTS
+        node.waiting = ()
+        node.is_reported = False
+        node.assumed_watts = MAXIMUM_WATTS
         node.ledger = self._open(index, node.ledger_state)
         self._live(state, index)
 

@@ -118,11 +118,9 @@ def node_fingerprint(node: PowerModelNode) -> bytes:
     if node.is_off:
         return hashlib.blake2b(repr(node.account).encode(), digest_size=16).digest()
     ledger = node.ledger
-    account, closings, recollections = (
-        ledger._account,
-        ledger._epoch_closer,
-        ledger._rollback_detector,
-    )
+    account = ledger._account
+    closings = ledger._epoch_closer
+    recollections = ledger._rollback_detector
     seen = (
         _ledger_fingerprint(node.ledger_state),
         _ledger_fingerprint(account.pending_state),

@@ -15,10 +15,13 @@ CALM_SECONDS = 80.0
 """Final fault-free period, in which the rack should converge."""
 STEP_CRASH_RATIO = 0.01
 FAULT_EVERY_SECONDS = 6.0
-CRASH, REBOOT, STICK = 0.45, 0.60, 0.65
+CRASH = 0.45
+REBOOT = 0.60
+STICK = 0.65
 """Cumulative fault probabilities; the remainder are demand changes."""
 REPLACED_RATIO = 0.6
-_IDLE_SECONDS, _SATURATED_SECONDS = 15.0, 65.0
+_IDLE_SECONDS = 15.0
+_SATURATED_SECONDS = 65.0
 _REPLACEMENT_SECONDS = 40.0
 
 
@@ -33,7 +36,8 @@ class PowerChaos:
 
     def play(self) -> None:
         """Run the fault phase, then the recovery phase."""
-        site, chance = self.site, self.site.chance
+        site = self.site
+        chance = self.site.chance
         end = SECONDS - CALM_SECONDS
         site.until_seconds = end
         self.plan_faults(end)
@@ -74,9 +78,11 @@ class PowerChaos:
 
         An idle rack has the highest caps, so this is the hardest minute for a continuous budget.
         """
-        site, are_meters_lost = self.site, self.site.world.seed % 2 == 0
+        site = self.site
+        are_meters_lost = self.site.world.seed % 2 == 0
         for machine in site.machines:
-            machine.has_meter, machine.is_stuck = True, False
+            machine.has_meter = True
+            machine.is_stuck = False
         self._load(0.0)
         site.run_for(_IDLE_SECONDS)
         for index, node in enumerate(site.living):
@@ -116,9 +122,11 @@ class PowerChaos:
 
     def _plan_defects(self, end: float) -> None:
         """Give each defect to one machine for a while. Those of the driver need a `GpuNode`."""
-        world, rng = self.site.world, self.site.world.chance("defects")
+        world = self.site.world
+        rng = self.site.world.chance("defects")
         for kind in (*KINDS, STALL):
-            active, start = rng.choice(self.site.machines).defects.active, rng.uniform(5, end)
+            active = rng.choice(self.site.machines).defects.active
+            start = rng.uniform(5, end)
             world.at(start, active.add, kind)
             world.at(min(end, start + rng.uniform(5, 40)), active.discard, kind)
 

@@ -57,7 +57,8 @@ class Account:
         """Apply a persisted entry."""
         match entry:
             case Opened():
-                self.epoch, self.own_shares = entry.epoch, entry.own_shares
+                self.epoch = entry.epoch
+                self.own_shares = entry.own_shares
                 self._take(entry.version.sequence, entry.version.watts)
             case Debited(to=to, sequence=sequence, shares=shares):
                 self.own_shares -= shares
@@ -80,10 +81,13 @@ class Account:
             case Switched(epoch=epoch, own_shares=shares):
                 if self.epoch is not None:
                     self.closed_last_in[self.epoch] = self.last_in
-                self.epoch, self.own_shares = epoch, shares
-                self.outbox, self.last_in = {}, {}
+                self.epoch = epoch
+                self.own_shares = shares
+                self.outbox = {}
+                self.last_in = {}
             case LedgerSnapshot(state=state):
-                self.epoch, self.own_shares = state.epoch, state.own_shares
+                self.epoch = state.epoch
+                self.own_shares = state.own_shares
                 self.outbox = {
                     to: (debt.sequence, debt.shares) for to, debt in state.outbox.items()
                 }
@@ -222,7 +226,8 @@ class Checker:
         newest = max(
             (account.epoch for account in accounts.values() if account.epoch), default=FIRST_EPOCH
         )
-        total, is_switching = 0, False
+        total = 0
+        is_switching = False
         for node_id, account in accounts.items():
             if account.epoch is None:
                 continue

@@ -35,7 +35,9 @@ STEP_SECONDS = 0.05
 HOP_SECONDS = (0.0005, 0.005)
 
 POLL_SECONDS = 3.0
-CAP_ABOVE, CAP_TO, UNCAP_BELOW = 0.99, 0.95, 0.90
+CAP_ABOVE = 0.99
+CAP_TO = 0.95
+UNCAP_BELOW = 0.90
 
 EXCHANGE_SECONDS = 1.0
 AT_CAP_RATIO = 0.95
@@ -76,7 +78,8 @@ def draw_trace(count: int, seed: int) -> Trace:
     demands = [int(chance.uniform(0.1, 1.0) * MAXIMUM_WATTS) for _ in range(count)]
     steps = [(0.0, tuple(demands))]
     shifts = []
-    at, next_shift = WARM_SECONDS / 2, WARM_SECONDS
+    at = WARM_SECONDS / 2
+    next_shift = WARM_SECONDS
     while at < TRACE_SECONDS:
         if at >= next_shift:
             order = chance.sample(range(count), count)
@@ -113,7 +116,9 @@ class Meter:
     """Samples a rack every 50 ms and compares it with the ideal allocation."""
 
     def __init__(self, trace: Trace, world: World, machines: Sequence[Machine]) -> None:
-        self._trace, self._world, self._machines = trace, world, machines
+        self._trace = trace
+        self._world = world
+        self._machines = machines
         self._ideal = trace.ideal(trace.steps[0][1])
         self._served = self._possible = 0.0
         self._over_seconds = self._drew_over_seconds = 0.0
@@ -179,7 +184,8 @@ class Rack:
         ]
         first = trace.budget_watts // trace.count
         for machine, demand in zip(self.machines, trace.steps[0][1], strict=True):
-            machine.limit_watts, machine.demand_watts = first, demand
+            machine.limit_watts = first
+            machine.demand_watts = demand
             machine.is_gate_open = True
             machine.refresh()
         self.meter = Meter(trace, self.world, self.machines)
@@ -260,7 +266,8 @@ class Dynamo(AllocationPolicy):
             rack.set_limit(index, MAXIMUM_WATTS)
 
     def _poll(self) -> None:
-        rack, limit = self.rack, self.rack.trace.budget_watts
+        rack = self.rack
+        limit = self.rack.trace.budget_watts
         rack.world.after(POLL_SECONDS, self._poll)
         draws = [machine.draw_watts for machine in rack.machines]
         total = sum(draws)
@@ -276,7 +283,8 @@ class Dynamo(AllocationPolicy):
 
 def _cut_from_largest(draws: Sequence[int], cut: int) -> list[int]:
     """Lower the largest draws to a common level that saves `cut` watts."""
-    low, high = 0, max(draws, default=0)
+    low = 0
+    high = max(draws, default=0)
     while low < high:
         level = (low + high + 1) // 2
         if sum(max(0, draw - level) for draw in draws) >= cut:
@@ -300,7 +308,8 @@ class Penelope(AllocationPolicy):
     def _decide(self, index: int) -> None:
         rack = self.rack
         rack.world.after(EXCHANGE_SECONDS, self._decide, index)
-        draw, cap = rack.machines[index].draw_watts, self._caps[index]
+        draw = rack.machines[index].draw_watts
+        cap = self._caps[index]
         if draw < AT_CAP_RATIO * cap:
             spare = int(cap - draw / AT_CAP_RATIO)
             if spare >= PIECE_WATTS_MIN:

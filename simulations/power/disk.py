@@ -54,13 +54,15 @@ class Disk:
             self._begin(kept)
 
     def _begin(self, on_persisted: Callable[[PowerDomainId, int], None]) -> None:
-        self._writing, self._queue = self._queue, []
+        self._writing = self._queue
+        self._queue = []
         incarnation = self._incarnation
 
         def end() -> None:
             if incarnation != self._incarnation:
                 return
-            written, self._writing = self._writing, []
+            written = self._writing
+            self._writing = []
             for write in written:
                 self._put(write)
             if self._queue:
@@ -75,7 +77,8 @@ class Disk:
         """Persist a random prefix of the current batch and drop the rest."""
         self._incarnation += 1
         made_it = self._writing[: self._chance.randint(0, len(self._writing))]
-        self._writing, self._queue = [], []
+        self._writing = []
+        self._queue = []
         for write in made_it:
             self._put(write)
 

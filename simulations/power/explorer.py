@@ -57,7 +57,8 @@ class Explorer:
             return "an epoch closed with two different successors"
         if any(node.ledger_state.quarantine for node in state.nodes):
             return "a node falsely detected a disk rollback"
-        operator, is_committed = self._world.operator, self._world.is_committed(state)
+        operator = self._world.operator
+        is_committed = self._world.is_committed(state)
         offsets = operator.floor_offsets if is_committed else {}
         for slot, node in zip(operator.slots, state.nodes, strict=True):
             owned = node.account.worth_watts + offsets.get(slot, 0)

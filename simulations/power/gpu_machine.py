@@ -21,7 +21,8 @@ from simulations.world import World
 
 GPUS = 4
 STUCK_GPU = "gpu0"
-GPU_WATTS_MIN, GPU_WATTS_MAX = 200, 1120
+GPU_WATTS_MIN = 200
+GPU_WATTS_MAX = 1120
 REST_WATTS = 1040
 SUPPLY_PERCENT = 92
 """With these figures, the machine spans exactly the floor and the range of its slot."""
@@ -30,7 +31,8 @@ READ_BACK_SECONDS_MAX = 0.25
 """How long the driver may keep reporting the previous limit as enforced."""
 SENSOR_NOISE_RATIO = 0.025
 SENSOR_LAG_SECONDS_MAX = 1.0
-OVERSHOOT_CHANCE, OVERSHOOT_RATIO = 0.02, 1.2
+OVERSHOOT_CHANCE = 0.02
+OVERSHOOT_RATIO = 1.2
 """The probability and size of a reading that catches a short peak."""
 
 
@@ -88,7 +90,9 @@ class GpuDriver:
     name = "gpu"
 
     def __init__(self, machine: GpuMachine, world: World, chance: random.Random) -> None:
-        self._machine, self._world, self._chance = machine, world, chance
+        self._machine = machine
+        self._world = world
+        self._chance = chance
         self._sensors = {
             device: GpuSensors(machine.sensors, machine.sensor_rng) for device in machine.gpus
         }
@@ -107,7 +111,8 @@ class GpuDriver:
         """Read a GPU's limits and power sensor; sometimes fails."""
         if self._chance.random() < READ_FAILURE_RATIO:
             raise DeviceFault("timed out")
-        machine, gpu = self._machine, self._machine.gpus[device]
+        machine = self._machine
+        gpu = self._machine.gpus[device]
         work = machine.demand_watts * SUPPLY_PERCENT / 100 / GPUS * gpu.load_ratio
         demand = GPU_WATTS_MIN + work if machine.is_gate_open else GPU_WATTS_MIN / 2
         draw = min(demand, gpu.bound_watts, gpu.bmc_watts)

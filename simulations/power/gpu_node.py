@@ -104,7 +104,8 @@ class VirtualWriter(CapWriter):
     async def _call_setter(self, request: Request) -> Reply:
         if isinstance(request, SetLimits):
             self._check_claims(request)
-        defects, gpus = self.defects, self.devices.names
+        defects = self.defects
+        gpus = self.devices.names
         await virtual_sleep(
             self._chance.uniform(*CALL_SECONDS) + defects.call_seconds(request, gpus)
         )
@@ -136,7 +137,8 @@ class CappingNode(PowerNode, ABC):
         """Start other tasks, once the devices are discovered."""
 
     def _attach(self, power: RackPower, actuator: Actuator) -> None:
-        incarnation, writer = self._incarnation, self._make_writer()
+        incarnation = self._incarnation
+        writer = self._make_writer()
         writer.defects = self.machine.defects
         self._link = CapLink(
             writer=writer,
@@ -159,7 +161,8 @@ class CappingNode(PowerNode, ABC):
 
     def _resume(self, task: Coroutine[float, None, None]) -> None:
         """Run an endless task to its next sleep. A crash abandons the task."""
-        incarnation, seconds = self._incarnation, task.send(None)
+        incarnation = self._incarnation
+        seconds = task.send(None)
         if incarnation == self._incarnation:
             self._later(seconds, self._resume, task)
 

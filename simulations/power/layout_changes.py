@@ -31,7 +31,8 @@ class LayoutChanges:
             self._site.world.after(self._chance.uniform(*PAUSE_SECONDS), self._prepare)
 
     def _prepare(self) -> None:
-        site, change = self._site, self._choose()
+        site = self._site
+        change = self._choose()
         config = site.operator.rack_config
         spare = config.layout.applying(change).spare_watts(config.genesis.budget_watts)
         if spare < (1 - COST_RATIO_MAX) * site.dynamic_watts:
@@ -42,7 +43,8 @@ class LayoutChanges:
         self._poll(change_id, change, min(self._end_seconds, site.world.now + TIMEOUT_SECONDS))
 
     def _choose(self) -> ChangePrepared:
-        chance, operator = self._chance, self._site.operator
+        chance = self._chance
+        operator = self._site.operator
         match chance.choice(("load", "load", "floor", "floor", "margin", "slot")):
             case "margin":
                 return ChangePrepared(domain_id=DOMAIN_ID, margin_ppm=chance.randrange(50_000))

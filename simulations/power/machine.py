@@ -46,7 +46,8 @@ class Machine:
 
     def set_sensors(self, sensors: Sensors, rng: random.Random) -> None:
         """Give the machine imperfect sensors, before the run starts."""
-        self.sensors, self.sensor_rng = sensors, rng
+        self.sensors = sensors
+        self.sensor_rng = rng
         self._meter, self._fans = SimulatedMeter(sensors, rng), Fans(sensors)
 
     def read_meter(self) -> float:
@@ -81,7 +82,8 @@ class Machine:
 
         `done` receives the limit in effect after the call.
         """
-        before, boot = self.limit_watts, self.boots
+        before = self.limit_watts
+        boot = self.boots
         target = max(0, min(self.maximum_watts, watts))
         held = max(before, target)
         self._held.append(held)

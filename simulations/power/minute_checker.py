@@ -23,7 +23,9 @@ class MinuteChecker:
     def __init__(
         self, world: World, operator: SimulatedOperator, checker: Checker, machines: list[Machine]
     ) -> None:
-        self._world, self._operator, self._checker = world, operator, checker
+        self._world = world
+        self._operator = operator
+        self._checker = checker
         self._machines = machines
         self._samples: deque[tuple[int, int]] = deque(maxlen=_SAMPLES)
         self.highest_ratio = 0.0
@@ -32,7 +34,8 @@ class MinuteChecker:
 
     def _sample(self) -> None:
         self._world.after(_STEP_SECONDS, self._sample)
-        operator, nodes = self._operator, self._checker.nodes.values()
+        operator = self._operator
+        nodes = self._checker.nodes.values()
         controlled = {
             id(node.machine): node for node in nodes if node.is_up and not node.machine.is_stuck
         }

@@ -42,7 +42,8 @@ class HastyLedger(Ledger):
         return effects
 
     def _grant(self, entry: Debited, now: float) -> SendLedgerMessage:
-        epoch, row = self.state.epoch, self.row(now)
+        epoch = self.state.epoch
+        row = self.row(now)
         assert epoch is not None
         assert row is not None
         grant = Grant(epoch=epoch, sequence=entry.sequence, shares=entry.shares, row=row)
@@ -171,7 +172,8 @@ class LazyPower(RackPower):
         return super()._settle(now)
 
     def _open_ledger(self, state: LedgerState) -> Ledger:
-        last_in, late = dict(state.last_in), self.late
+        last_in = dict(state.last_in)
+        late = self.late
         for donor, (sequence, at) in late.credited.items():
             if late.last_seconds - at < LAZY_SECONDS and last_in.get(donor) == sequence:
                 last_in[donor] = sequence - 1

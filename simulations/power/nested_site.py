@@ -16,7 +16,9 @@ from simulations.power.outcome import Figure
 from simulations.power.site import Site
 from simulations.power.site_operator import Domain, SiteOperator, rack_domain, rack_name
 
-_RACK_RATIO, _ROW_RATIO, _FEED_RATIO = 1.4, 1.1, 1.15
+_RACK_RATIO = 1.4
+_ROW_RATIO = 1.1
+_FEED_RATIO = 1.15
 """Shared watts, relative to an equal part of the site's."""
 
 
@@ -116,7 +118,9 @@ class NestedSite(Site):
 
 def play_nested_chaos(site: NestedSite) -> dict[str, Figure]:
     """Inject the faults of a rack's chaos run, with budget changes at every level."""
-    world, chance, end = site.world, site.chance, SECONDS - CALM_SECONDS
+    world = site.world
+    chance = site.chance
+    end = SECONDS - CALM_SECONDS
     site.until_seconds = end
     PowerChaos(site).plan_faults(end)
     for _ in range(2):

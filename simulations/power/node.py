@@ -97,7 +97,8 @@ class PowerNode:
         step_crash_ratio: float = 0.0,
         crash: Callable[["PowerNode"], None] | None = None,
     ) -> None:
-        self.name, self.slot = name, slot
+        self.name = name
+        self.slot = slot
         self.node_id = NodeId.of_public_key(signer.public_key)
         self.machine = machine
         self.is_up = False
@@ -124,8 +125,12 @@ class PowerNode:
         self.peers: Callable[[], list[NodeId]] = list
         self.racks: Mapping[NodeId, str] = {}
         """Each node's rack; empty if there is only one."""
-        self._signer, self._verifier = signer, verifier
-        self._world, self._network, self._desk, self._chance = world, network, desk, chance
+        self._signer = signer
+        self._verifier = verifier
+        self._world = world
+        self._network = network
+        self._desk = desk
+        self._chance = chance
         self._public_key_of = public_key_of
         self._make = make
         self.step_crash_ratio = step_crash_ratio
@@ -335,7 +340,8 @@ class PowerNode:
 
     def _estimate_draw(self) -> float | None:
         """Pass the machine's sensors through the agent's estimator."""
-        machine, meter = self.machine, None
+        machine = self.machine
+        meter = None
         if machine.has_meter:
             meter = NodePower(
                 power_watts=machine.read_meter(),

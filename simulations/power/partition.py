@@ -6,7 +6,9 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from simulations.power.site import Site
 
-FIRST_RATIO, SECOND_RATIO, SETTLED_RATIO = 0.80, 0.65, 0.90
+FIRST_RATIO = 0.80
+SECOND_RATIO = 0.65
+SETTLED_RATIO = 0.90
 APART_SECONDS = 12.0
 SETTLED_SECONDS = 30.0
 
@@ -24,7 +26,8 @@ class TwoOperators:
 
     def play(self) -> None:
         """Partition the rack, heal it and resolve the conflict."""
-        site, operator = self.site, self.site.operator
+        site = self.site
+        operator = self.site.operator
         nodes = list(site.nodes.values())
         site.chance.shuffle(nodes)
         sides = nodes[: len(nodes) // 2], nodes[len(nodes) // 2 :]

@@ -39,7 +39,8 @@ MIXED_WATTS = (8 * (700 - 200), 8 * (1400 - 500), 8 * (700 - 200), 400)
 STATIC_WATTS = 6500
 """Maximum draw of a machine that cannot be capped."""
 GANG_NODES = 4
-FEED_RATIO, PART_RATIO = 0.9, 0.6
+FEED_RATIO = 0.9
+PART_RATIO = 0.6
 DEMAND_RATIOS = (0.6, 1.0)
 
 
@@ -302,7 +303,8 @@ def run_emergency(run: Run) -> Played:
         machine.uncapped_watts = int(0.08 * budget / min(4, run.nodes))
 
     def poll(node: PowerNode) -> None:
-        watts, age = draw_watts(site) + floors, site.chance.uniform(*METER_AGE_SECONDS)
+        watts = draw_watts(site) + floors
+        age = site.chance.uniform(*METER_AGE_SECONDS)
         site.world.after(age, node.read_meter, watts, age)
         site.world.after(METER_SECONDS, poll, node)
 
@@ -428,7 +430,8 @@ def form_gangs(site: Site, size: int) -> list[list[PowerNode]]:
     """Group all nodes into gangs of `size`, with demand above their fair share."""
     nodes = list(site.nodes.values())
     for index, node in enumerate(nodes):
-        node.gang, node.weight = f"job {index // size}", 4
+        node.gang = f"job {index // size}"
+        node.weight = 4
         ratio = site.chance.uniform(*DEMAND_RATIOS)
         node.machine.demand_watts = int(ratio * node.machine.maximum_watts)
         node.push_wants()
@@ -437,7 +440,8 @@ def form_gangs(site: Site, size: int) -> list[list[PowerNode]]:
 
 def spread_of(gangs: list[list[PowerNode]]) -> tuple[float, float]:
     """Return the largest spread of cap/demand within a gang, and the total watts wasted."""
-    worst, wasted = 0.0, 0.0
+    worst = 0.0
+    wasted = 0.0
     for gang in gangs:
         speeds = [min(1.0, node.machine.limit_watts / node.machine.demand_watts) for node in gang]
         slowest = min(speeds)

@@ -304,7 +304,8 @@ class Site:
         self.publish()
 
     def _sign_budget(self, dynamic_watts: float, domain_id: PowerDomainId) -> None:
-        watts, ratio = int(dynamic_watts) + self.operator.floors_watts, self._peak_ratio
+        watts = int(dynamic_watts) + self.operator.floors_watts
+        ratio = self._peak_ratio
         self.operator.set_budget(watts, domain_id, None if ratio is None else int(ratio * watts))
 
     def install(self, slot: str) -> None:

@@ -11,7 +11,8 @@ from simulations.power.runs import Played, Run
 from simulations.power.site import Site
 
 _WARM_SECONDS = 6.0
-_START, _SECONDS = 50, 25
+_START = 50
+_SECONDS = 25
 _RAMPS = (0, 0, 20)
 _CLOCK_ERRORS = (2.0, 30.0, 86_400.0)
 _CUT_RATIO = 0.4
@@ -35,7 +36,9 @@ def _load_fully(site: Site) -> None:
 def run_announced_limit(run: Run) -> Played:
     """Announce a limit under crashes, partitions and clock errors; it is met, or reported unmet."""
     site = run.calm_site()
-    chance, nodes, end = site.chance, list(site.nodes.values()), _START + _SECONDS
+    chance = site.chance
+    nodes = list(site.nodes.values())
+    end = _START + _SECONDS
     _load_fully(site)
     site.run_for(_WARM_SECONDS)
     watts = int(site.dynamic_watts * chance.uniform(0.4, 0.9))
@@ -79,7 +82,8 @@ def _verdict(node: PowerNode, watts: int) -> bool | None:
 
 def run_immediate_limit(run: Run) -> Played:
     """Cut 40 % at once: real gossip carries the record to all nodes, then each rack applies it."""
-    arrivals, size = _arrival_seconds(run), rack_size(run.nodes)
+    arrivals = _arrival_seconds(run)
+    size = rack_size(run.nodes)
     sites: list[tuple[float, Site]] = []
     for first in range(0, run.nodes, size):
         delays = arrivals[first : first + size]
@@ -105,7 +109,8 @@ def _arrival_seconds(run: Run) -> list[float]:
     fleet.begin_old()
     fleet.run_for(1.0)
     fleet.network.change(loss_ratio=run.loss_ratio)
-    record, began = bytes(_RECORD_BYTES), fleet.now
+    record = bytes(_RECORD_BYTES)
+    began = fleet.now
     fleet.broadcast(fleet.nodes[0], record)
     arrivals = {0: 0.0}
     while len(arrivals) < run.nodes and fleet.now - began < _WATCH_SECONDS:
@@ -120,7 +125,8 @@ def _cut(site: Site, delays: list[float]) -> float:
     """Return the seconds until a busy rack's caps are within a cut of its whole budget."""
     _load_fully(site)
     site.run_for(_WARM_SECONDS)
-    floors, began = site.operator.floors_watts, site.world.now
+    floors = site.operator.floors_watts
+    began = site.world.now
     watts = int((1 - _CUT_RATIO) * (site.dynamic_watts + floors)) - floors
     limits = (_limit(site, watts, Period(int(began), 3600)),)
     for node, delay in zip(site.nodes.values(), delays, strict=True):

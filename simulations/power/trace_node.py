@@ -63,7 +63,8 @@ class TraceGpus:
         sensors: Sensors = IDEAL,
         rng: random.Random | None = None,
     ) -> None:
-        self._world, self._demand = world, demand
+        self._world = world
+        self._demand = demand
         self._index = {f"gpu{index}": index for index in range(count)}
         self._requested = [H100.limit_max_watts] * count
         self.limits_watts = list(self._requested)
@@ -86,12 +87,14 @@ class TraceGpus:
 
     def _load(self, index: int) -> tuple[float, bool]:
         """Return a GPU's true draw, and whether it is throttled."""
-        demand, limit = self._demand()[index], self.limits_watts[index]
+        demand = self._demand()[index]
+        limit = self.limits_watts[index]
         return min(demand, limit), demand > limit
 
     def _inlet_watts(self) -> float:
         gpu_watts = sum(map(math.ceil, self._draws_watts()))
-        count, now = len(self._index), self._world.now
+        count = len(self._index)
+        now = self._world.now
         return lagging_inlet_watts(gpu_watts, count, self._fans, now) + self.extra_watts
 
     def _feed_meter(self) -> None:
@@ -114,7 +117,8 @@ class TraceGpus:
     def enforced(self, device: str) -> EnforcedLimit:
         """Read a GPU's limits, draw, throttle flag and clock."""
         index = self._index[device]
-        (draw, is_throttled), sensors = self._load(index), self._sensors[index]
+        (draw, is_throttled) = self._load(index)
+        sensors = self._sensors[index]
         return EnforcedLimit(
             device=device,
             enforced_watts=self.limits_watts[index],
@@ -222,10 +226,8 @@ class TraceNode(CappingNode):
     def _state(self, snapshot: Snapshot) -> NodeState:
         """Return the power fields of the state that the agent would gossip."""
         assert self._link.estimator is not None
-        state, draw = (
-            digest(snapshot, agent_version="", loop_lag_seconds=None),
-            self._link.estimator.draw,
-        )
+        state = digest(snapshot, agent_version="", loop_lag_seconds=None)
+        draw = self._link.estimator.draw
         state = replace(state, power_highest_watts=float(self._link.writer.devices.highest_watts))
         if draw.age_seconds is None:
             return state

@@ -58,7 +58,8 @@ class TraceRack:
         loading_seconds: float = LOADING_SECONDS,
     ) -> None:
         self.world = World(seed)
-        self._trace, self._columns = trace, trace.nodes
+        self._trace = trace
+        self._columns = trace.nodes
         self._processes = TraceProcesses(trace, loading_seconds)
         self._chance = self.world.chance("network")
         self._last_sent: tuple[object, Datagram] = None, RowGossip((), 0)
@@ -96,7 +97,8 @@ class TraceRack:
                 make=partial(RackPower, decide_seconds=DECIDE_SECONDS),
             )
             node.gpus = self._make_gpus(name, sensors, self.world.chance(f"sensors {slot}"))
-            node.gang, node.racks = self._gang(name), self._racks
+            node.gang = self._gang(name)
+            node.racks = self._racks
             node.peers = partial(
                 list, [node_id for node_id in public_keys if node_id != node.node_id]
             )
@@ -197,7 +199,8 @@ class TraceSite(TraceRack):
         sensors: Sensors = IDEAL,
     ) -> None:
         """`nodes` has the names of each rack's nodes."""
-        self._domains, self._placement = domains, nodes
+        self._domains = domains
+        self._placement = nodes
         super().__init__(trace, 0, seed=seed, sensors=sensors)
 
     def _make_operator(

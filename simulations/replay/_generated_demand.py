@@ -27,8 +27,10 @@ _A100_UNUSED_WATTS = 66
 _A100_LIMIT_WATTS = 400
 _PAUSE_WATTS = 120
 _RIPPLE_RATIO = 0.015
-_JOB_SECONDS_MIN, _JOB_SECONDS_MAX = 120, 600
-_USED_RATIO, _DAILY_SWING_RATIO = 0.7, 0.25
+_JOB_SECONDS_MIN = 120
+_JOB_SECONDS_MAX = 600
+_USED_RATIO = 0.7
+_DAILY_SWING_RATIO = 0.25
 """The mean is the part of the percentiles at which a GPU is in use."""
 _GAP_SECONDS_MIN = 10
 """Long enough that one process has ended before the next opens the GPU."""

@@ -54,7 +54,8 @@ def clairvoyant_limits(trace: DemandTrace, budget_watts: int) -> Iterator[Sequen
     """Max-min fair limits that follow the true demand without delay."""
     pool = pool_watts(trace, budget_watts)
     for row in trace.rows:
-        left, level = pool, float(H100.limit_max_watts)
+        left = pool
+        level = float(H100.limit_max_watts)
         for served, watts in enumerate(sorted(max(one, H100.limit_min_watts) for one in row)):
             if watts * (len(row) - served) > left:
                 level = min(level, left / (len(row) - served))
@@ -114,6 +115,7 @@ def highest_drawn_minute_watts(
         lagging_inlet_watts(watts, len(trace.columns), fans, at)
         for at, watts in zip(trace.seconds, gpu_watts, strict=True)
     )
-    totals, rows = list(accumulate(draws, initial=0.0)), max(1, round(60 / trace.step_seconds))
+    totals = list(accumulate(draws, initial=0.0))
+    rows = max(1, round(60 / trace.step_seconds))
     means = ((end - start) / rows for start, end in zip(totals, totals[rows:], strict=False))
     return max(means, default=None)

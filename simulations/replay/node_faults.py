@@ -50,7 +50,8 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
     counts = Counter(outcome for log in logs.values() for outcome in _outcomes(log, days))
     total = counts.total() + (nodes - len(logs)) * len(days)
     hits = counts[True, True]
-    flagged, failing = hits + counts[True, False], hits + counts[False, True]
+    flagged = hits + counts[True, False]
+    failing = hits + counts[False, True]
     return {
         "nodes": nodes,
         "nodes_with_faults": len(logs),
@@ -64,7 +65,9 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
 
 def _outcomes(log: Sequence[Row], days: range) -> Iterator[tuple[bool, bool]]:
     """Yield (is flagged, fails soon) for each day on which the node is in service."""
-    record, future, open_faults = GpuRecord(updated_unix_seconds=0.0), deque(log), 0
+    record = GpuRecord(updated_unix_seconds=0.0)
+    future = deque(log)
+    open_faults = 0
     for day in days:
         while future and future[0].day <= day:
             row = future.popleft()

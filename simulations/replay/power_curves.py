@@ -79,7 +79,8 @@ def evaluate(
 
 def tune(sweep: Sweep, allowance: float, measure: Callable[[Sweep, int], Measurement]) -> Outcome:
     """Search until settled. A search that never settles leaves the highest limit."""
-    top, probes = sweep[max(sweep)], []
+    top = sweep[max(sweep)]
+    probes = []
     for _ in range(ATTEMPTS_MAX):
         search = PowerSearch(sweep, allowance)
         while not (search.is_settled or search.outdated):

@@ -53,7 +53,8 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
 
     if not any(new_plant().latencies()):
         raise BadDocument(f"no request of {options.arrivals} is scored; try another --seed")
-    budget, peak = options.budget, options.peak
+    budget = options.budget
+    peak = options.peak
     plants, limits = evaluate(
         new_plant,
         budget,

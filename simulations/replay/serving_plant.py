@@ -13,16 +13,24 @@ from itertools import pairwise
 from esnode.readings._speed_curves import LLM_INFERENCE, LLM_TRAINING
 from simulations.replay._clock_curves import CLOCKS, DEFAULT_CLOCKS
 
-NODES, GPUS, STEP_SECONDS, STEPS = 4, 8, 0.1, 3000
+NODES = 4
+GPUS = 8
+STEP_SECONDS = 0.1
+STEPS = 3000
 WARM_UP_SECONDS = 20
 IDLE_WATTS = 120
-_SLO_TTFT_SECONDS, _SLO_TPOT_SECONDS = 2.0, 0.1
+_SLO_TTFT_SECONDS = 2.0
+_SLO_TPOT_SECONDS = 0.1
 _TRAINING_IDLE_WATTS = 135
 
 # Llama 2 70B on one node, without a cap.
-_PREFILL_SECONDS_PER_TOKEN, _ITERATION_SECONDS, _DECODE_SECONDS_PER_REQUEST = 95e-6, 0.030, 0.00031
-_CHUNK_TOKENS, _BATCH_MAX = 512, 128
-_PREFILL_WATTS, _DECODE_WATTS = 690, 350
+_PREFILL_SECONDS_PER_TOKEN = 95e-6
+_ITERATION_SECONDS = 0.030
+_DECODE_SECONDS_PER_REQUEST = 0.00031
+_CHUNK_TOKENS = 512
+_BATCH_MAX = 128
+_PREFILL_WATTS = 690
+_DECODE_WATTS = 350
 
 _Curve = Sequence[tuple[float, float]]
 """(limit / uncapped draw, relative speed)"""
@@ -80,7 +88,9 @@ class Replica:
         self._handed: deque[Request] = deque()
         self._running: list[tuple[int, int, Request]] = []
         self._prefilled: list[Request] = []
-        self._decoders, self._iterations, self._started = decoders, 0, 0
+        self._decoders = decoders
+        self._iterations = 0
+        self._started = 0
         self.prompt_tokens_total = self.generated_tokens_total = 0
         """The tokens that this replica has computed."""
         self._left: list[float] = []
@@ -97,12 +107,16 @@ class Replica:
         return {request: last - self._iterations for last, _, request in self._running}
 
     def _begin(self, now: float) -> None:
-        handed, waiting, running = self._handed, self.waiting, self._running
+        handed = self._handed
+        waiting = self.waiting
+        running = self._running
         while handed and handed[0].first_token <= now and len(running) < _BATCH_MAX:
-            request, self._started = handed.popleft(), self._started + 1
+            request = handed.popleft()
+            self._started = self._started + 1
             last = self._iterations + request.output_tokens - 1
             heappush(running, (last, self._started, request))
-        tokens, has_room = 0, len(running) < _BATCH_MAX
+        tokens = 0
+        has_room = len(running) < _BATCH_MAX
         while waiting and waiting[0].arrived <= now and tokens < _CHUNK_TOKENS and has_room:
             taken = min(waiting[0].prompt_left, _CHUNK_TOKENS - tokens)
             tokens += taken
@@ -131,7 +145,8 @@ class Replica:
             _speed(LLM_INFERENCE, limit_watts / _PREFILL_WATTS),
             _speed(_DECODE_CURVE, limit_watts / _DECODE_WATTS),
         )
-        spent, end = [0.0, 0.0], now + STEP_SECONDS
+        spent = [0.0, 0.0]
+        end = now + STEP_SECONDS
         while now < end - 1e-9:
             if not self._left:
                 self._begin(now)
@@ -154,7 +169,9 @@ class Training:
     """Plays one node's demand (watts per GPU, by step) more slowly under a cap."""
 
     def __init__(self, demand: Sequence[float]) -> None:
-        self._demand, self._position, self.work = demand, 0.0, 0.0
+        self._demand = demand
+        self._position = 0.0
+        self.work = 0.0
         scored = demand[round(WARM_UP_SECONDS / STEP_SECONDS) : STEPS]
         self.uncapped_work = sum(max(0, watts - _TRAINING_IDLE_WATTS) for watts in scored)
 
@@ -175,7 +192,8 @@ class Plant:
         nodes: Sequence[Replica | Training],
         services: Sequence[tuple[Sequence[Request], Sequence[Replica]]],
     ) -> None:
-        self.nodes, self._services = nodes, services
+        self.nodes = nodes
+        self._services = services
         self.clocks = DEFAULT_CLOCKS
         """Names the curves of the SM clock that agents read. They do not affect the speed."""
         self.phases: list[Phases] = [((STEP_SECONDS, IDLE_WATTS),)] * len(nodes)
@@ -207,7 +225,8 @@ class Plant:
 
     def latencies(self) -> list[list[tuple[float, float]]]:
         """Return (TTFT, TPOT) of each service's requests. An unfinished one finishes now."""
-        now, left = len(self.gpu_watts) * STEP_SECONDS, dict[Request, int]()
+        now = len(self.gpu_watts) * STEP_SECONDS
+        left = dict[Request, int]()
         for node in self.nodes:
             left |= node.tokens_left if isinstance(node, Replica) else {}
 

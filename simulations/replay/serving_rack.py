@@ -36,7 +36,8 @@ class _PlantGpus(TraceGpus):
     def __init__(
         self, world: World, plant: model.Plant, node: int, sensors: Sensors, rng: random.Random
     ) -> None:
-        self._plant, self._node = plant, node
+        self._plant = plant
+        self._node = node
         self.stepped_watts = [H100.limit_max_watts] * model.GPUS
         """The limits of the plant's last step."""
         super().__init__(world, model.GPUS, list, sensors, rng)
@@ -50,7 +51,8 @@ class _PlantGpus(TraceGpus):
 
     def snapshot(self, now: float) -> Snapshot:
         """Add a server's metrics."""
-        snapshot, replica = super().snapshot(now), self._plant.nodes[self._node]
+        snapshot = super().snapshot(now)
+        replica = self._plant.nodes[self._node]
         if not isinstance(replica, model.Replica):
             return snapshot
         app = AppReading(
@@ -69,7 +71,8 @@ class _PlantGpus(TraceGpus):
         return replace(snapshot, gpus=gpus, app=AppState(endpoints=(app,)))
 
     def _megahertz(self, index: int) -> int:
-        phases, watts = self._plant.phases[self._node], self.stepped_watts[index]
+        phases = self._plant.phases[self._node]
+        watts = self.stepped_watts[index]
         megahertz = (
             model.clock_ratio(phases, watts, self._plant.clocks) * H100.clock_max_hertz / 1e6
         )

@@ -55,7 +55,8 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
 
 
 def _incidents(rows: Sequence[Row]) -> Iterator[Incident]:
-    analyzer, progress = Analyzer(), Progress(f"run {rows[0].run!r}, GPU {rows[0].gpu!r}")
+    analyzer = Analyzer()
+    progress = Progress(f"run {rows[0].run!r}, GPU {rows[0].gpu!r}")
     due = 0.0
     for row in rows:
         if (at := row.unix_seconds) >= due:

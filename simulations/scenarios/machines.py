@@ -164,7 +164,9 @@ class _LooksWell:
     """Predicate: the observer lists all the nodes as alive. Evaluated once per second."""
 
     def __init__(self, context: ScenarioContext, observer: Node, nodes: list[Node]) -> None:
-        self._fleet, self._observer, self._nodes = context.fleet, observer, nodes
+        self._fleet = context.fleet
+        self._observer = observer
+        self._nodes = nodes
         self._next_seconds = 0.0
 
     def __call__(self) -> bool:

@@ -77,7 +77,8 @@ def partition_heal(stage: ScenarioContext) -> None:
     """The cluster splits in half for 15 s, then heals."""
     fleet = stage.settle()
     started_at = fleet.now
-    here, there = fleet.nodes[: stage.count // 2], fleet.nodes[stage.count // 2 :]
+    here = fleet.nodes[: stage.count // 2]
+    there = fleet.nodes[stage.count // 2 :]
 
     faults.cut_off(fleet, there, side=_APART)
     fleet.run_for(_CUT_SECONDS)

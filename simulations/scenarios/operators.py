@@ -70,7 +70,8 @@ def invites(stage: ScenarioContext) -> None:
     fleet = stage.build()
     authority = fleet.office
     assert authority is not None
-    members, (one, other, late, asking) = fleet.nodes[:-4], fleet.nodes[-4:]
+    members = fleet.nodes[:-4]
+    (one, other, late, asking) = fleet.nodes[-4:]
     fleet.begin_old(members)
     fleet.run_for(4.0)
     rack = asking.introduction.rack
@@ -129,7 +130,8 @@ class _Rivals:
 
 def _compete(context: ScenarioContext, members: Sequence[Node], one: Node, other: Node) -> _Rivals:
     """Join two nodes with one single-use invite, on opposite sides of a partition."""
-    fleet, half = context.fleet, len(members) // 2
+    fleet = context.fleet
+    half = len(members) // 2
     assert fleet.office is not None
     invite = fleet.office.invite(one.introduction.rack, uses=1)
     faults.cut_off(fleet, (*members[half:], other))
@@ -166,7 +168,9 @@ class _Shows:
     """Predicate: all observers report this status for the subject."""
 
     def __init__(self, observers: list[Node], subject: Node, status: MemberStatus) -> None:
-        self._observers, self._subject, self._status = observers, subject.node_id, status
+        self._observers = observers
+        self._subject = subject.node_id
+        self._status = status
 
     def __call__(self) -> bool:
         return all(node.knows_of(self._subject) is self._status for node in self._observers)

@@ -51,7 +51,8 @@ def evaluate(
     steps: int = STEPS,
 ) -> tuple[dict[str, object], list[list[int]]]:
     """Return the scores and the limits of each step. Raises `BadDocument` for a bad budget."""
-    layout, plant = layout_of(case, steps), Plant(case)
+    layout = layout_of(case, steps)
+    plant = Plant(case)
     demand.check_rack(layout, budget_watts, peak_watts)
     rack = TrainingRack(
         plant,

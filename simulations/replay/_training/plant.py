@@ -12,10 +12,13 @@ from esnode.readings._speed_curves import H100_CLOCK, Points
 from esnode.readings.interpolation import interpolate
 from simulations.replay._training.case import GPUS, Case, JobSpec
 
-STEP_SECONDS, STEPS, WARM_UP_STEPS = 0.1, 3000, 600
+STEP_SECONDS = 0.1
+STEPS = 3000
+WARM_UP_STEPS = 600
 HIGHEST_MEGAHERTZ = 1980
 _WAIT_WATTS = 125
-_CLOCK_NOISE_RATIO, _CLOCK_STEP_MEGAHERTZ = 0.02, 15
+_CLOCK_NOISE_RATIO = 0.02
+_CLOCK_STEP_MEGAHERTZ = 15
 _BISECTIONS = 9
 
 
@@ -51,7 +54,8 @@ def _computing(demand_watts: float, limit_watts: float, speed: float, curve: Poi
 
     if mean_watts(demand_watts) <= limit_watts:
         return Reading(mean_watts(demand_watts))
-    low, high = limit_watts, demand_watts
+    low = limit_watts
+    high = demand_watts
     for _ in range(_BISECTIONS):
         middle = (low + high) / 2
         low, high = (middle, high) if mean_watts(middle) <= limit_watts else (low, middle)
@@ -63,7 +67,8 @@ class Job:
     """Groups of GPUs compute in lockstep. An iteration ends with an exchange after the last."""
 
     def __init__(self, spec: JobSpec, case: Case) -> None:
-        self.spec, self._curve = spec, case.speed_curve
+        self.spec = spec
+        self._curve = case.speed_curve
         self._rng = random.Random(f"{case.seed} {spec.name}")
         gpus = [GPUS * node + gpu for node in spec.nodes for gpu in range(GPUS)]
         work = dict(zip(spec.nodes, spec.node_work or [1.0] * len(spec.nodes), strict=True))
@@ -71,7 +76,8 @@ class Job:
         self._demand_watts = {gpu: spec.watts * case.draw_ratios[gpu] for gpu in gpus}
         size = spec.group_gpus
         self._groups = [gpus[at : at + size] for at in range(0, len(gpus), size)]
-        self._iterations, self._finished_seconds = 0, 0.0
+        self._iterations = 0
+        self._finished_seconds = 0.0
         self._limits: list[float] = []
         self._paces: list[float] = []
         self._computing: dict[int, Reading] = {}
@@ -95,8 +101,11 @@ class Job:
         return self._finished_seconds + self._length_seconds - left
 
     def _set_limits(self, limits: Sequence[float]) -> None:
-        self._limits, self._paces = list(limits), []
-        curve, demand, work = self._curve, self._demand_watts, self._work
+        self._limits = list(limits)
+        self._paces = []
+        curve = self._curve
+        demand = self._demand_watts
+        work = self._work
         for group in self._groups:
             pace = min(_speed(curve, limits[gpu] / demand[gpu]) / work[gpu] for gpu in group)
             pace = min(pace, self.spec.pace_elsewhere or pace)
@@ -108,7 +117,8 @@ class Job:
         """Advance one step, and write the readings of the job's GPUs."""
         if limits != self._limits:
             self._set_limits(limits)
-        seconds, busy_seconds = STEP_SECONDS, [0.0] * len(self._groups)
+        seconds = STEP_SECONDS
+        busy_seconds = [0.0] * len(self._groups)
         while seconds > 1e-9:
             needed = [one / pace for one, pace in zip(self._left_seconds, self._paces, strict=True)]
             spent = min(seconds, max(needed))
@@ -116,7 +126,8 @@ class Job:
                 busy_seconds[at] += min(spent, one)
                 self._left_seconds[at] = max(0.0, one - spent) * self._paces[at]
             paused = min(seconds - spent, self._pause_seconds)
-            self._pause_seconds, seconds = self._pause_seconds - paused, seconds - spent - paused
+            self._pause_seconds = self._pause_seconds - paused
+            seconds = seconds - spent - paused
             if self._pause_seconds <= 0 and not any(self._left_seconds):
                 self._finished_seconds += self._length_seconds
                 self._begin_iteration()
@@ -131,7 +142,8 @@ class Plant:
     """One rack. A node without a job idles."""
 
     def __init__(self, case: Case, warm_up_steps: int = WARM_UP_STEPS) -> None:
-        self.case, self._warm_up_steps = case, warm_up_steps
+        self.case = case
+        self._warm_up_steps = warm_up_steps
         self.readings = [_WAITING] * len(case.draw_ratios)
         """Of the last step, node by node."""
         self.gpu_watts: list[float] = []

@@ -38,7 +38,8 @@ class _PlantGpus(TraceGpus):
     def __init__(
         self, world: World, plant: Plant, node: int, sensors: Sensors, rng: random.Random
     ) -> None:
-        self._plant, self._first = plant, GPUS * node
+        self._plant = plant
+        self._first = GPUS * node
         self._has_job = any(node in job.nodes for job in plant.case.jobs)
         super().__init__(world, GPUS, list, sensors, rng)
 
