@@ -457,6 +457,7 @@ NAMES: dict[str, dict[str, str]] = {
         "describe_trip": "describe_migration",
     },
     "esnode.migration._queries.listing": {
+        "AT_ONCE": "CONCURRENT_REQUESTS_MAX",
         "KEPT_SECONDS": "CACHE_SECONDS",
         "Listing": "JobLister",
         "Told": "NodeJobs",
@@ -627,6 +628,7 @@ NAMES: dict[str, dict[str, str]] = {
         "RETURNING": "MEMBER_STATES",
         "SlotKnown": "InventorySlot",
         "currency_of": "find_domain",
+        "is_outside": "esnode._aliases._retired.power:is_outside",
         "read_currencies": "read_domains",
         "whole_of": "integer_of",
     },

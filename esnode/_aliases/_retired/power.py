@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 
 from cluster.base.structs import replace
 from esnode._aliases._retired.forecast import DemandCurve, RecentLoad
+from esnode.power.admin.inventory import Document
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.snapshot_loads import FRESH_SECONDS
 from esnode.power.measure.supply import Efficiency
@@ -213,3 +214,12 @@ class GangDemand:
 def _is_above(load: RecentLoad, watts: float | None, ratio: float) -> bool:
     low, high = load.range.minimum_watts, load.range.maximum_watts
     return watts is not None and watts > low + ratio * (high - low)
+
+
+def is_outside(power: Document) -> bool:
+    """Whether the queried node is parked because it has no slot."""
+    return power["state"] == "parked" and not any(
+        slot.get("node") == power["node"]
+        for domain in power["currencies"]
+        for slot in domain["slots"]
+    )

@@ -153,15 +153,6 @@ def find_domain(
     return next((domain for domain in domains if domain.domain_id == domain_id), None)
 
 
-def is_outside(power: Document) -> bool:
-    """Whether the queried node is parked because it has no slot."""
-    return power["state"] == "parked" and not any(
-        slot.get("node") == power["node"]
-        for domain in power["currencies"]
-        for slot in domain["slots"]
-    )
-
-
 def _read_support(value: Document | None) -> dict[NodeId, bool] | None:
     if value is None:
         return None
