@@ -35,7 +35,7 @@ def generator() -> ModuleType:
     "name",
     [
         "architecture.md",
-        "operating/maintenance.md",
+        "compatibility.md",
         "configuration.md",
         "metrics.md",
         "../tests/reported-faults.md",

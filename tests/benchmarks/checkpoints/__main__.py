@@ -2,9 +2,10 @@
 
 One file of N MiB (256) and a thousand of 16 KiB, from one folder to another of the same disk:
 
-- **ours**: over mutual TLS on loopback; giver and taker are processes of their own, as on two
-  nodes. Each chunk is hashed by the giver before (`describe`, a row of its own) and read back and
-  hashed by the taker; everything is on disk at the end.
+- **ours**: over mutual TLS on loopback; source and destination are processes of their own, as on
+two
+  nodes. Each chunk is hashed by the source before (`describe`, a row of its own) and read back and
+  hashed by the destination; everything is on disk at the end.
 - **TLS and SHA-256 alone**: the same way with blocking calls in C and no disk, as a measure of the
   machine in that very round.
 - **rsync**: `rsync --daemon` on loopback: no encryption, no hash unless `--checksum`.
@@ -65,8 +66,14 @@ def rsync_daemon(folder: Path, source: Path) -> Iterator[str]:
 
 
 def ours(source: Path, target: Path) -> dict[str, float]:
-    """Seconds of describing and of carrying, as the taker's process measured them."""
-    command = [sys.executable, "-m", "tests.benchmarks.checkpoints.taker", str(source), str(target)]
+    """Seconds of describing and of carrying, as the destination's process measured them."""
+    command = [
+        sys.executable,
+        "-m",
+        "tests.benchmarks.checkpoints.destination",
+        str(source),
+        str(target),
+    ]
     done = subprocess.run(command, check=True, capture_output=True, text=True)
     return {name: float(value) for name, value in map(str.split, done.stdout.splitlines())}
 

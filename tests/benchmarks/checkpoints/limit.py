@@ -1,7 +1,7 @@
 """What this machine does at best: TLS and SHA-256 with blocking calls in C, and no disk.
 
 `python -m tests.benchmarks.checkpoints.limit FOLDER MIB` prints the seconds; one process sends, the
-other receives and hashes, as giver and taker do.
+other receives and hashes, as source and destination do.
 """
 
 import hashlib

@@ -11,8 +11,8 @@ from esnode.config.values import Address
 from esnode.kubernetes.invites import expiring_invite
 from esnode.runtime.clock import unix_seconds
 from esnode.schedulers.kubernetes import joiner
+from tests.support.harness.cluster_services import agent, token_of
 from tests.support.harness.hosts import Cluster, until
-from tests.support.harness.peerings import agent, token_of
 
 
 class ApiServer:

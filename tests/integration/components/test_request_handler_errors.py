@@ -7,8 +7,8 @@ import pytest
 
 from cluster.identity.chains import NodeIdentity
 from cluster.transport.connection import StreamRefused
+from tests.support.harness.cluster_services import agent, token_of
 from tests.support.harness.hosts import Cluster
-from tests.support.harness.peerings import agent, token_of
 
 
 async def broken(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:

@@ -12,7 +12,7 @@ from esnode.control.audit.entries import entry_after, entry_before, entry_dry_ru
 from esnode.control.audit.files import file_of
 from esnode.control.guardrails.types import ActionResult as Outcome
 from esnode.control.guardrails.types import DryRun
-from tests.support.builders.acting_cases import proposal, rules, ticket_of
+from tests.support.builders.action_cases import proposal, rules, ticket_of
 
 
 @pytest.fixture(autouse=True)

@@ -23,8 +23,8 @@ from esnode.control.guardrails.rules import EVERYTHING
 from esnode.control.guardrails.types import Mode
 from esnode.control.kill_switch import read_pauses
 from esnode.control.stats import count_control
-from tests.support.builders.acting_cases import proposal
-from tests.support.harness.acting_bench import Bench
+from tests.support.builders.action_cases import proposal
+from tests.support.harness.executor_bench import Bench
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,7 @@ from esnode.control.guardrails.types import DryRun, Evidence, Mode, Proposal
 from esnode.control.status import describe_control
 from esnode.display.gpu_names import named_gpus
 from esnode.workloads._inventory.pace import Training
-from tests.support.builders.acting_cases import rules
+from tests.support.builders.action_cases import rules
 from tests.support.builders.cluster_known import known, member
 from tests.support.builders.power_documents import (
     domain_document,

@@ -16,8 +16,8 @@ from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.leases import Lease, LeaseKind
 from esnode.control.guardrails.rules import EVERYTHING, Pause
 from esnode.control.guardrails.types import ActionResult, DryRun, Execute, Mode, Skip, Verdict
-from tests.support.builders.acting_cases import proposal, ticket_of
-from tests.support.harness.acting_bench import Bench
+from tests.support.builders.action_cases import proposal, ticket_of
+from tests.support.harness.executor_bench import Bench
 from tests.support.harness.hosts import until
 
 WITHIN_SECONDS = 1.0

@@ -8,7 +8,7 @@ from esnode.control.guardrails.types import FEATURES, OVERDRAW, Execute, Mode
 from esnode.control.status import describe_control
 from esnode.display.freeze import freeze_line
 from esnode.federation.freeze_status import is_too_old
-from tests.support.builders.acting_cases import proposal
+from tests.support.builders.action_cases import proposal
 
 PAUSE = Pause(reason="the rack is frozen (test)", by="ada", at_unix_seconds=0.0)
 

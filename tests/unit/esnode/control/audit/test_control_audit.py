@@ -14,7 +14,7 @@ from esnode.control.audit.chain import FIRST
 from esnode.control.audit.entries import entry_after, entry_before, entry_dry_run
 from esnode.control.audit.files import file_of, files_in
 from esnode.control.guardrails.types import ActionResult, DryRun, Mode
-from tests.support.builders.acting_cases import proposal, rules, ticket_of
+from tests.support.builders.action_cases import proposal, rules, ticket_of
 
 AT = 1_800_000_000.0
 

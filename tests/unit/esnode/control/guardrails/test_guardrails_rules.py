@@ -12,7 +12,7 @@ from esnode.control.guardrails.types import (
     Mode,
     Skip,
 )
-from tests.support.builders.acting_cases import (
+from tests.support.builders.action_cases import (
     COOLING,
     REAPING,
     evidence,

@@ -14,7 +14,7 @@ from esnode.control.guardrails.state_store import (
 )
 from esnode.control.guardrails.types import Execute, Mode, Skip
 from esnode.workloads._process.protected_processes import ProcessAttributes, protection_reason
-from tests.support.builders.acting_cases import COOLING, REAPING, proposal, rules, ticket_of
+from tests.support.builders.action_cases import COOLING, REAPING, proposal, rules, ticket_of
 
 LEASE = Lease(
     id="act-1",

@@ -1,7 +1,7 @@
-"""Both ends of a measured transfer: the giver in a process of its own, the taker in this one.
+"""Both ends of a measured transfer: the source in its own process, the destination in this one.
 
-`python -m tests.benchmarks.checkpoints.taker SOURCE TARGET` prints `describe SECONDS` and `ours
-SECONDS`; with two more arguments it is the giver, and serves until its input ends.
+`python -m tests.benchmarks.checkpoints.destination SOURCE TARGET` prints `describe SECONDS` and
+`ours SECONDS`; with two more arguments it is the source, and serves until its input ends.
 """
 
 import pickle
@@ -29,7 +29,7 @@ async def give(source: Path, state: Path) -> None:
     began = trio.current_time()
     bench = await offered(source, state)
     described = trio.current_time() - began
-    end = End.make(state / "giver")
+    end = End.make(state / "source")
     listener = open_tcp_socket("127.0.0.1", 0)
 
     async def answer(_peer: PeerHello, _kind: str, body: bytes) -> object:
@@ -62,7 +62,7 @@ def take(source: Path, target: Path) -> None:
 
 async def pull(target: Path, address: Address, ticket: DownloadTicket) -> float:
     """Seconds."""
-    async with End.make(target / "taker").keeping_client() as client:
+    async with End.make(target / "destination").keeping_client() as client:
 
         async def ask(at: Address, kind: str, body: bytes) -> tuple[bytes, ...]:
             return (await client.ask(at, kind, body)).parts

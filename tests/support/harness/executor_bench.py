@@ -11,7 +11,7 @@ from esnode.control.audit import AuditEntry, read_entries
 from esnode.control.executor import ActionExecutor, Clocks
 from esnode.control.guardrails.leases import Lease, LeaseKind
 from esnode.control.guardrails.types import Mode
-from tests.support.builders.acting_cases import COOLING, REAPING
+from tests.support.builders.action_cases import COOLING, REAPING
 
 
 @dataclass
