@@ -27,7 +27,7 @@ nav:
       - Clusters: operating/cluster.md
       - Working from a laptop: operating/remote.md
       - Python library: operating/python.md
-      - Upgrades and recovery: operating/maintenance.md
+      - Day two: operating/maintenance.md
       - Replacing other exporters: operating/replacing-exporters.md
   - Monitoring:
       - Running the agent: operating/running.md

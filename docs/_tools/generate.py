@@ -700,9 +700,9 @@ def render_architecture() -> str:
     return page
 
 
-def render_maintenance() -> str:
-    """Return `maintenance.md` with the current table of features. The rest is written by hand."""
-    page = (FOLDER / "operating/maintenance.md").read_text(encoding="utf-8")
+def render_compatibility() -> str:
+    """Return `compatibility.md` with the current table of features. The rest is written by hand."""
+    page = (FOLDER / "compatibility.md").read_text(encoding="utf-8")
     rows = (
         f"| {one.title} | {one.version} | {one.older_agent} | {one.handling} |\n" for one in Feature
     )
@@ -711,7 +711,7 @@ def render_maintenance() -> str:
 
 
 PAGES = {
-    "operating/maintenance.md": render_maintenance,
+    "compatibility.md": render_compatibility,
     "architecture.md": render_architecture,
     "cli.md": render_cli,
     "http-api.md": render_http,
