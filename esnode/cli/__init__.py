@@ -221,7 +221,7 @@ class RootGroup(LazyCommands):
 
     def _own_options_first(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move global options before the command, unless it has an option of the same name."""
-        ours = _options_of(self)
+        global_options = _options_of(self)
         moved: list[str] = []
         rest: list[str] = []
         command: click.Command | None = self
@@ -230,9 +230,9 @@ class RootGroup(LazyCommands):
             name, equals, _ = word.partition("=")
             if word == "--":
                 rest += [word, *words]
-            elif name in ours:
+            elif name in global_options:
                 moved.append(word)
-                if ours[name] and not equals:
+                if global_options[name] and not equals:
                     value = next(words, None)
                     if value is None and ctx.resilient_parsing:  # shell completion
                         break
@@ -244,13 +244,15 @@ class RootGroup(LazyCommands):
                 if isinstance(command, click.Group) and not word.startswith("-"):
                     command = command.get_command(ctx, word)
                     for taken in _options_of(command):
-                        ours.pop(taken, None)
+                        global_options.pop(taken, None)
         return moved + rest
 
 
 def _options_of(command: click.Command | None) -> dict[str, bool]:
     """Map each declared option of a command to whether it takes a value."""
-    options = [p for p in (command.params if command else ()) if isinstance(p, click.Option)]
+    options = [
+        param for param in (command.params if command else ()) if isinstance(param, click.Option)
+    ]
     return {
         name: not option.is_flag
         for option in options

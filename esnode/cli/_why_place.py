@@ -46,12 +46,13 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
         sentences = _explain_node(ctx, endpoint, nodes)
     elif rack is not None:
         nodes = [node for node in cluster["nodes"] if node["rack"] == name]
-        kind, sentences = "rack", [f"See `esnode power status {name}`."]  # for an older agent
+        kind = "rack"
+        sentences = [f"See `esnode power status {name}`."]  # an older agent has no verdict
         if "verdict" in rack:
             first, *details = verdict_lines(rack["verdict"])
             sentences = [
                 f"Rack {name}: {first}.",
-                *(f"{one[:1].upper()}{one[1:]}." for one in details),
+                *(f"{detail[:1].upper()}{detail[1:]}." for detail in details),
             ]
     else:
         return None
@@ -77,7 +78,8 @@ def _explain_node(
     if not any(node["state"] in _LIVE_STATES for node in namesakes):
         return [f"The state of {name} is {namesakes[0]['state']}; see `esnode nodes {name}`."]
     try:
-        return _explanation(ctx, endpoint, name)[1]
+        _, sentences = _explanation(ctx, endpoint, name)
+        return sentences
     except PowerCommandError as error:  # the node is under no budget
         return [f"{error}."]
 

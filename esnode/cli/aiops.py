@@ -57,16 +57,12 @@ def rca(
     with parsing_response(endpoint.shown):
         document = fetch_results(endpoint, is_cluster=is_cluster)
         del document["risk_assessments"]
-        incidents = document["rca_events"] = [
+        incidents = [
             incident
             for incident in document["rca_events"]
-            if (
-                since is None
-                or incident["ended_ms"] is None
-                or incident["ended_ms"] >= since * 1000
-            )
-            and (not job or refers_to(job, incident["jobs"]))
+            if _lasted_until(incident, since) and (not job or refers_to(job, incident["jobs"]))
         ]
+        document["rca_events"] = incidents
         nothing = "No matching slowdowns." if job or since else "No slowdowns detected."
         text = "\n\n".join(map(format_incident, reversed(incidents))) or nothing
         _finish(ctx, document, text, as_json=as_json)
@@ -102,6 +98,11 @@ def fetch_results(endpoint: "AgentEndpoint", *, is_cluster: bool = False) -> dic
 
     path = "/v1/aiops?scope=cluster" if is_cluster else "/v1/aiops"
     return request_document(endpoint, path, schema="esnode.aiops/", timeout_seconds=TIMEOUT_SECONDS)
+
+
+def _lasted_until(incident: Mapping[str, Any], since: float | None) -> bool:
+    """Whether an incident is ongoing, or ended at or after a Unix time."""
+    return since is None or incident["ended_ms"] is None or incident["ended_ms"] >= since * 1000
 
 
 def format_incident(incident: Mapping[str, Any]) -> str:

@@ -176,18 +176,18 @@ def format_entry(entry: "AuditEntry", *, as_json: bool = False) -> str:
 def evidence_line(entry: "AuditEntry") -> str:
     """Format the evidence of an audit entry."""
     evidence = entry.fields.get("evidence")
-    facts = (
-        [fact for fact in evidence if isinstance(fact, dict)] if isinstance(evidence, list) else []
-    )
+    facts = evidence if isinstance(evidence, list) else []
     lines = []
     for fact in facts:
-        value = (
-            "unknown" if fact.get("value") is None else f"{fact['value']} {fact.get('unit', '')}"
-        )
+        if not isinstance(fact, dict):
+            continue
+        value = "unknown"
+        if fact.get("value") is not None:
+            value = f"{fact['value']} {fact.get('unit', '')}"
         source = fact.get("source", "?")
         # The target is already named on this line.
-        behind = "" if source == entry.text("target") else f" ({source})"
-        lines.append(f"{fact.get('what', '?')} {value.strip()}{behind}")
+        source_note = "" if source == entry.text("target") else f" ({source})"
+        lines.append(f"{fact.get('what', '?')} {value.strip()}{source_note}")
     return ", ".join(lines) or "no evidence was recorded"
 
 

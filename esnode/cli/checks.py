@@ -107,7 +107,9 @@ def check_nvidia_module(procfs: Path, dev: Path = Path("/dev")) -> Check:
             detail="the NVIDIA kernel module is not loaded",
             advice="install the driver, or in a container expose the GPUs",
         )
-    devices = [d for d in dev.glob("nvidia[0-9]*") if os.access(d, os.R_OK | os.W_OK)]
+    devices = [
+        device for device in dev.glob("nvidia[0-9]*") if os.access(device, os.R_OK | os.W_OK)
+    ]
     if not devices:
         return Check(
             subject="nvidia module",
@@ -134,7 +136,9 @@ def check_graphics_cards(sysfs: Path) -> Check:
     subject = "AMD and Intel GPUs"
     cards = list_cards(sysfs, read_text)
     known = Amd.drivers | Intel.drivers
-    usable = [] if isinstance(cards, Unreadable) else [c for c in cards if c.driver in known]
+    usable = (
+        [] if isinstance(cards, Unreadable) else [card for card in cards if card.driver in known]
+    )
     if not usable:
         names = ", ".join(sorted(known))
         return Check(
@@ -263,7 +267,9 @@ def check_state_dir(state_dir: Path, procfs: Path) -> Check:
     """Check that the state directory is writable and persistent."""
     # Path.exists would raise if a parent directory is not searchable.
     existing = next(
-        p for p in (state_dir.absolute(), *state_dir.absolute().parents) if os.path.exists(p)
+        path
+        for path in (state_dir.absolute(), *state_dir.absolute().parents)
+        if os.path.exists(path)
     )
     try:
         with tempfile.NamedTemporaryFile(dir=existing):
@@ -288,7 +294,7 @@ def check_state_dir(state_dir: Path, procfs: Path) -> Check:
 
 def filesystem_type(path: Path, procfs: Path) -> str | None:
     """The type of the filesystem that holds `path`."""
-    best = ""
+    longest_mountpoint = ""
     file_system = None
     try:
         lines = (procfs / "self/mountinfo").read_text().splitlines()
@@ -303,8 +309,8 @@ def filesystem_type(path: Path, procfs: Path) -> str | None:
         except (IndexError, ValueError):
             continue
         is_inside = resolved == mountpoint or resolved.startswith(mountpoint.rstrip("/") + "/")
-        if is_inside and len(mountpoint) >= len(best):
-            best = mountpoint
+        if is_inside and len(mountpoint) >= len(longest_mountpoint):
+            longest_mountpoint = mountpoint
             file_system = kind
     return file_system
 
@@ -317,7 +323,11 @@ def check_cgroups(procfs: Path) -> Check:
         return Check(subject="cgroups", state="note", detail="unknown")
     has_v1 = " - cgroup " in mounts
     has_v2 = " - cgroup2 " in mounts
-    kind = {(0, 1): "version 2", (1, 0): "version 1", (1, 1): "version 1 and 2 (hybrid)"}.get(
-        (int(has_v1), int(has_v2)), "none mounted"
-    )
+    kinds = {
+        (False, False): "none mounted",
+        (True, False): "version 1",
+        (False, True): "version 2",
+        (True, True): "version 1 and 2 (hybrid)",
+    }
+    kind = kinds[has_v1, has_v2]
     return Check(subject="cgroups", state="ok" if has_v2 else "note", detail=kind)

@@ -79,17 +79,17 @@ def show(ctx: click.Context, as_json: bool, show_all: bool, setting: str | None 
         }
         echo(json.dumps(document, indent=2))
         return
-    rows = [
-        [
-            entry["key"],
-            _shown(entry["value"]),
-            (f"{entry['via']}, " if "via" in entry else "")
-            + f"{entry['source']} {entry['where']}".strip()
-            + ("" if entry["has_effect"] else "  (no effect in this version)"),
-        ]
-        for entry in entries
-    ]
+    rows = [[entry["key"], _shown(entry["value"]), _origin_text(entry)] for entry in entries]
     echo(fitted(table(["KEY", "VALUE", "FROM"], rows, widest={1: VALUE_COLUMNS})))
+
+
+def _origin_text(entry: dict[str, Any]) -> str:
+    text = f"{entry['source']} {entry['where']}".strip()
+    if "via" in entry:
+        text = f"{entry['via']}, {text}"
+    if not entry["has_effect"]:
+        text += "  (no effect in this version)"
+    return text
 
 
 def _entry_of(entries: list[dict[str, Any]], name: str) -> dict[str, Any]:

@@ -107,7 +107,8 @@ def console(
     if is_interactive:
         sys.exit(run_interactive(app, has_mouse=not no_mouse))
     columns, lines = shutil.get_terminal_size((160, 50))
-    (echo_document if svg else echo)(render_once(app, (columns, lines), as_svg=svg))
+    write = echo_document if svg else echo
+    write(render_once(app, (columns, lines), as_svg=svg))
     sys.exit(EXIT_UNREACHABLE if app.store.entries[STATUS].error else 0)
 
 

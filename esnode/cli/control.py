@@ -78,25 +78,26 @@ def plan(
       esnode control plan --feature thermal
     """
     document = _fetch(ctx, socket_path)
-    wanted = [
+    decisions = [
         decision
         for decision in document["decisions"]
         if feature in (None, decision["feature"]) and not decision.get("is_over")
     ]
     if as_json:
-        echo(json.dumps({"schema": "esnode.control_plan/1", "decisions": wanted}))
-    for step in () if as_json else sanitize_document(wanted):
-        lines = (
-            f"{step['feature']}: {step['action']}: {step['target']}",
-            f"  {verdict_line(step)}",
-            f"  so that {step['expects']}",
-            f"  because {evidence_text(step)}",
-        )
-        for line in lines:
-            echo(named_gpus(line, document.get("gpu_indices", {})))
-    if not wanted and not as_json:
+        echo(json.dumps({"schema": "esnode.control_plan/1", "decisions": decisions}))
+    elif not decisions:
         echo("no actions proposed")
-    if wanted:
+    else:
+        for step in sanitize_document(decisions):
+            lines = (
+                f"{step['feature']}: {step['action']}: {step['target']}",
+                f"  {verdict_line(step)}",
+                f"  so that {step['expects']}",
+                f"  because {evidence_text(step)}",
+            )
+            for line in lines:
+                echo(named_gpus(line, document.get("gpu_indices", {})))
+    if decisions:
         ctx.exit(EXIT_DEGRADED)
 
 
@@ -180,8 +181,8 @@ def _pause_or_resume(
 ) -> None:
     from esnode.client import AgentUnreachable, request_document
 
-    order = {**({"feature": feature} if feature else {}), **({"reason": reason} if reason else {})}
-    what = f"{feature or 'automatic control'} is {verb}d on this node"
+    order = {key: value for key, value in (("feature", feature), ("reason", reason)) if value}
+    result = f"{feature or 'automatic control'} is {verb}d on this node"
     document: dict[str, Any] = {}
     try:
         document = request_document(
@@ -190,11 +191,11 @@ def _pause_or_resume(
     except AgentUnreachable as error:
         if is_remote(ctx):
             raise
-        _by_file(state_folder(ctx), verb, feature or "", reason)
+        _edit_pause_files(state_folder(ctx), verb, feature or "", reason)
         echo(f"note: {error}", err=True)
-        echo(f"{what}: takes effect when the agent starts")
+        echo(f"{result}: takes effect when the agent starts")
     else:
-        echo(what)
+        echo(result)
     if verb == "pause" and not feature:
         echo(
             "Not paused: other nodes, running jobs, and rack power, which still changes this "
@@ -204,7 +205,7 @@ def _pause_or_resume(
         echo("Migration and policies stay stopped until `esnode cluster unfreeze`.")
 
 
-def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:
+def _edit_pause_files(state: Path, verb: str, feature: str, reason: str) -> None:
     """Pause or resume by editing the pause files directly."""
     from esnode.control.audit.files import FOLDER
     from esnode.control.guardrails.rules import Pause
@@ -216,7 +217,9 @@ def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:
         pause = Pause(reason=reason, by=system.user_name(), at_unix_seconds=unix_seconds())
         error = make_pause(state / FOLDER, feature, pause)
     else:
-        error = "; ".join(filter(None, (end_pause(state / FOLDER, one) for one in _files(feature))))
+        error = "; ".join(
+            filter(None, (end_pause(state / FOLDER, name) for name in _files(feature)))
+        )
     if error:
         fail(error, code=EXIT_NOT_ALLOWED)
 
@@ -268,10 +271,10 @@ def _held_line(lease: dict[str, Any]) -> str:
     def watts(name: str) -> str:
         return "-" if lease[name] is None else f"{lease[name]} W"
 
-    way = "recovering" if lease["is_returning"] else lease["word"]
-    was = f"{watts('in_force_watts')} in force, {watts('before_watts')} before"
+    state = "recovering" if lease["is_returning"] else lease["word"]
+    history = f"{watts('in_force_watts')} in force, {watts('before_watts')} before"
     index = "" if lease.get("index") is None else f"GPU {lease['index']}, "
-    return f"thermal limit: {index}{lease['gpu']} at {watts('watts')} ({was}): {way}"
+    return f"thermal limit: {index}{lease['gpu']} at {watts('watts')} ({history}): {state}"
 
 
 def _pause_line(pause: dict[str, Any]) -> str:

@@ -72,10 +72,12 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
     if sys.stderr.isatty():
         echo("reading every source once ...", err=True)
     try:
-        checks = list(check_agent(agent_url := find_agent(ctx)))
+        agent_url = find_agent(ctx)
+        checks = list(check_agent(agent_url))
     except AgentNotFound as error:
         checks = [Check(subject="agent", state="note", detail=str(error))]
-    if agent_url is not None and checks[0].state == "ok":
+    is_agent_up = checks[0].state == "ok"
+    if agent_url is not None and is_agent_up:
         checks += _check_node_meter(agent_url)
     checks += system_checks(
         procfs=Path(loaded.config.procfs_path),
@@ -83,10 +85,11 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
         kernel_log=Path(loaded.config.kernel_log_path),
         state_dir=state_directory(loaded.config, os.environ),
         listen=loaded.config.listen_address,
-        is_agent_up=checks[0].state == "ok",
+        is_agent_up=is_agent_up,
     )
     checks += _check_config(ctx)
-    checks += source_checks(reading := read_once(loaded.config))
+    reading = read_once(loaded.config)
+    checks += source_checks(reading)
     checks += [
         Check(
             subject=f"key {name}",
@@ -279,9 +282,8 @@ def render(checks: list[Check], *, is_colored: bool) -> str:
     """Render the checks, each followed by its advice."""
     lines = []
     rows = [[check.state.upper(), check.subject, check.detail] for check in checks]
-    for check, line in zip(
-        checks, table(["", "", ""], rows, widest={1: SUBJECT_COLUMNS}).splitlines()[1:], strict=True
-    ):
+    _, *row_lines = table(["", "", ""], rows, widest={1: SUBJECT_COLUMNS}).splitlines()
+    for check, line in zip(checks, row_lines, strict=True):
         lines.append(click.style(line, fg=COLORS[check.state]) if is_colored else line)
         if check.advice:
             lines.append(f"{'':{ADVICE_COLUMN}}-> {one_line(check.advice)}")

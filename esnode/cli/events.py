@@ -1,6 +1,7 @@
 """`esnode events`: GPU and kernel error events, and the telemetry recorded around them."""
 
 import json
+import math
 import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -198,13 +199,13 @@ def _follow(
     while True:
         reason = "the agent ended the stream"
         try:
-            for served in client.follow(endpoint, f"{PATH}?follow=1", last_event_id=last_id):
+            for message in client.follow(endpoint, f"{PATH}?follow=1", last_event_id=last_id):
                 if has_warned:
                     note("reconnected to the agent")
                 has_answered = True
                 has_warned = False
-                last_id = served.event_id or last_id
-                event = json.loads(served.data)
+                last_id = message.event_id or last_id
+                event = json.loads(message.data)
                 if not (_matches_gpu(event, gpu) and _is_recent(event, since)):
                     continue
                 lines = event_lines(event, is_colored=is_colored)
@@ -271,7 +272,7 @@ def _details(event: Event) -> list[str]:
         ("last", again),
         ("source", " and ".join(event["sources"])),
         ("message", event["text"]),
-    )  # fmt: skip
+    )
     return [f"{name:<12} {printable(str(value))}" for name, value in rows if value]
 
 
@@ -285,17 +286,8 @@ def _flight_lines(flight: Mapping[str, Any] | None) -> list[str]:
     began = flight["began_at_unix_seconds"]
     rows = [_sample_row(sample, began) for sample in _downsample(samples)]
     header = (
-        "SECONDS",
-        "GPU",
-        "LIMIT",
-        "NODE",
-        "TEMP",
-        "MEMORY",
-        "UTIL",
-        "USED",
-        "CLOCK",
-        "THROTTLE",
-    )
+        "SECONDS", "GPU", "LIMIT", "NODE", "TEMP", "MEMORY", "UTIL", "USED", "CLOCK", "THROTTLE",
+    )  # fmt: skip
     lines = [table(header, rows, right=range(9))] if rows else ["no samples"]
     if not flight["is_over"]:
         lines.append("(incomplete: still recording, or the agent stopped while recording)")
@@ -303,7 +295,7 @@ def _flight_lines(flight: Mapping[str, Any] | None) -> list[str]:
 
 
 def _downsample(samples: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:
-    step = -(-len(samples) // ROWS_MAX) or 1
+    step = math.ceil(len(samples) / ROWS_MAX) or 1
     return samples[::step]
 
 

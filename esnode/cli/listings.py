@@ -89,6 +89,7 @@ def nodes(
             raise click.UsageError("--rack cannot be combined with NODE or --filter")
         table_options["expression"] = f"rack={parse_rack(rack)}"
     endpoint = query_endpoint(ctx)
+    # Only a cluster node has a table of nodes. A standalone node is listed from its status.
     try:
         request_document(endpoint, _problems_path(), schema=cluster_status.SCHEMA)
     except AgentRefused as error:
@@ -144,6 +145,7 @@ def racks(ctx: click.Context, /, rack: str | None, is_watching: bool, **options:
 
 
 def _cluster_table(ctx: click.Context, part: str, is_watching: bool, **options: Any) -> None:
+    """Print one table of `esnode cluster status`."""
     watch = f"{_REFRESH_SECONDS}s" if is_watching else None
     ctx.invoke(cluster_status.status, part=part, watch=watch, **options)
 
@@ -217,6 +219,7 @@ def jobs(
             if node is not None:
                 document = _of_node(document, node)
             present = {job_state(job) for job in document["jobs"]}
+            # If no job is in a wanted state, `render` names the states that there are.
             absent_states[:] = [] if present & wanted_states else sorted(present)
             document["jobs"] = [
                 job
@@ -233,15 +236,16 @@ def jobs(
         if is_local:
             return local_screen.render(document, is_all=is_all), notes
         kind = "matching " if wanted_users or wanted_states or node else ""
-        none = f"no {kind}jobs" if is_all else f"no {kind}{_NO_OPEN_JOBS}"
-        return job_table(document["jobs"], is_wide=is_wide) or none, notes
+        empty_text = f"no {kind}jobs" if is_all else f"no {kind}{_NO_OPEN_JOBS}"
+        return job_table(document["jobs"], is_wide=is_wide) or empty_text, notes
 
-    shown = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)
-    if shown.get("warning") or any(row["trouble"] for row in shown.get("nodes", ())):
+    printed = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)
+    if printed.get("warning") or any(row["trouble"] for row in printed.get("nodes", ())):
         ctx.exit(EXIT_DEGRADED)
 
 
 def _words(options: Sequence[str]) -> set[str]:
+    """Return the comma-separated words of a repeatable option."""
     return {word.strip() for text in options for word in text.split(",")} - {""}
 
 
@@ -304,21 +308,21 @@ def gpus(
                 document["gpus"] = [row for row in document["gpus"] if row["node_name"] in names]
                 for key in document.keys() & {"unreachable", "unidentified"}:
                     document[key] = {
-                        name: one for name, one in document[key].items() if name in names
+                        name: reason for name, reason in document[key].items() if name in names
                     }
             document["gpus"] = selected_rows(document["gpus"], options)
         return document
 
     def render(document: dict[str, Any]) -> tuple[str, list[str]]:
-        none = "no GPUs"
+        empty_text = "no GPUs"
         if names:
-            none += f" on a node named {' or '.join(map(repr, names))}"
-            none += "; `esnode nodes` lists the nodes"
-        return _gpu_table(document, is_wide=is_wide) or none, _gpu_notes(document)
+            empty_text += f" on a node named {' or '.join(map(repr, names))}"
+            empty_text += "; `esnode nodes` lists the nodes"
+        return _gpu_table(document, is_wide=is_wide) or empty_text, _gpu_notes(document)
 
-    shown = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)
-    has_failed_gpu = any(row["state"] in ("down", "faulty") for row in shown.get("gpus", ()))
-    if has_failed_gpu or (shown and _gpu_notes(shown)):
+    printed = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)
+    has_failed_gpu = any(row["state"] in ("down", "faulty") for row in printed.get("gpus", ()))
+    if has_failed_gpu or (printed and _gpu_notes(printed)):
         ctx.exit(EXIT_DEGRADED)
 
 
@@ -406,10 +410,10 @@ def _fetch_gpus(endpoint: "AgentEndpoint") -> dict[str, Any]:
 
 def _job_notes(document: dict[str, Any]) -> list[str]:
     warning = document.get("warning")
-    local = [f"only this node is listed: {warning}"] if warning else []
+    local_only = [f"only this node is listed: {warning}"] if warning else []
     return [
         one_line(line)
-        for line in (*local, *missing_jobs(document["nodes"]), *_speed_notes(document["jobs"]))
+        for line in (*local_only, *missing_jobs(document["nodes"]), *_speed_notes(document["jobs"]))
     ]
 
 
@@ -418,11 +422,12 @@ def _gpu_notes(document: dict[str, Any]) -> list[str]:
 
 
 def _gpu_table(document: dict[str, Any], *, is_wide: bool = False) -> str:
+    """Render the GPU table; "" if there are no GPUs."""
     if not document["gpus"]:
         return ""
     if is_wide:
-        *columns, job = CLUSTER_GPU_COLUMNS
-        wide = (*columns, fields.text("UUID", "uuid"), job)
+        *columns, job_column = CLUSTER_GPU_COLUMNS
+        wide = (*columns, fields.text("UUID", "uuid"), job_column)
         return lay_out(document["gpus"], wide, TableStyle()).text
     style = TableStyle(width=terminal_width())
     return with_left_out(lay_out(document["gpus"], CLUSTER_GPU_COLUMNS, style), style)

@@ -92,19 +92,19 @@ def overview(ctx: click.Context, /, *, as_json: bool, watch: bool, **options: An
     screen = Screen(is_colored=wants_color(ctx))
     with until_interrupted():
         while True:
-            due = monotonic_seconds() + REFRESH_SECONDS
+            next_refresh_at = monotonic_seconds() + REFRESH_SECONDS
             document = read()
-            head = one_line(f"Node {document['hostname']} at {document['generated_at']}")
+            heading = one_line(f"Node {document['hostname']} at {document['generated_at']}")
             body = "\n".join(_lines(document, is_colored=wants_color(ctx)))
             if as_json:
                 echo(json.dumps(document, indent=None if watch else 2))
             elif watch and sys.stdout.isatty():
-                screen.draw(head + _attention(document), body)
+                screen.draw(heading + _attention(document), body)
             else:
-                echo_colored(f"{head}\n\n{body}")
+                echo_colored(f"{heading}\n\n{body}")
             if not watch:
                 sys.exit(EXIT_DEGRADED if document["needs_attention"] else 0)
-            time.sleep(max(0.0, due - monotonic_seconds()))
+            time.sleep(max(0.0, next_refresh_at - monotonic_seconds()))
 
 
 def _attention(document: dict[str, Any]) -> str:
@@ -134,7 +134,8 @@ def _lines(document: dict[str, Any], *, is_colored: bool) -> Iterator[str]:
         yield table.title
         if rows:
             lines = lay_out(rows, table.columns, style).text.split("\n")
-            yield from map(marked, lines, ["info", *(row["level"] for row in rows)])
+            header_level = "info"
+            yield from map(marked, lines, [header_level, *(row["level"] for row in rows)])
         elif not notes:
             yield f"  {table.empty}"
         yield from (marked(one_line(note["text"]), note["level"]) for note in notes)

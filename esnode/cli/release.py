@@ -49,11 +49,11 @@ def release(
 
     if is_resuming and span is not None:
         fail("pass either --for or --resume", code=EXIT_USAGE)
-    order = {} if span is None else {"seconds": seconds_of("--for", span)}
+    body = {} if span is None else {"seconds": seconds_of("--for", span)}
     verb = "resume" if is_resuming else "release"
     endpoint = control_endpoint(ctx, socket_path)
     document = request_document(
-        endpoint, f"{PATH}/{verb}", schema=SCHEMA, order=order, timeout_seconds=CLOSE_SECONDS
+        endpoint, f"{PATH}/{verb}", schema=SCHEMA, order=body, timeout_seconds=CLOSE_SECONDS
     )
     if endpoint.relay is None:
         document |= other_gpu_holders(document["pid"])
@@ -87,7 +87,7 @@ def other_gpu_holders(agent: int) -> dict[str, Any]:
 def lines(document: dict[str, Any]) -> list[str]:
     """Format the result of a release."""
     left = document["left_seconds"]
-    until = "until `esnode release --resume`" if left is None else f"for {_word_seconds(left)}"
+    until = "until `esnode release --resume`" if left is None else f"for {_duration_text(left)}"
     if document["is_released"]:
         output = [f"released: the agent has no GPU open, {until}"]
     else:
@@ -106,6 +106,6 @@ def lines(document: dict[str, Any]) -> list[str]:
     return output
 
 
-def _word_seconds(seconds: float) -> str:
+def _duration_text(seconds: float) -> str:
     minutes = round(seconds / 60)
     return f"{minutes} min" if minutes >= 2 else f"{seconds:.0f} s"

@@ -126,7 +126,8 @@ def report(
             echo(table(*usage_table(document), widest={0: 48}))
             echo(fitted("\n".join(("", *usage_notes(document))), indent=2))
         else:
-            note(f"no GPU usage{f' of job {job}' if job else ''} is recorded in that period")
+            subject = f" of job {job}" if job else ""
+            note(f"no GPU usage{subject} is recorded in that period")
         if not (as_json or as_csv) and (lines := list(prediction_lines(document))):
             echo(fitted("\n".join(("", *lines)), indent=2))
         warnings = list(usage_warnings(document))
@@ -152,19 +153,16 @@ def _page(document: _Row, racks: "ReportRacks") -> "Page":
     from esnode.display import html_page as html
 
     total = document["total"]
-    slowdown = document["total"]["slowdown_ratio"]
+    slowdown = total["slowdown_ratio"]
     conclusion = [
         f"{amount_text(total['gpu_hours'])} GPU-hours were recorded, which used "
-        f"{amount_text(total['energy_kilowatt_hours'])} kWh.",
-        *(
-            []
-            if slowdown is None
-            else [f"Power limits slowed work by an estimated {slowdown:.0%}."]
-        ),
-        *gain_lines(total),
-        *prediction_lines(document),
-        *(f"Incomplete: {warning}." for warning in usage_warnings(document)),
+        f"{amount_text(total['energy_kilowatt_hours'])} kWh."
     ]
+    if slowdown is not None:
+        conclusion.append(f"Power limits slowed work by an estimated {slowdown:.0%}.")
+    conclusion += gain_lines(total)
+    conclusion += prediction_lines(document)
+    conclusion += (f"Incomplete: {warning}." for warning in usage_warnings(document))
     page = html.Page(f"GPU usage by {document['by']}", conclusion)
     racks.add_charts(page)
     for heading, key, unit in (

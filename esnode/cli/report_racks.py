@@ -46,10 +46,9 @@ class ReportRacks:
         self._ctx = ctx
         self._endpoint = endpoint
         oldest = min(filter(None, (node["recorded_since"] for node in report["nodes"])), default="")
-        self._since_ms, self._until_ms, self._oldest_ms = (
-            int(1000 * parse_since(text))
-            for text in (report["since"], report["until"], oldest or report["since"])
-        )
+        self._since_ms = int(1000 * parse_since(report["since"]))
+        self._until_ms = int(1000 * parse_since(report["until"]))
+        self._oldest_ms = int(1000 * parse_since(oldest or report["since"]))
 
     @cached_property
     def _cluster(self) -> Mapping[str, Any]:
@@ -61,14 +60,15 @@ class ReportRacks:
     def _domain(self, rack: str) -> dict[str, Any] | None:
         try:
             is_own = rack == self._cluster["asked"]["rack"]
-            return read_domain(self._endpoint, rack, is_own=is_own)[0]
+            domain, _ = read_domain(self._endpoint, rack, is_own=is_own)
         except (AgentRefused, AgentUnreachable) as error:
             note(f"note: the budget of rack {rack} cannot be read: {error}")
             return None
+        return domain
 
     def predictions(self) -> list[RackPrediction]:
         """Predict each rack that has a budget and a node in shadow mode."""
-        if not any(OBSERVING_FLAG in one["flags"] for one in self._cluster["nodes"]):
+        if not any(OBSERVING_FLAG in node["flags"] for node in self._cluster["nodes"]):
             return []
         with progress_line() as show:
             return predict_observed_racks(
@@ -85,9 +85,9 @@ class ReportRacks:
         from esnode.display import html_page as html
 
         racks = [
-            one["id"]
-            for one in self._cluster.get("racks", ())
-            if one["power"]["budget_watts"]["value"] is not None
+            rack["id"]
+            for rack in self._cluster.get("racks", ())
+            if rack["power"]["budget_watts"]["value"] is not None
         ]
         for rack in racks[:_CHARTS_MAX]:
             if (domain := self._domain(rack)) is None:
@@ -99,18 +99,22 @@ class ReportRacks:
                 "Budget or limit": (html.RED, timeline.budget),
                 "Budget in shadow mode, not enforced": (html.GREY, timeline.observed_budget),
             }
-            chart = html.power_chart(
-                {name: one for name, one in series.items() if any(w for _, w in one[1])}
-            )
+            series_with_data = {
+                name: (colour, points)
+                for name, (colour, points) in series.items()
+                if any(watts for _, watts in points)
+            }
+            chart = html.power_chart(series_with_data)
             text = html.paragraphs(notes if chart else ["No draw is recorded in this period."])
             page.add(f"Draw of rack {rack} against its budget", chart, text)
         if left_out := racks[_CHARTS_MAX:]:
             page.add("Other racks", html.paragraphs([f"Not charted: {shortened_list(left_out)}."]))
 
     def _read_timeline(self, domain: Mapping[str, Any]) -> tuple[RackTimeline, list[str]]:
+        """Add up the records of a domain's nodes. Return the timeline and the notes on it."""
         slots = [slot for slot in domain["slots"] if slot["state"] not in ("empty", "off")]
         node_ids = {slot["node_id"] for slot in slots if slot["node_id"]}
-        nodes = [one for one in read_machines(self._cluster) if one.node_id.hex() in node_ids]
+        nodes = [node for node in read_machines(self._cluster) if node.node_id.hex() in node_ids]
         static_watts = sum(slot["floor_watts"] for slot in slots if not slot["node_id"])
         from_ms = min(max(self._since_ms, self._oldest_ms), self._until_ms)
         with ThreadPoolExecutor(_THREADS) as pool:
@@ -122,7 +126,8 @@ class ReportRacks:
             notes.append(f"Static loads count at their maximum of {static_watts:,} W.")
         if timeline.is_estimated:
             notes.append("The draw of nodes without a power meter is estimated.")
-        if unread := [node.name for node, one in zip(nodes, records, strict=True) if not one]:
+        unread = [node.name for node, result in zip(nodes, records, strict=True) if not result]
+        if unread:
             notes.append(f"The record of {shortened_list(unread)} could not be read.")
         return timeline, notes
 
@@ -143,36 +148,43 @@ class ReportRacks:
 
 def prediction_lines(report: Mapping[str, Any]) -> Iterator[str]:
     """Describe the report's predictions."""
-    for one in report.get("predictions", ()):
-        head = f"PREDICTED for rack {one['rack']}, which is in shadow mode:"
-        slowdown = one["slowdown_ratio"]
-        static = one["static_slowdown_ratio"]
+    for prediction in report.get("predictions", ()):
+        head = f"PREDICTED for rack {prediction['rack']}, which is in shadow mode:"
+        slowdown = prediction["slowdown_ratio"]
+        static = prediction["static_slowdown_ratio"]
         if slowdown is None or static is None:
             yield f"{head} unknown until {WORK_SECONDS_MIN} s of GPU work are recorded."
             continue
-        head += f" under {budget_text(one['budget_watts'], one['peak_watts'])}, work would have run"
-        if limits := one.get("site_limits"):
-            today, kept, lifted = (
-                limits[f"{key}_slowdown_ratio"] for key in ("present", "kept", "lifted")
-            )
+        head += (
+            f" under {budget_text(prediction['budget_watts'], prediction['peak_watts'])}, work "
+            "would have run"
+        )
+        if limits := prediction.get("site_limits"):
+            today = limits["present_slowdown_ratio"]
+            with_limits = limits["kept_slowdown_ratio"]
+            without_limits = limits["lifted_slowdown_ratio"]
             yield (
-                f"{head} {points_text(100 * (today - lifted))} the site's GPU limits on "
+                f"{head} {points_text(100 * (today - without_limits))} the site's GPU limits on "
                 f"{shortened_list(limits['nodes'])}, if `power_raise_limits = true` lifts them."
             )
             yield (
-                f"The slowdown is {today:.0%} today. Under the budget, it would be {kept:.0%} with "
-                f"those limits kept, and {lifted:.0%} with them lifted."
+                f"The slowdown is {today:.0%} today. Under the budget, it would be "
+                f"{with_limits:.0%} with those limits kept, and {without_limits:.0%} with them "
+                "lifted."
             )
         else:
             yield (
                 f"{head} {points_text(100 * (static - slowdown))} static equal caps: slowed by "
                 f"{slowdown:.0%}, against {static:.0%}."
             )
-            if (tuned := one.get("tuned_static_slowdown_ratio")) is not None:
+            if (tuned := prediction.get("tuned_static_slowdown_ratio")) is not None:
                 yield f"Static caps tuned by the meter would have slowed it by {tuned:.0%}."
-        yield f"This replays the demand from {one['recorded_since']} to {one['recorded_until']}."
+        yield (
+            f"This replays the demand from {prediction['recorded_since']} to "
+            f"{prediction['recorded_until']}."
+        )
         yield "It misses bursts of under a second, as in LLM serving; such work would slow more."
-        if names := one["assumed_nodes"]:
+        if names := prediction["assumed_nodes"]:
             yield f"Average demand is assumed for {shortened_list(names)}: no record was read."
-        if names := one["estimated_nodes"]:
+        if names := prediction["estimated_nodes"]:
             yield f"Demand is estimated where the draw was capped: {shortened_list(names)}."

@@ -2,6 +2,7 @@
 
 import json
 import sys
+from collections.abc import Iterator
 from typing import Any
 
 import click
@@ -121,9 +122,8 @@ def _machine(document: NodeStatus) -> str:
     app = document["app"]
     used = size(document["mem_used_bytes"])
     total = size(document["mem_total_bytes"])
-    root_used, root = map(
-        size, (document["disk_root_used_bytes"], document["disk_root_total_bytes"])
-    )
+    root_used = size(document["disk_root_used_bytes"])
+    root_total = size(document["disk_root_total_bytes"])
     received = size(document["net_rx_bytes_per_sec"])
     sent = size(document["net_tx_bytes_per_sec"])
     busy = number(document["cpu_util_percent"], "%")
@@ -131,7 +131,7 @@ def _machine(document: NodeStatus) -> str:
     rows = [
         ("CPU", f"{busy} of {cores} cores, load {loads}"),
         ("Memory", f"{used} of {total} used, swap {size(document['swap_used_bytes'])}"),
-        ("Disk /", f"{root_used} of {root} used"),
+        ("Disk /", f"{root_used} of {root_total} used"),
         ("Network", f"{document['primary_nic'] or UNKNOWN}  in {received}/s  out {sent}/s"),
         ("Power", power),
     ]
@@ -151,13 +151,12 @@ def _gpus(document: NodeStatus, paint: Any) -> str:
             state = "not read yet" if gpu["up"] is None else "DOWN"
             rows.append([gpu["gpu"] or UNKNOWN, state, *[UNKNOWN] * 6])
             continue
+        is_partitioned = gpu.get("mig_tree") and gpu["util_percent"] is None
         rows.append(
             [
                 gpu["gpu"] or UNKNOWN,
                 gpu["name"].removeprefix("NVIDIA "),
-                "MIG"
-                if gpu.get("mig_tree") and gpu["util_percent"] is None
-                else number(gpu["util_percent"], "%"),
+                "MIG" if is_partitioned else number(gpu["util_percent"], "%"),
                 f"{size(gpu['memory_used_bytes'])} / {size(gpu['memory_total_bytes'])}",
                 number(gpu["temperature_celsius"], " C"),
                 number(gpu["power_watts"], " W"),
@@ -168,11 +167,11 @@ def _gpus(document: NodeStatus, paint: Any) -> str:
     header = ["GPU", "Name", "Util", "Memory", "Temp", "Draw", "Cap", "Throttle"]
     lines = table(header, rows, right=(2, 3, 4, 5, 6)).splitlines()
     flagged = {flag["subject"] for flag in document["degradation_flags"]}
-    for i, gpu in enumerate(document["gpus"], start=1):
+    for line_number, gpu in enumerate(document["gpus"], start=1):
         if gpu["up"] is False:
-            lines[i] = paint(lines[i], "red")
+            lines[line_number] = paint(lines[line_number], "red")
         elif gpu["up"] and gpu["uuid"] in flagged:
-            lines[i] = paint(lines[i], "yellow")
+            lines[line_number] = paint(lines[line_number], "yellow")
     return "\n".join(lines)
 
 
@@ -210,9 +209,9 @@ def _others(document: NodeStatus) -> str:
     gpus_of: dict[str, list[str]] = {}
     for gpu in document["gpus"]:
         for process in gpu.get("processes") or ():
-            keeper = process.get("keeper")
-            if keeper is not None and keeper["kind"] != "esnode":
-                indices = gpus_of.setdefault(f"{keeper['kind']} {keeper['name']}", [])
+            owner = process.get("keeper")
+            if owner is not None and owner["kind"] != "esnode":
+                indices = gpus_of.setdefault(f"{owner['kind']} {owner['name']}", [])
                 if (index := gpu["gpu"] or UNKNOWN) not in indices:
                     indices.append(index)
     lines = (f"{name} on GPU {', '.join(indices)}" for name, indices in sorted(gpus_of.items()))
@@ -226,68 +225,13 @@ def _throttle(reasons: list[str] | None) -> str:
 
 
 def _problem_lines(document: NodeStatus, paint: Any) -> list[str]:
-    from esnode.readings._clock_causes import is_brake_only
-
-    # Include the index, which is all that the GPU table shows.
-    names = {
-        gpu["uuid"]: f"GPU {gpu['gpu']} ({gpu['uuid']})" for gpu in document["gpus"] if gpu["gpu"]
-    }
-    lines = []
-    is_braked = any(one.get("kind") == "power_brake" for one in document.get("conditions", ()))
-    for flag in document["degradation_flags"]:
-        if is_braked and is_brake_only(flag["kind"], flag["detail"]):
-            continue
-        subject = flag["subject"]
-        whose = names.get(subject, subject)
-        detail = flag["detail"].removeprefix(f"GPU {subject}: ")
-        if subject in detail:
-            whose = whose.removesuffix(f" ({subject})")
-        lines.append(paint(f"! {flag['kind']} {whose}: {detail}".replace(" :", ":"), "yellow"))
-    # Degradation flags, overheating GPUs and failing collectors have more detailed lines.
-    detailed = {(flag["kind"], flag["subject"]) for flag in document["degradation_flags"]}
-    for condition in document.get("conditions", ()):
-        kind = condition.get("kind")
-        text = condition["text"]
-        if kind in _HEAT_KINDS:  # sorted by severity, so these come first
-            detailed.add(("gpu_too_hot", condition["subject"]))
-        if (kind, condition.get("subject")) in detailed or kind in _SOURCE_KINDS:
-            continue
-        lines.append(f"- {text}" if condition["severity"] == "info" else paint(f"! {text}", "red"))
-    lines += [paint(line, "yellow") for line in _links(document)]
-    down = {gpu["uuid"]: gpu for gpu in document["gpus"] if gpu["up"] is False}
-    lines += [
-        paint(f"! GPU {gpu['gpu'] or gpu['uuid']} is down: {gpu['reason']}", "red")
-        for gpu in down.values()
-    ]
-    already_listed = {f"gpu:{gpu['gpu']}" for gpu in down.values()}
-    driver = document.get("gpu_driver")
-    lines += [
-        paint(f"! {lost['what']}: {lost['reason']}", "red")
-        for lost in (driver.get("lost", ()) if driver else ())
-        if lost["what"] not in already_listed
-    ]
-    lines += [
-        paint(f"! gpu_{entry['what'].replace(':', ' entry ', 1)}: {entry['reason']}", "yellow")
-        for entry in (driver.get("absent", ()) if driver else ())
-        if entry["what"].startswith("visible_devices:")
-    ]
-    lines += [
-        paint(f"! {entry['reason']}", "yellow")
-        for entry in (driver.get("absent", ()) if driver else ())
-        if entry["what"] == _SUPPORTED_DRIVER
-    ]
-    for source in document["sources"]:
-        if source["state"] in ("failed", "stalled") and source["target"] not in down:
-            name = f"{source['collector']} {source['target']}".rstrip()
-            lines.append(paint(f"! {name} {source['state']}: {source['reason']}", "red"))
-    lines += [
-        paint(f"! {family}: {count} series are left out of /metrics (metrics_series_max)", "yellow")
-        for family, count in document.get("dropped_series", {}).items()
-    ]
-    lines += [
-        paint(f"! {receiver['error']}", "red")
-        for receiver in document.get("alert_receivers") or ()
-        if receiver["error"]
+    """Return up to two blocks: the node's problems, and the collectors that it lacks."""
+    problems = [
+        *_flag_lines(document, paint),
+        *_condition_lines(document, paint),
+        *(paint(line, "yellow") for line in _links(document)),
+        *_gpu_failure_lines(document, paint),
+        *_agent_failure_lines(document, paint),
     ]
     missing = {
         name: f"  {name}: {absence['reason']}"
@@ -297,9 +241,79 @@ def _problem_lines(document: NodeStatus, paint: Any) -> list[str]:
     }
     if "gpu" in missing:
         missing.pop("gpu_events", None)  # absent for the same reason
-    blocks = ["\n".join(lines)] if lines else []
+    blocks = ["\n".join(problems)] if problems else []
     if missing:
         blocks.append(
             "Not on this machine (see `esnode diagnostics`):\n" + "\n".join(missing.values())
         )
     return blocks
+
+
+def _flag_lines(document: NodeStatus, paint: Any) -> Iterator[str]:
+    """Yield the degradation flags, except those that only repeat a power brake's condition."""
+    from esnode.readings._clock_causes import is_brake_only
+
+    # Include the index, which is all that the GPU table shows.
+    names = {
+        gpu["uuid"]: f"GPU {gpu['gpu']} ({gpu['uuid']})" for gpu in document["gpus"] if gpu["gpu"]
+    }
+    conditions = document.get("conditions", ())
+    is_braked = any(condition.get("kind") == "power_brake" for condition in conditions)
+    for flag in document["degradation_flags"]:
+        if is_braked and is_brake_only(flag["kind"], flag["detail"]):
+            continue
+        subject = flag["subject"]
+        name = names.get(subject, subject)
+        detail = flag["detail"].removeprefix(f"GPU {subject}: ")
+        if subject in detail:
+            name = name.removesuffix(f" ({subject})")
+        yield paint(f"! {flag['kind']} {name}: {detail}".replace(" :", ":"), "yellow")
+
+
+def _condition_lines(document: NodeStatus, paint: Any) -> Iterator[str]:
+    # Degradation flags, overheating GPUs and failing collectors have more detailed lines.
+    detailed = {(flag["kind"], flag["subject"]) for flag in document["degradation_flags"]}
+    for condition in document.get("conditions", ()):
+        kind = condition.get("kind")
+        text = condition["text"]
+        if kind in _HEAT_KINDS:  # sorted by severity, so these come first
+            detailed.add(("gpu_too_hot", condition["subject"]))
+        if (kind, condition.get("subject")) in detailed or kind in _SOURCE_KINDS:
+            continue
+        yield f"- {text}" if condition["severity"] == "info" else paint(f"! {text}", "red")
+
+
+def _gpu_failure_lines(document: NodeStatus, paint: Any) -> Iterator[str]:
+    """Yield the GPUs that are down, and what the driver has lost or lacks."""
+    down = {gpu["uuid"]: gpu for gpu in document["gpus"] if gpu["up"] is False}
+    for gpu in down.values():
+        yield paint(f"! GPU {gpu['gpu'] or gpu['uuid']} is down: {gpu['reason']}", "red")
+    driver = document.get("gpu_driver")
+    if not driver:
+        return
+    already_listed = {f"gpu:{gpu['gpu']}" for gpu in down.values()}
+    for lost in driver.get("lost", ()):
+        if lost["what"] not in already_listed:
+            yield paint(f"! {lost['what']}: {lost['reason']}", "red")
+    for entry in driver.get("absent", ()):
+        if entry["what"].startswith("visible_devices:"):
+            setting = entry["what"].replace(":", " entry ", 1)
+            yield paint(f"! gpu_{setting}: {entry['reason']}", "yellow")
+    for entry in driver.get("absent", ()):
+        if entry["what"] == _SUPPORTED_DRIVER:
+            yield paint(f"! {entry['reason']}", "yellow")
+
+
+def _agent_failure_lines(document: NodeStatus, paint: Any) -> Iterator[str]:
+    """Yield failing collectors, dropped metric series and failing alert receivers."""
+    down_uuids = {gpu["uuid"] for gpu in document["gpus"] if gpu["up"] is False}
+    for source in document["sources"]:
+        if source["state"] in ("failed", "stalled") and source["target"] not in down_uuids:
+            name = f"{source['collector']} {source['target']}".rstrip()
+            yield paint(f"! {name} {source['state']}: {source['reason']}", "red")
+    for family, count in document.get("dropped_series", {}).items():
+        line = f"! {family}: {count} series are left out of /metrics (metrics_series_max)"
+        yield paint(line, "yellow")
+    for receiver in document.get("alert_receivers") or ():
+        if receiver["error"]:
+            yield paint(f"! {receiver['error']}", "red")

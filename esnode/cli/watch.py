@@ -29,7 +29,7 @@ def refresh(
     screen = Screen(is_colored=False)
     next_at = monotonic_seconds()
     sequence = 0
-    last = ""
+    last_output = ""
     try:
         while True:
             sequence += 1
@@ -38,14 +38,14 @@ def refresh(
             except AgentUnreachable as error:
                 if sequence == 1:
                     raise
-                _report_unreachable(screen, str(error), last, sequence, is_terminal, as_json)
+                _report_unreachable(screen, str(error), last_output, sequence, is_terminal, as_json)
             else:
                 document = {**document, "seq": sequence} if as_json else document
-                last = show(document, terminal_width())
+                last_output = show(document, terminal_width())
                 if is_terminal:
-                    screen.draw(f"{command}   Ctrl-C to exit", last)
+                    screen.draw(f"{command}   Ctrl-C to exit", last_output)
                 else:
-                    echo_colored(last if as_json else f"{last}\n")
+                    echo_colored(last_output if as_json else f"{last_output}\n")
             next_at = max(next_at + interval_seconds, monotonic_seconds())
             time.sleep(max(0.0, next_at - monotonic_seconds()))
     except KeyboardInterrupt:
@@ -54,11 +54,11 @@ def refresh(
 
 
 def _report_unreachable(
-    screen: Any, line: str, last: str, sequence: int, is_terminal: bool, as_json: bool
+    screen: Any, error: str, last_output: str, sequence: int, is_terminal: bool, as_json: bool
 ) -> None:
     if as_json:
-        echo(json.dumps({"schema": "esnode.error/1", "seq": sequence, "error": line}))
+        echo(json.dumps({"schema": "esnode.error/1", "seq": sequence, "error": error}))
     elif is_terminal:
-        screen.draw(f"AGENT UNREACHABLE, showing stale data: {line}", last)
+        screen.draw(f"AGENT UNREACHABLE, showing stale data: {error}", last_output)
     else:
-        note(f"esnode: {line}")
+        note(f"esnode: {error}")

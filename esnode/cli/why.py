@@ -1,4 +1,9 @@
-"""`esnode why`: current decisions from the agent, and past ones from the audit log."""
+"""`esnode why`: current decisions from the agent, and past ones from the audit log.
+
+The command first collects everything that is known about its subject in `_CurrentDecisions`: from
+the agent's control status, the nodes that ran the job, the job list, the incidents and the usage
+report. It then adds the audit entries, and prints the whole as text or JSON.
+"""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -128,76 +133,39 @@ def why(
         usage = _usage(control_endpoint(ctx, socket_path), now.job_ids or (what,))
         now = replace(now, slowdowns=tuple(ordered[-count:]), usage=tuple(usage[:count]))
     advice = ""
-    if (cap := now.power_cap) and now.node and not (cap.get("throttle_watts") or cap.get("limit")):
+    cap = now.power_cap
+    # Advice about the budget does not help against a throttle or a temporary limit.
+    if cap and now.node and not (cap.get("throttle_watts") or cap.get("limit")):
         advice = advice_for_node(control_endpoint(ctx, socket_path), now.node)
-    is_known = now.is_job or now.scheduler_runs or now.node or len(now.meanings) > 1
+    is_job_or_gpu = now.is_job or now.scheduler_runs or now.node or len(now.meanings) > 1
     place = None
-    if not (now.error or is_known):
+    if not (now.error or is_job_or_gpu):
         place = explain_place(ctx, control_endpoint(ctx, socket_path), what)
     before, folder = _audit_entries(ctx, socket_path, now, count)
     if now.remote_entries:
         before = sorted([*before, *now.remote_entries], key=lambda entry: entry.text("at"))[-count:]
     if as_json:
-        more = {"advice": advice or None, "place": place and place._asdict()}
-        echo(json.dumps(_document(what, now, before) | more, indent=2))
+        extra = {"advice": advice or None, "place": place and place._asdict()}
+        echo(json.dumps(_document(what, now, before) | extra, indent=2))
     else:
         for sentence in place.sentences if place else ():
             echo(fitted(sentence))
-        is_self_limited = any(map(has_own_limit, now.listed_jobs)) or any(
-            entry.fields.get("own_limit_watts") for entry in before
-        )
-        for error in now.job_problems:
-            echo(fitted(one_line(f"{what} has a problem: {error}")))
-        for uuid, reason in now.unusable_gpus.items():
-            index = now.gpu_indices.get(uuid)
-            name = uuid if index is None else f"GPU {index}"
-            echo(fitted(one_line(f"{name} gets no new jobs: {reason}")))
-        for job in now.unused_jobs:
-            echo(fitted(one_line(f"{job['name']} on {job['node_name']} {unused_gpus_text(job)}.")))
-        for job in now.training_jobs:
-            for sentence in training_lines(job):
-                echo(fitted(one_line(sentence)))
-        for job in now.listed_jobs:
-            echo(fitted(_job_line(job)))
-        for row in now.usage:
-            echo(
-                fitted(
-                    _speed_line(row, "Other power limits" if is_self_limited else "Power limits")
-                )
-            )
-            if line := _latency_line(row):
-                echo(fitted(line))
-        if now.usage and is_self_limited:
-            echo("That does not count the power limit that the job asked for.")
-        if now.slowest_gpu:
-            echo(fitted(_slowest_line(now.slowest_gpu)))
-        if now.power_cap:
-            echo(power_cap_line(now.power_cap))
-            present = (row["present_slowdown_ratio"] for row in now.usage)
-            if any(ratio is not None and ratio < 0.01 for ratio in present):
-                echo(fitted(_NODE_SHORTFALL))
-            elif advice:
-                echo(fitted(advice))
-        for refusal in now.move_refusals:
-            echo(fitted(named_gpus(one_line(f"{what} is not moved: {refusal}"), now.gpu_indices)))
-        if now.freeze:
-            echo(fitted(_freeze_line(now.freeze)))
-        for incident in reversed(now.slowdowns):
-            echo(format_incident(_with_present_advice(incident, now.power_cap or {})))
-        for line in (*map(run_line, now.scheduler_runs), *_decision_lines(now, before)):
-            echo(fitted(named_gpus(line, now.gpu_indices)))
-    is_slowed = (
-        now.power_cap
+        _print_job_state(what, now)
+        _print_speed(now, before, advice)
+        _print_decisions(what, now, before)
+    if not (place or before or _has_findings(now)):
+        hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
+        note(f"no decisions about {what} are active or recorded in {folder}{hint}")
+        ctx.exit(EXIT_DEGRADED)
+
+
+def _has_findings(now: _CurrentDecisions) -> bool:
+    return bool(
+        now.decisions
+        or now.power_cap
         or now.move_refusals
         or now.slowest_gpu
         or now.slowdowns
-        or any(row["slowdown_ratio"] for row in now.usage)
-    )
-    if not (
-        now.decisions
-        or place
-        or before
-        or is_slowed
         or now.scheduler_runs
         or now.listed_jobs
         or now.training_jobs
@@ -205,10 +173,59 @@ def why(
         or now.usage
         or now.unusable_gpus
         or now.job_problems
-    ):
-        hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
-        note(f"no decisions about {what} are active or recorded in {folder}{hint}")
-        ctx.exit(EXIT_DEGRADED)
+    )
+
+
+def _print_job_state(what: str, now: _CurrentDecisions) -> None:
+    """Print problems, unusable and unused GPUs, training progress, and why a job waits."""
+    for error in now.job_problems:
+        echo(fitted(one_line(f"{what} has a problem: {error}")))
+    for uuid, reason in now.unusable_gpus.items():
+        index = now.gpu_indices.get(uuid)
+        name = uuid if index is None else f"GPU {index}"
+        echo(fitted(one_line(f"{name} gets no new jobs: {reason}")))
+    for job in now.unused_jobs:
+        echo(fitted(one_line(f"{job['name']} on {job['node_name']} {unused_gpus_text(job)}.")))
+    for job in now.training_jobs:
+        for sentence in training_lines(job):
+            echo(fitted(one_line(sentence)))
+    for job in now.listed_jobs:
+        echo(fitted(_job_line(job)))
+
+
+def _print_speed(now: _CurrentDecisions, before: "list[AuditEntry]", advice: str) -> None:
+    """Print what power limits cost the subject, and the cap that applies now."""
+    is_self_limited = any(map(has_own_limit, now.listed_jobs)) or any(
+        entry.fields.get("own_limit_watts") for entry in before
+    )
+    limits = "Other power limits" if is_self_limited else "Power limits"
+    for row in now.usage:
+        echo(fitted(_speed_line(row, limits)))
+        if line := _latency_line(row):
+            echo(fitted(line))
+    if now.usage and is_self_limited:
+        echo("That does not count the power limit that the job asked for.")
+    if now.slowest_gpu:
+        echo(fitted(_slowest_line(now.slowest_gpu)))
+    if now.power_cap:
+        echo(power_cap_line(now.power_cap))
+        present = (row["present_slowdown_ratio"] for row in now.usage)
+        if any(ratio is not None and ratio < 0.01 for ratio in present):
+            echo(fitted(_NODE_SHORTFALL))
+        elif advice:
+            echo(fitted(advice))
+
+
+def _print_decisions(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> None:
+    """Print refused moves, a freeze, the incidents, and the current and past decisions."""
+    for refusal in now.move_refusals:
+        echo(fitted(named_gpus(one_line(f"{what} is not moved: {refusal}"), now.gpu_indices)))
+    if now.freeze:
+        echo(fitted(_freeze_line(now.freeze)))
+    for incident in reversed(now.slowdowns):
+        echo(format_incident(_with_present_advice(incident, now.power_cap or {})))
+    for line in (*map(run_line, now.scheduler_runs), *_decision_lines(now, before)):
+        echo(fitted(named_gpus(line, now.gpu_indices)))
 
 
 def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> dict[str, Any]:
@@ -271,19 +288,21 @@ def _with_listing(
     except (AgentRefused, AgentUnreachable):  # an older agent, or one that runs no jobs
         return now
     jobs = [job for job in listing["jobs"] if job["id"] in (now.job_ids or (what,))]
-    slow = (job["slowest_gpu"] | {"node": job["node_name"]} for job in jobs if "slowest_gpu" in job)
-    slowest: Mapping[str, Any] = min(
+    slowest_gpus = (
+        job["slowest_gpu"] | {"node": job["node_name"]} for job in jobs if "slowest_gpu" in job
+    )
+    slowest_job: Mapping[str, Any] = min(
         jobs, key=lambda job: job.get("speed_ratio") or 1.0, default={}
     )
     return replace(
         now,
-        slowest_gpu=min(slow, key=lambda gpu: gpu["clock_megahertz"], default=None),
+        slowest_gpu=min(slowest_gpus, key=lambda gpu: gpu["clock_megahertz"], default=None),
         listed_jobs=tuple(
             job for job in jobs if now.is_job and (job["phase"] == "queued" or has_own_limit(job))
         ),
         unused_jobs=tuple(job for job in jobs if job.get("unused_seconds")),
         training_jobs=tuple(job for job in jobs if job.get("training")),
-        node=slowest.get("node_name", ""),
+        node=slowest_job.get("node_name", ""),
     )
 
 
@@ -315,9 +334,15 @@ def _freeze_line(freeze: Mapping[str, Any]) -> str:
 def _with_present_advice(incident: dict[str, Any], cap: Mapping[str, Any]) -> dict[str, Any]:
     """Replace advice about the budget, which does not help against a throttle or a limit."""
     limit = cap.get("limit") or ""
-    advice = _FEED_FIRST if limit.startswith(f"the {FALLBACK_ID}") else limit and _LIMIT_FIRST
-    advice = _THROTTLE_FIRST if cap.get("throttle_watts") else advice
-    if incident["ended_ms"] is not None or not advice:
+    if cap.get("throttle_watts"):
+        advice = _THROTTLE_FIRST
+    elif limit.startswith(f"the {FALLBACK_ID}"):
+        advice = _FEED_FIRST
+    elif limit:
+        advice = _LIMIT_FIRST
+    else:
+        return incident
+    if incident["ended_ms"] is not None:
         return incident
     causes = [
         cause | {"next_step": advice}
@@ -338,7 +363,8 @@ def _speed_line(row: Mapping[str, Any], limits: str) -> str:
     present = row["present_slowdown_ratio"]
     if not (present or row["slowdown_ratio"]):
         return f"{limits} have not slowed {name}."
-    capped = duration(row["capped_gpu_hours"] * 3600), duration(row["gpu_hours"] * 3600)
+    capped_time = duration(row["capped_gpu_hours"] * 3600)
+    total_time = duration(row["gpu_hours"] * 3600)
     subject = f"made {name}"
     if present:
         now = "now (measured)" if row.get("is_present_measured") else "now"
@@ -348,7 +374,7 @@ def _speed_line(row: Mapping[str, Any], limits: str) -> str:
     basis = "measured" if row.get("is_slowdown_measured") else "estimated"
     return (
         f"{limits} {subject} {_slowdown_text(row['slowdown_ratio'])} slower over its whole "
-        f"run ({basis}). Capped for {capped[0]} of {capped[1]} of GPU time."
+        f"run ({basis}). Capped for {capped_time} of {total_time} of GPU time."
     )
 
 
@@ -415,7 +441,9 @@ def _decision_lines(now: _CurrentDecisions, before: "list[AuditEntry]") -> Itera
         reasons = f"  because {evidence_text(entry)}  by rule {entry['rule']}"
         yield line if is_repeat("now", entry["feature"], entry["rule"]) else line + reasons
     ongoing = {
-        (one.get("ticket"), one["target"]) for one in now.decisions if not one.get("is_over")
+        (decision.get("ticket"), decision["target"])
+        for decision in now.decisions
+        if not decision.get("is_over")
     }
     for past in before:
         phase = past.text("phase")
@@ -529,11 +557,11 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
         return _CurrentDecisions(error=str(error), meanings=(what,))
     indices = document.get("gpu_indices", {})
     number = what.lower().removeprefix("gpu").strip()
-    called = [str(job["id"]) for job in jobs if job["name"] == what]
-    is_job = bool(called) or any(job["id"] == what for job in jobs)
+    resolved = [str(job["id"]) for job in jobs if job["name"] == what]
+    is_job = bool(resolved) or any(job["id"] == what for job in jobs)
     if not runs:  # a bare number is a Slurm job id before it is a GPU index
-        called += [uuid for uuid, index in indices.items() if str(index) == number]
-    meanings = (what, *called)
+        resolved += [uuid for uuid, index in indices.items() if str(index) == number]
+    meanings = (what, *resolved)
     return _CurrentDecisions(
         decisions=tuple(
             decision
@@ -552,5 +580,5 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
             if uuid in meanings or (what.startswith("GPU-") and uuid.startswith(what))
         },
         scheduler_runs=tuple(runs),
-        freeze=document.get("freeze") if called or is_job or what.startswith("GPU-") else None,
+        freeze=document.get("freeze") if resolved or is_job or what.startswith("GPU-") else None,
     )

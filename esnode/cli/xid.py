@@ -47,20 +47,28 @@ def xid(what: tuple[str, ...], *, as_json: bool) -> None:
 
 
 def _explain(text: str) -> EventExplanation:
-    line = re.search(r"S?Xid \([^)]*\): (\d{1,6})(?:, (.*))?", text)
-    number = line[1] if line else text.lower().removeprefix("sxid").removeprefix("xid").strip()
+    log_match = re.search(r"S?Xid \([^)]*\): (\d{1,6})(?:, (.*))?", text)
+    number = (
+        log_match[1] if log_match else text.lower().removeprefix("sxid").removeprefix("xid").strip()
+    )
     if not (number.isascii() and number.isdigit() and len(number) < 7):
         raise click.UsageError(f"{text[:60]!r} is not an Xid code{_nearest(text)}")
     code = int(number)
     if code >= SXIDS_FROM:
         return explain_sxid(code)
-    return explain_link(code, line[2] or "") if line and code in CODES else explain_xid(code)
+    if log_match and code in CODES:  # the rest of the log line says more about these codes
+        return explain_link(code, log_match[2] or "")
+    return explain_xid(code)
 
 
 def _nearest(text: str) -> str:
-    names = {meaning.name.lower(): code for code, meaning in XIDS.items()}
-    near = difflib.get_close_matches(text.lower(), names, n=1)
-    return f"; {near[0]} is Xid {names[near[0]]}" if near else "; `esnode xid` lists all"
+    """Return a hint: the code with the most similar name, if there is one."""
+    codes = {meaning.name.lower(): code for code, meaning in XIDS.items()}
+    closest = difflib.get_close_matches(text.lower(), codes, n=1)
+    if not closest:
+        return "; `esnode xid` lists all"
+    name = closest[0]
+    return f"; {name} is Xid {codes[name]}"
 
 
 def _list(*, as_json: bool) -> None:

@@ -83,7 +83,8 @@ def write_archive(path: Path, files: Mapping[str, object]) -> None:
                 text = json.dumps(content, indent=2) + "\n" if name.endswith(".json") else content
                 data = str(text).encode(errors="backslashreplace")
                 member = tarfile.TarInfo(f"esnode-bundle/{name}")
-                member.size, member.mtime = len(data), int(unix_seconds())
+                member.size = len(data)
+                member.mtime = int(unix_seconds())
                 archive.addfile(member, io.BytesIO(data))
     except BaseException:
         path.unlink()

@@ -67,16 +67,20 @@ class Redactor:
         return self._redact_text(document) if isinstance(document, str) else document
 
     def _redact_text(self, text: str) -> str:
-        secrets = sorted((value for value in self._kinds if value in text), key=len, reverse=True)
-        if secrets:
-            pattern = "|".join(
-                re.escape(value)
-                if self._kinds[value] == "secret"
-                else rf"(?<!\w){re.escape(value)}(?!\w)"
-                for value in secrets
-            )
-            text = re.sub(pattern, lambda m: self._placeholder(self._kinds[m[0]], m[0]), text)
+        # Longest first, so that a value does not hide only a part of a longer one.
+        values = sorted((value for value in self._kinds if value in text), key=len, reverse=True)
+        if values:
+            pattern = "|".join(map(self._pattern_of, values))
+            text = re.sub(pattern, self._replace_known, text)
         return _PATTERNS.sub(self._replace, text)
+
+    def _pattern_of(self, value: str) -> str:
+        if self._kinds[value] == "secret":
+            return re.escape(value)
+        return rf"(?<!\w){re.escape(value)}(?!\w)"
+
+    def _replace_known(self, match: re.Match[str]) -> str:
+        return self._placeholder(self._kinds[match[0]], match[0])
 
     def _replace(self, match: re.Match[str]) -> str:
         kind = str(match.lastgroup)

@@ -72,8 +72,8 @@ def operator_session(
     socket_path: str | None,
 ) -> OperatorSession:
     """Load the operator's keys and locate the control socket."""
-    path, folder = load_operator_folder(operator_dir, cluster_name)
-    return OperatorSession(endpoint=control_endpoint(ctx, socket_path), path=path, keys=folder)
+    path, keys = load_operator_folder(operator_dir, cluster_name)
+    return OperatorSession(endpoint=control_endpoint(ctx, socket_path), path=path, keys=keys)
 
 
 def print_accepted(lines: list[str], *, as_json: bool) -> None:
@@ -144,10 +144,10 @@ def remove(
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     plan = plan_node_removal(session, node)
     row = plan.node
-    works = " (prefer `esnode cluster leave` on that node)" if is_alive(row) else ""
+    advice = " (prefer `esnode cluster leave` on that node)" if is_alive(row) else ""
     _show_consequences(session, plan)
     confirm(
-        f"{node_label(row)} is {row['state']}{works}. Remove it from the cluster?", is_sure=is_sure
+        f"{node_label(row)} is {row['state']}{advice}. Remove it from the cluster?", is_sure=is_sure
     )
     apply_plan(session, plan, as_json=as_json)
 

@@ -4,7 +4,7 @@ import json
 import sys
 import textwrap
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import cast
 
@@ -77,49 +77,69 @@ def alerts(ctx: click.Context, as_json: bool, severity: str) -> None:
 
 
 def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) -> str:
-    groups: dict[tuple[str, str, str], list[Alert]] = {}
+    """Render one row for each group of equal alerts, and the counts by severity."""
+    # In a long list, alerts that differ only in the name of their place count as equal.
     is_long = len(listed) > TROUBLED_MAX
+    groups: dict[tuple[str, str, str], list[Alert]] = {}
     for alert in listed:
         text = generic(alert_text(alert), _name(alert)) if is_long else alert_text(alert)
         groups.setdefault((alert["severity"], alert["code"], text), []).append(alert)
-    names = {key: _names([alert_place(one) for one in group]) for key, group in groups.items()}
-    places = {
-        key: f"{len(groups[key]):,} places"
-        if groups[key][1:] and len(text) > _PLACE_WIDTH
-        else text
-        for key, text in names.items()
-    }
+
+    places = {key: _place_cell(group) for key, group in groups.items()}
     width = max(map(len, ("WHERE", *places.values())))
     head = f"{'SEVERITY':<8}  {'WHERE':<{width}}  {'AGE':>4}  "
-    room = max(30, (terminal_width() or 10_000) - len(head))
+    text_width = max(30, (terminal_width() or 10_000) - len(head))
+    wrap = partial(textwrap.wrap, width=text_width, break_on_hyphens=False)
     lines = [f"{head}ALERT"] if listed else []
-    for key, (first, *others) in groups.items():
+    for key, group in groups.items():
         severity, _, text = key
-        text = text if others else alert_text(first)
-        advice = first["next_step"]
-        where = [f"On {names[key]}"] if names[key] != places[key] else []
-        if where or (is_long and others):
-            advice = advice and generic(advice, _name(first))
-        elif places_left := [alert_place(one) for one in others if one["next_step"] != advice]:
-            advice = f"{advice} Repeat for {_names(places_left)}."
-        step = [f"Next: {cell_text(advice)}"] if advice else []
-        wrap = partial(textwrap.wrap, width=room, break_on_hyphens=False)
-        top, *rest = [line for part in (text, *where, *step) for line in wrap(part)]
+        paragraphs = _paragraphs(group, text, is_long=is_long)
+        top, *rest = [line for paragraph in paragraphs for line in wrap(paragraph)]
         label = paint(f"{cell_text(severity):<8}", severity)
-        age = first["age_seconds"]
+        age = group[0]["age_seconds"]
         lines.append(f"{label}  {places[key]:<{width}}  {short_duration(age):>4}  {top}")
         lines += [" " * len(head) + line for line in rest]
-    counts = Counter(severity for severity, _, _ in groups)
+
     if is_long:
-        counts = Counter(alert["severity"] for alert in listed)
-    total = ", ".join(f"{counts[name]} {name}" for name in _SEVERITIES if counts[name])
-    if is_long:
-        lines[:0] = total, ""
+        lines = [_totals(alert["severity"] for alert in listed), "", *lines]
+    elif listed:
+        lines += ["", _totals(severity for severity, _, _ in groups)]
     else:
-        lines += ["", total] if listed else ["No active alerts."]
+        lines.append("No active alerts.")
     if incomplete:
         lines.append(f"{_names(incomplete)} may have more conditions; run `esnode status` there.")
     return "\n".join(lines)
+
+
+def _place_cell(group: Sequence[Alert]) -> str:
+    """Name the places of a group, or only count them if their names are too wide."""
+    names = _names([alert_place(alert) for alert in group])
+    if len(group) > 1 and len(names) > _PLACE_WIDTH:
+        return f"{len(group):,} places"
+    return names
+
+
+def _paragraphs(group: Sequence[Alert], shared_text: str, *, is_long: bool) -> list[str]:
+    """Return a group's text, the places that its cell has no room for, and the next step."""
+    first, *others = group
+    paragraphs = [shared_text if others else alert_text(first)]
+    names = _names([alert_place(alert) for alert in group])
+    are_places_counted = names != _place_cell(group)
+    if are_places_counted:
+        paragraphs.append(f"On {names}")
+    advice = first["next_step"]
+    if are_places_counted or (is_long and others):
+        advice = advice and generic(advice, _name(first))
+    elif remaining := [alert_place(alert) for alert in others if alert["next_step"] != advice]:
+        advice = f"{advice} Repeat for {_names(remaining)}."
+    if advice:
+        paragraphs.append(f"Next: {cell_text(advice)}")
+    return paragraphs
+
+
+def _totals(severities: Iterable[str]) -> str:
+    counts = Counter(severities)
+    return ", ".join(f"{counts[name]} {name}" for name in _SEVERITIES if counts[name])
 
 
 def _name(alert: Alert) -> str:

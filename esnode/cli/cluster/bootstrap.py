@@ -100,7 +100,7 @@ def init(
     joined: dict[str, Any] = {}
     if node_name is not None:
         joined = _enrol_first_node(
-            ctx, keys, rack_id, node_name, made=None if found_again else folder
+            ctx, keys, rack_id, node_name, new_folder=None if found_again else folder
         )
     document = {
         "schema": "esnode.cluster_init/1",
@@ -109,12 +109,12 @@ def init(
         "node": joined.get("node"),
         "detail": joined.get("detail"),
     }
-    keys_again = f" --operator-dir {shlex.quote(operator_dir)}" if operator_dir else ""
+    keys_option = f" --operator-dir {shlex.quote(operator_dir)}" if operator_dir else ""
     summary = _init_summary(
         document,
         rack_id,
-        keys_again=keys_again,
-        agent_again=agent_options(ctx),
+        keys_option=keys_option,
+        agent_option=agent_options(ctx),
         machine="this machine" if remote is None else "the remote machine",
     )
     echo(json.dumps(document, indent=2) if as_json else summary)
@@ -126,9 +126,9 @@ def _enrol_first_node(
     rack: "RackId",
     node: "NodeName",
     *,
-    made: Path | None,
+    new_folder: Path | None,
 ) -> dict[str, Any]:
-    """Enrol the first node. Delete the new key directory `made` if that certainly failed."""
+    """Enrol the first node. Delete the new key directory `new_folder` if that certainly failed."""
     from cluster.base.errors import PeerFault
     from cluster.base.files import CredentialsError
     from esnode.client import AgentForbids, AgentRefused, AgentStopped, AgentUnreachable
@@ -143,11 +143,11 @@ def _enrol_first_node(
             with locked_state_folder(ctx):
                 return save_stopped_node(identity_folder(ctx), token, node)
     except (AgentForbids, PeerFault, CredentialsError, StateUnusable, EsnodeError, SystemExit):
-        _delete_keys(made)
+        _delete_keys(new_folder)
         raise
     except (AgentRefused, AgentUnreachable) as error:
         if isinstance(error, AgentRefused) and _is_certain(error):
-            _delete_keys(made)
+            _delete_keys(new_folder)
             raise
         # The node may have joined, so keep the keys.
         fail(
@@ -162,14 +162,14 @@ def _is_certain(error: "AgentRefused") -> bool:
     return 400 <= error.status < 500 or error.code == "identity-unusable"
 
 
-def _delete_keys(made: Path | None) -> None:
+def _delete_keys(new_folder: Path | None) -> None:
     """Delete a key directory that was never used."""
-    if made is not None:
-        shutil.rmtree(made, ignore_errors=True)
+    if new_folder is not None:
+        shutil.rmtree(new_folder, ignore_errors=True)
 
 
 def _init_summary(
-    document: dict[str, Any], rack: str, *, keys_again: str, agent_again: str, machine: str
+    document: dict[str, Any], rack: str, *, keys_option: str, agent_option: str, machine: str
 ) -> str:
     """Format the result of `init` and the next commands to run."""
     cluster = document["cluster"]
@@ -183,17 +183,17 @@ def _init_summary(
         lines += [
             "next, create a token and join the first node:",
             f"  esnode cluster invite --cluster {cluster['name']} --rack {rack} --founding"
-            + keys_again,
+            + keys_option,
             "  esnode cluster join < token",
         ]
         return "\n".join(lines)
-    keys_again = keys_again or f" --cluster {cluster['name']}"
+    keys_option = keys_option or f" --cluster {cluster['name']}"
     lines += [
         f"  {machine} is its node {node['name']} ({node['id'][:8]}) in rack {node['rack']}",
         *([f"  {document['detail']}"] if document["detail"] else []),
         "next, invite more nodes and check the cluster:",
-        f"  esnode cluster invite --rack {rack} --ttl 24h{keys_again}{agent_again}",
-        f"  esnode cluster status{agent_again}",
+        f"  esnode cluster invite --rack {rack} --ttl 24h{keys_option}{agent_option}",
+        f"  esnode cluster status{agent_option}",
     ]
     return "\n".join(lines)
 
@@ -260,10 +260,10 @@ def invite(
         )
     rack_id = parse_rack(rack)
     prefix = parse_name_prefix(name_prefix)
-    path, folder = load_operator_folder(operator_dir, cluster_name)
-    keys = _authority_of(path, folder)
+    path, credentials = load_operator_folder(operator_dir, cluster_name)
+    keys = _authority_of(path, credentials)
     given = tuple(parse_seed(seed) for seed in seeds)
-    known = given or (() if founding else _known_seeds(ctx, folder))
+    seed_addresses = given or (() if founding else _known_seeds(ctx, credentials))
     token = create_invite(
         keys,
         rack_id,
@@ -272,21 +272,21 @@ def invite(
         name_prefix=prefix,
         needs_approval=approve,
         may_found=founding,
-        seeds=known,
+        seeds=seed_addresses,
     )
     note(_invite_summary(keys, token, rack_id, ttl, uses=1 if founding else uses, prefix=prefix))
-    if any(seed.startswith(_LOOPBACK) for seed in known):
+    if any(seed.startswith(_LOOPBACK) for seed in seed_addresses):
         note(
             "note: the token contains a loopback address; for other machines, pass --seed HOST:PORT"
         )
     echo(format_token(token))
 
 
-def _authority_of(path: Path, folder: "OperatorCredentials") -> "AuthorityKeys":
-    return require_authority(path, folder, "restore it, or pass --operator-dir")
+def _authority_of(path: Path, credentials: "OperatorCredentials") -> "AuthorityKeys":
+    return require_authority(path, credentials, "restore it, or pass --operator-dir")
 
 
-def _known_seeds(ctx: click.Context, folder: "OperatorCredentials") -> tuple[str, ...]:
+def _known_seeds(ctx: click.Context, credentials: "OperatorCredentials") -> tuple[str, ...]:
     """Return the addresses of live members: the local agent first, then by name."""
     from cluster.base.errors import Malformed
     from cluster.identity.tokens import parse_seed
@@ -300,16 +300,17 @@ def _known_seeds(ctx: click.Context, folder: "OperatorCredentials") -> tuple[str
         fail(f"no members are known: {error}; {hint}", code=EXIT_USAGE)
     with parsing_response(endpoint.shown):
         cluster = document["cluster"]
-        if cluster["id"] != str(folder.authority.cluster_id):
+        if cluster["id"] != str(credentials.authority.cluster_id):
             fail(
                 f"the agent is in cluster {cluster['name']} ({cluster['id'][:8]}), but the keys "
-                f"belong to {folder.authority.name} ({folder.authority.cluster_id.short}); {hint}",
+                f"belong to {credentials.authority.name} "
+                f"({credentials.authority.cluster_id.short}); {hint}",
                 code=EXIT_USAGE,
             )
         nodes = sorted(document["nodes"], key=lambda node: (not node["is_asked"], node["name"]))
-        here = [node for node in nodes if node["state"] in ("alive", "degraded")]
+        live = [node for node in nodes if node["state"] in ("alive", "degraded")]
     addresses: list[str] = []
-    for node in here:
+    for node in live:
         with contextlib.suppress(Malformed):
             addresses.append(parse_seed(str(node.get("address"))))
     if not addresses:
@@ -329,10 +330,12 @@ def _invite_summary(
     from esnode.sdk._authority import invite_serial
 
     serial = invite_serial(token)
-    count = "any number of machines" if uses is None else f"{uses} machine{'s' * (uses != 1)}"
+    count = "any number of machines"
+    if uses is not None:
+        count = f"{uses} machine{'' if uses == 1 else 's'}"
     named = f" named {prefix}..." if prefix else ""
-    at = f", seeds {', '.join(token.seeds)}" if token.seeds else ""
+    seeds = f", seeds {', '.join(token.seeds)}" if token.seeds else ""
     return (
         f"invite {serial:x} to rack {rack} of {keys.authority.name}: {count}{named} "
-        f"within {ttl}{at}"
+        f"within {ttl}{seeds}"
     )

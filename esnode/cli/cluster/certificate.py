@@ -63,31 +63,31 @@ def show_certificate(
     esnode cluster show-certificate --pem | openssl x509 -noout -text
     """
     is_node = which == "node"
-    shown = _node(ctx) if is_node else _of_operator(which, operator_dir, cluster_name)
+    view = _node(ctx) if is_node else _of_operator(which, operator_dir, cluster_name)
     if pem:
-        echo(chain_pem(shown.chain), nl=False)
+        echo(chain_pem(view.chain), nl=False)
         return
-    certificate = shown.chain[0]
+    certificate = view.chain[0]
     window = certificate.window
     if as_json:
         document: dict[str, Any] = {
             "schema": "esnode.certificate/1",
-            "kind": shown.kind,
-            **{name.replace(" ", "_"): value for name, value in shown.facts},
+            "kind": view.kind,
+            **{name.replace(" ", "_"): value for name, value in view.facts},
             "serial": f"{certificate.serial:x}",
             "begins_at": utc_time(window.begin_unix_seconds),
             "ends_at": utc_time(window.end_unix_seconds),
             "validity": _validity(certificate),
-            "path": shown.path,
+            "path": view.path,
         }
         echo(json.dumps(document, indent=2))
         return
     rows = [
-        ("certificate", f"of the {shown.kind}, {shown.path}"),
-        *shown.facts,
+        ("certificate", f"of the {view.kind}, {view.path}"),
+        *view.facts,
         ("serial", f"{certificate.serial:x}"),
         ("valid from", utc_time(window.begin_unix_seconds)),
-        ("expires", _ends(certificate)),
+        ("expires", _expiry_text(certificate)),
     ]
     echo(labelled(rows))
 
@@ -117,29 +117,29 @@ def _node(ctx: click.Context) -> CertificateView:
 def _of_operator(which: str, operator_dir: str | None, cluster_name: str | None) -> CertificateView:
     from cluster.base.files import AUTHORITY_CERTIFICATE, OPERATOR_CERTIFICATE
 
-    path, folder = load_operator_folder(operator_dir, cluster_name)
-    authority = folder.authority
+    path, credentials = load_operator_folder(operator_dir, cluster_name)
+    authority = credentials.authority
     cluster = f"{authority.name} {authority.cluster_id}"
     if which == "authority":
-        has_key = "here" if folder.authority_keys else "not here (offline)"
+        has_key = "here" if credentials.authority_keys else "not here (offline)"
         return CertificateView(
             kind="authority",
             path=str(path / AUTHORITY_CERTIFICATE),
             facts=(("cluster", cluster), ("key", has_key)),
             chain=(authority.certificate,),
         )
-    own = folder.operator_keys
-    if own is None:
+    keys = credentials.operator_keys
+    if keys is None:
         fail(f"{path}: operator.key is missing", code=EXIT_USAGE)
     return CertificateView(
         kind="operator",
         path=str(path / OPERATOR_CERTIFICATE),
         facts=(
-            ("name", str(own.operator.name)),
-            ("id", str(own.operator.operator_id)),
+            ("name", str(keys.operator.name)),
+            ("id", str(keys.operator.operator_id)),
             ("cluster", cluster),
         ),
-        chain=(own.certificate,),
+        chain=(keys.certificate,),
     )
 
 
@@ -149,7 +149,7 @@ def _validity(certificate: "ParsedCertificate") -> str:
     return str(validity_at(certificate.window, now_unix_seconds()))
 
 
-def _ends(certificate: "ParsedCertificate") -> str:
+def _expiry_text(certificate: "ParsedCertificate") -> str:
     seconds = certificate.window.end_unix_seconds - now_unix_seconds()
     days = abs(seconds) // _DAY_SECONDS
     when = f"in {days} days" if seconds >= 0 else f"{days} days ago"

@@ -70,18 +70,20 @@ def drain(
         raise click.UsageError("Name the NODE to drain, or use --dry-run to check every node.")
     wait_seconds = seconds_of("--wait", wait)  # reject a bad value before the drain is signed
     operator = open_operator(ctx, keys)
-    plans = [operator.plan_drain(one, reason=reason) for one in dict.fromkeys(expand_names([node]))]
-    name = node if plans[1:] else plans[0].node["name"]
-    if not apply_plan(
+    names = dict.fromkeys(expand_names([node]))
+    first, *others = [operator.plan_drain(name, reason=reason) for name in names]
+    name = node if others else first.node["name"]
+    is_drained = apply_plan(
         operator,
-        replace(plans[0], others=tuple(plans[1:])),
+        replace(first, others=tuple(others)),
         wait_seconds=wait_seconds,
         as_json=as_json,
         poll_seconds=FOLLOW_SECONDS,
         on_interrupt=f"{name} is still draining; follow it with `esnode migrations` on that node, "
         f"or cancel with `esnode cluster undrain {shlex.quote(name)}`",
         is_timeout_an_error=False,
-    ):
+    )
+    if not is_drained:
         ctx.exit(EXIT_DEGRADED)
 
 
@@ -98,5 +100,7 @@ def undrain(ctx: click.Context, /, node: str, as_json: bool, **keys: str | None)
       esnode cluster undrain gpu-07
     """
     operator = open_operator(ctx, keys)
-    for plan in [operator.plan_undrain(one) for one in dict.fromkeys(expand_names([node]))]:
+    # Plan for every node first, so that an unknown name changes nothing.
+    plans = [operator.plan_undrain(name) for name in dict.fromkeys(expand_names([node]))]
+    for plan in plans:
         apply_plan(operator, plan, as_json=as_json)

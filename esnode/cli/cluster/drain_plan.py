@@ -26,12 +26,10 @@ _VERDICTS = {
 def preview_drain(endpoint: AgentEndpoint, node: str | None, *, as_json: bool) -> bool:
     """Print the drain plan of a host list or of each node; True if all of them can be emptied."""
     cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
-    members = [row for row in cluster["nodes"] if row["state"] not in ("left", "removed")]
-    nodes = (
-        members
-        if node is None
-        else [find_node(cluster, one) for one in dict.fromkeys(expand_names([node]))]
-    )
+    if node is None:
+        nodes = [row for row in cluster["nodes"] if row["state"] not in ("left", "removed")]
+    else:
+        nodes = [find_node(cluster, name) for name in dict.fromkeys(expand_names([node]))]
     plans = []
     with ThreadPoolExecutor(PARALLEL_REQUESTS) as pool:
         for plan in pool.map(partial(_fetch_plan, endpoint), nodes):

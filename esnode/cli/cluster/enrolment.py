@@ -29,12 +29,7 @@ def default_node_name(given: str | None, remote: "AgentEndpoint | None" = None) 
     host = socket.gethostname() if remote is None else fetch_status(remote)["hostname"]
     if given is not None:
         return parse_node_name(given)
-    labels = (
-        "".join(c if c in "abcdefghijklmnopqrstuvwxyz0123456789-" else "-" for c in label).strip(
-            "-"
-        )
-        for label in host.lower().split(".")
-    )
+    labels = map(_valid_label, host.lower().split("."))
     name = ".".join(label for label in labels if label)
     try:
         parsed = parse_node_name(name)
@@ -43,6 +38,12 @@ def default_node_name(given: str | None, remote: "AgentEndpoint | None" = None) 
     if parsed is None or parsed.partition(".")[0] == "localhost":
         fail(f"the host name {host!r} is not a valid node name; pass --name NODE", code=EXIT_USAGE)
     return parsed
+
+
+def _valid_label(label: str) -> str:
+    """Replace the characters that a part of a node name cannot have."""
+    allowed = "abcdefghijklmnopqrstuvwxyz0123456789-"
+    return "".join(char if char in allowed else "-" for char in label).strip("-")
 
 
 def request_join(

@@ -181,18 +181,18 @@ class EventLines:
     def line(self, event: Mapping[str, Any]) -> str:
         """Format one event."""
         self.make_room([event])
-        return self._line(*_cells(event), word=str(event.get("after")))
+        return self._line(*_cells(event), state=str(event.get("after")))
 
-    def _line(self, *cells: str, word: str = "") -> str:
-        at, node, what, reason = cells
+    def _line(self, *cells: str, state: str = "") -> str:
+        time, node, what, reason = cells
         if self._width is not None:
             reason = cut(reason, max(20, self._width - sum(self._widths) - 6))
-        return table_row((at, node, self._paint(what, word), reason), (*self._widths, 0))
+        return table_row((time, node, self._paint(what, state), reason), (*self._widths, 0))
 
 
 def _cells(event: Mapping[str, Any]) -> tuple[str, str, str, str]:
-    at = cell_text(event.get("at"))
-    when = f"{at[:10]} {at[11:19]}" if len(at) >= 19 else at
+    timestamp = cell_text(event.get("at"))
+    when = f"{timestamp[:10]} {timestamp[11:19]}" if len(timestamp) >= 19 else timestamp
     what, reason = what_and_why(event)
     return when, cell_text(event.get("node", event.get("subject"))), what, reason
 
@@ -273,13 +273,13 @@ def _follow(
         reason = "the agent ended the stream"
         try:
             path = f"{PATH}?follow=1"
-            for served in client.follow(current_endpoint(), path, last_event_id=last_id):
+            for message in client.follow(current_endpoint(), path, last_event_id=last_id):
                 if tries:
                     note("reconnected to the agent")
                 has_answered = True
                 tries = 0
-                last_id = served.event_id or last_id
-                if (line := _line(served, start, rows, is_shown)) is not None:
+                last_id = message.event_id or last_id
+                if (line := _line(message, start, rows, is_shown)) is not None:
                     echo_colored(line if header is None else f"{header}\n{line}")
                     header = None
             has_answered = True
@@ -298,14 +298,14 @@ def _follow(
 
 
 def _line(
-    served: "ServerSentEvent",
+    message: "ServerSentEvent",
     start: float | None,
     rows: EventLines | None,
     is_shown: Callable[[Mapping[str, Any]], bool],
 ) -> str | None:
     """Format a streamed event; None if it is malformed, filtered out or older than `start`."""
     try:
-        event = json.loads(served.data)
+        event = json.loads(message.data)
     except ValueError:
         return None
     if not isinstance(event, dict) or figure(event.get("id")) is None:

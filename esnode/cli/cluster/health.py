@@ -51,10 +51,10 @@ def exit_code(document: dict[str, Any], conditions: Sequence[str] | None) -> int
         return EXIT_ISOLATED
     if conditions is None:
         return 0 if state == "healthy" else EXIT_DEGRADED
-    return EXIT_DEGRADED if any(_holds(document, condition) for condition in conditions) else 0
+    return EXIT_DEGRADED if any(_is_met(document, condition) for condition in conditions) else 0
 
 
-def _holds(document: dict[str, Any], condition: str) -> bool:
+def _is_met(document: dict[str, Any], condition: str) -> bool:
     warnings = document["warnings"]
     match condition:
         case "none":
@@ -62,7 +62,7 @@ def _holds(document: dict[str, Any], condition: str) -> bool:
         case "degraded" | "suspect" | "failed":
             return bool(figure(find(document, "cluster", "nodes", condition)))
         case "overcap":
-            return any(_is_over(rack) for rack in document["racks"])
+            return any(_is_over_cap(rack) for rack in document["racks"])
         case "stale":
             return any(_is_stale(node) for node in document["nodes"])
         case "gpus":
@@ -77,7 +77,7 @@ def _holds(document: dict[str, Any], condition: str) -> bool:
             return any(warning["code"] == code for warning in warnings)
 
 
-def _is_over(rack: dict[str, Any]) -> bool:
+def _is_over_cap(rack: dict[str, Any]) -> bool:
     draw = figure(find(rack, "power", "draw_watts", "value"))
     caps = find(rack, "power", "cap_watts")
     budget = find(rack, "power", "budget_watts")
@@ -93,5 +93,5 @@ def _is_over(rack: dict[str, Any]) -> bool:
 def _is_stale(node: dict[str, Any]) -> bool:
     """Whether a live node's power reading is stale."""
     age = figure(find(node, "power", "draw_watts", "age_seconds"))
-    is_there = node["state"] in ("alive", "degraded", "suspect")
-    return is_there and age is not None and age > STALE_AFTER_SECONDS
+    is_live = node["state"] in ("alive", "degraded", "suspect")
+    return is_live and age is not None and age > STALE_AFTER_SECONDS

@@ -58,15 +58,15 @@ def make(
     from cluster.base.ids import parse_rack
     from esnode.sdk._authority import create_issuer
 
-    path, folder = load_operator_folder(operator_dir, cluster_name)
-    authority = require_authority(path, folder, "it is required to create an issuer")
-    made, text = create_issuer(
+    path, credentials = load_operator_folder(operator_dir, cluster_name)
+    authority = require_authority(path, credentials, "it is required to create an issuer")
+    keys, text = create_issuer(
         authority, tuple(parse_rack(rack) for rack in dict.fromkeys(expand_names(racks)))
     )
-    ends = utc_time(made.rights.window.end_unix_seconds)
+    expiry = utc_time(keys.rights.window.end_unix_seconds)
     note(
-        f"renews members of {', '.join(made.rights.racks)}, until {ends}; serial "
-        f"{made.rights.serial:x}"
+        f"renews members of {', '.join(keys.rights.racks)}, until {expiry}; serial "
+        f"{keys.rights.serial:x}"
     )
     echo(text.decode(), nl=False)
 

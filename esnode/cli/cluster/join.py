@@ -71,22 +71,22 @@ def join(
     """
     text = _read_token(token, token_file)
     joined, is_running = _rejoin(ctx, node) if text is None else _join_with_token(ctx, text, node)
-    is_in = joined.get("admitted") is not False
-    if is_running and is_in:
+    is_admitted = joined.get("admitted") is not False
+    if is_running and is_admitted:
         joined = _with_detail(joined, fetch_slot_hint(control_endpoint(ctx), joined["node"]))
     if as_json:
         echo(json.dumps(joined, indent=2))
     else:
         cluster = joined["cluster"]
-        own = joined["node"]
+        identity = joined["node"]
         machine = "the remote machine" if is_remote(ctx) else "this machine"
         echo(
-            f"{machine} is node {own['name']} ({own['id'][:8]}) in rack {own['rack']} of "
-            f"cluster {cluster['name']} ({cluster['id'][:8]})"
+            f"{machine} is node {identity['name']} ({identity['id'][:8]}) in rack "
+            f"{identity['rack']} of cluster {cluster['name']} ({cluster['id'][:8]})"
         )
         if joined["detail"]:
             echo(joined["detail"])
-    if is_running and not is_in:
+    if is_running and not is_admitted:
         if joined.get("is_retrying", True) and not joined.get("awaits_approval"):
             note(
                 "check that a seed in the token is running and reachable over TCP and UDP; "
@@ -106,7 +106,7 @@ def _join_with_token(
     if is_remote(ctx):
         endpoint = control_endpoint(ctx)
         joined = request_join(endpoint, invite, default_node_name(node, endpoint))
-        return _with_waiting(joined, invite), True
+        return _with_approval_hint(joined, invite), True
     folder = identity_folder(ctx)
     with as_owner_of(state_folder(ctx)):
         name = default_node_name(node or previous_name(folder))
@@ -117,10 +117,10 @@ def _join_with_token(
         with locked_state_folder(ctx):
             joined = save_stopped_node(folder, invite, name)
             is_running = False
-    return _with_waiting(joined, invite), is_running
+    return _with_approval_hint(joined, invite), is_running
 
 
-def _with_waiting(joined: dict[str, Any], token: "InviteToken") -> dict[str, Any]:
+def _with_approval_hint(joined: dict[str, Any], token: "InviteToken") -> dict[str, Any]:
     hint = approval_hint(token, joined)
     return _with_detail(joined | {"awaits_approval": True}, hint) if hint else joined
 
@@ -193,7 +193,7 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
     endpoint = control_endpoint(ctx)
     confirm("Take this machine out of its cluster?", is_sure=is_sure)
     try:
-        left = request_document(
+        response = request_document(
             endpoint,
             "/v1/control/cluster/leave",
             schema="esnode.cluster_leave/",
@@ -206,11 +206,12 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
             "recover NODE`"
         ) from None
     if as_json:
-        echo(json.dumps(left, indent=2))
+        echo(json.dumps(response, indent=2))
         return
-    informed = left["informed"]
+    informed = response["informed"]
+    noun = "member" if informed == 1 else "members"
     echo(
-        f"this machine has left; {informed} member{'s' * (informed != 1)} confirmed it. `esnode "
+        f"this machine has left; {informed} {noun} confirmed it. `esnode "
         "cluster join` brings it back"
     )
 
@@ -259,7 +260,7 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
         with locked_state_folder(ctx):
             renewed = renew_stopped_node(identity_folder(ctx), invite)
     if invite is not None and "node" in renewed and "admitted" in renewed:
-        renewed = _with_waiting(renewed, invite)  # older agents omit both keys
+        renewed = _with_approval_hint(renewed, invite)  # older agents omit both keys
     if as_json:
         echo(json.dumps(renewed, indent=2))
     else:

@@ -92,10 +92,10 @@ def _render(document: dict[str, Any], options: StatusOptions) -> str:
     options = dataclasses.replace(
         options, style=dataclasses.replace(options.style, width=terminal_width())
     )
-    head = dataclasses.replace(options, columns=None, condition=None, order=None)
+    rack_options = dataclasses.replace(options, columns=None, condition=None, order=None)
     blocks = [
         _verdicts([document["rack"]], options.style),
-        table_of([document["rack"]], RACK_COLUMNS, head, is_asked=False),
+        table_of([document["rack"]], RACK_COLUMNS, rack_options, is_asked=False),
         table_of(document["nodes"], NODE_COLUMNS, options, is_asked=True),
         warnings(document["warnings"], options.style),
     ]

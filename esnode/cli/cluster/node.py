@@ -34,7 +34,7 @@ def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str
         ("round trip", _milliseconds(node.get("round_trip_seconds"))),
         ("version", cell_text(node.get("version"))),
         ("incarnation", f"{count(node.get('epoch'))}, record {count(node.get('sequence'))}"),
-        *((f"{what}", _watts(node, name, units)) for what, name in _POWERS),
+        *((label, _watts(node, name, units)) for label, name in _POWERS),
         ("gpus", _gpus(node)),
         ("jobs", count(find(node, "jobs", "running"))),
         ("score", _plain_number(node.get("score"))),
@@ -63,8 +63,10 @@ def _watts(node: Mapping[str, Any], name: str, units: Units) -> str:
     source = find(given, "source")
     age = short_duration(find(given, "age_seconds"))
     parts = [cell_text(source)] if source else []
-    parts += [f"{age} old"] if age != UNKNOWN else []
-    parts += ["estimated"] if find(given, "estimated") is True else []
+    if age != UNKNOWN:
+        parts.append(f"{age} old")
+    if find(given, "estimated") is True:
+        parts.append("estimated")
     return f"{text}  ({', '.join(parts)})" if parts else text
 
 
@@ -78,13 +80,13 @@ def _gpus(node: Mapping[str, Any]) -> str:
     if healthy == UNKNOWN:
         return UNKNOWN
     parts = [f"{healthy} healthy"]
-    for what, name, write, unit in (
+    for label, name, write, unit in (
         ("utilization", "utilization_ratio", percent, "%"),
         ("memory", "memory_used_ratio", percent, "%"),
         ("hottest", "temperature_max_celsius", celsius, " C"),
     ):
         text = quantity(gpus.get(name), write, is_last_known=_is_silent(node))
-        parts.append(f"{what} {text}{unit if text != UNKNOWN else ''}")
+        parts.append(f"{label} {text}{unit if text != UNKNOWN else ''}")
     return ", ".join(parts)
 
 

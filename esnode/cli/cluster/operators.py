@@ -158,7 +158,7 @@ def list_(
     """
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     operator_log = session.read_log()
-    own = session.keys.operator_keys
+    keys = session.keys.operator_keys
     rows: list[dict[str, Any]] = [
         {
             "name": identity.name,
@@ -167,7 +167,7 @@ def list_(
             "role": identity.permissions.role.value,
             "racks": list(identity.permissions.racks),
             "ends_at": utc_time(identity.window.end_unix_seconds),
-            "is_own": own is not None and identity.operator_id == own.operator.operator_id,
+            "is_own": keys is not None and identity.operator_id == keys.operator.operator_id,
             "records": sum(
                 signed.record.signed_by == identity.operator_id
                 for signed in operator_log.log.records
@@ -180,7 +180,7 @@ def list_(
         document = {"schema": "esnode.cluster_operators/1", "operators": rows}
         echo(json.dumps(document, indent=2))
         return
-    if own is not None and not any(row["is_own"] for row in rows):
+    if keys is not None and not any(row["is_own"] for row in rows):
         note("note: your key is not in the log yet; your first signed command registers it")
     cells = [
         [

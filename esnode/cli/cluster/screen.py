@@ -92,38 +92,42 @@ def render(document: ClusterStatus, options: StatusOptions) -> str:
     if "views" in document:
         blocks.append(views(document, options.style))
     if "summary" in options.parts or document["warnings"]:
-        given = document["warnings"]
-        blocks.append(warnings(list(folded_warnings(given)) if is_large else given, options.style))
+        all_warnings = document["warnings"]
+        blocks.append(
+            warnings(
+                list(folded_warnings(all_warnings)) if is_large else all_warnings, options.style
+            )
+        )
     return "\n\n".join(block for block in blocks if block)
 
 
 def _folded_screen(document: ClusterStatus, options: StatusOptions) -> str:
     """Render the verdict and the problems, and only name what is healthy."""
     style = options.style
-    given = document["warnings"]
-    subjects = {one["subject"] for one in given if one["severity"] != "info"}
+    all_warnings = document["warnings"]
+    subjects = {warning["subject"] for warning in all_warnings if warning["severity"] != "info"}
     subjects |= {node["rack"] for node in document["nodes"] if node["name"] in subjects}
     subjects |= {rack["id"] for rack in document["racks"] if rack["state"] != "ok"}
     troubled = [rack for rack in document["racks"] if rack["id"] in subjects]
     troubled.sort(key=lambda rack: (rack["state"] != "dark", rack["power"].get("grade") != "C"))
     verdicts = "" if _only_verdict(document) else _verdicts(document["racks"], style)
     domains, domain_notes = _fold_tree(overview_rows(document), TROUBLED_MAX)
+    healthy = [rack["id"] for rack in document["racks"] if rack["id"] not in subjects]
+    rack_table = ""
+    if troubled:
+        rack_table = table_of(troubled[:TROUBLED_MAX], RACK_COLUMNS, options, is_asked=False)
     notes = (
-        names_line("More racks with problems", [one["id"] for one in troubled[TROUBLED_MAX:]]),
-        names_line(
-            "Healthy racks", [one["id"] for one in document["racks"] if one["id"] not in subjects]
-        ),
+        names_line("More racks with problems", [rack["id"] for rack in troubled[TROUBLED_MAX:]]),
+        names_line("Healthy racks", healthy),
         summaries_note(document),
         "For more, run `esnode racks [RACK]` or `esnode nodes [NODE]`.",
     )
     blocks = (
         summary(document, style),
         verdicts,
-        warnings(list(folded_warnings(given)), style),
+        warnings(list(folded_warnings(all_warnings)), style),
         "\n".join([_domains(domains, style), *domain_notes] if domains else domain_notes),
-        table_of(troubled[:TROUBLED_MAX], RACK_COLUMNS, options, is_asked=False)
-        if troubled
-        else "",
+        rack_table,
         views(document, style) if "views" in document else "",
         at_width("\n".join(filter(None, notes)), style.width),
     )
@@ -141,7 +145,7 @@ def _verdicts(racks: Sequence[RackStatus], style: TableStyle) -> str:
     """Render each rack's verdict or, of many racks, their counts and the worst jobs."""
     verdicts = {rack["id"]: rack["verdict"] for rack in racks if "verdict" in rack}
     if len(verdicts) <= _RACKS_SHOWN_MAX:
-        return "\n".join(_rack_verdict(name, one, style) for name, one in verdicts.items())
+        return "\n".join(_rack_verdict(name, verdict, style) for name, verdict in verdicts.items())
     lines = [f"RACKS  {protection_counts(verdicts.values(), style.paint)}"]
     lines += [f" rack {cell_text(name)}: {line}" for name, line in worst_work(verdicts)]
     return at_width("\n".join(lines), style.width)
@@ -157,16 +161,16 @@ def _domains(domains: Sequence[SiteRow], style: TableStyle) -> str:
     """Render the tree of the budgets above racks."""
 
     def cells(domain: SiteRow) -> list[str]:
-        is_part = domain["draw_watts"] is not None and not domain["is_draw_complete"]
+        is_partial = domain["draw_watts"] is not None and not domain["is_draw_complete"]
         watts = [domain["draw_watts"], domain["caps_watts"], domain["budget_watts"]]
-        draw, caps, budget = (long_watts(one, style.units) for one in watts)
-        notes = notes_of(domain, lambda one: long_watts(one, style.units))
+        draw, caps, budget = (long_watts(value, style.units) for value in watts)
+        notes = notes_of(domain, lambda value: long_watts(value, style.units))
         racks = domain["racks"]
         names = ",".join(racks) if len(racks) <= _RACKS_SHOWN_MAX else f"{len(racks)} racks"
         return [
             indented_name(domain),
             cell_text(names) or UNKNOWN,
-            "~" * is_part + draw,
+            f"~{draw}" if is_partial else draw,
             caps,
             budget,
             cell_text(domain["grade"]),
@@ -209,13 +213,13 @@ def summary(document: ClusterStatus, look: TableStyle) -> str:
     )
     asked = document.get("asked") or {}
     time = cell_text(document.get("generated_at"))[11:]
-    parts = [
-        f"{head}{_slowed(document)}{_view(cluster)}",
-        f"as seen by {cell_text(asked.get('name'))}  {time}".rstrip(),
-    ]
-    plain_length = len(parts[0]) - (len(look.paint(state, state)) - len(state)) + len(parts[1]) + 3
+    title = f"{head}{_slowed(document)}{_view(cluster)}"
+    origin = f"as seen by {cell_text(asked.get('name'))}  {time}".rstrip()
+    color_length = len(look.paint(state, state)) - len(state)
+    plain_length = len(title) - color_length + len(origin) + 3
     is_narrow = look.width is not None and plain_length > look.width
-    lines = ["\n ".join(parts) if is_narrow else "   ".join(parts), f" nodes  {_nodes(cluster)}"]
+    separator = "\n " if is_narrow else "   "
+    lines = [title + separator + origin, f" nodes  {_nodes(cluster)}"]
     if versions := _versions(cluster):
         beside = f"{lines[-1]:<52}versions {versions}"
         fits = look.width is None or len(beside) <= look.width
@@ -286,7 +290,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
 
     draw = figure(find(power, "draw_watts", "value"))
     reporting = _partial_count(power.get("draw_watts"))
-    parts = ["at least " * bool(reporting) + shown("draw_watts")]
+    parts = [("at least " if reporting else "") + shown("draw_watts")]
     if is_known("budget_watts"):
         budget = whole_figure(power.get("budget_watts"))
         share = f" ({percent(draw / budget)}%)" if draw is not None and budget else ""
@@ -391,22 +395,24 @@ def warnings(given: Sequence[ClusterWarning], look: TableStyle) -> str:
 
 def views(document: ClusterStatus, look: TableStyle) -> str:
     """Render the differences between each member's view and the local one."""
-    given = document["views"]
-    answered = [view for view in given if view.get("answered")]
-    own = cell_text(find(document, "cluster", "view", "digest"))
-    same = [view for view in answered if view.get("agrees", view.get("digest") == own)]
-    left = [view for view in given if view.get("asked") is False]
-    lines = [f"VIEWS  {len(answered)} of {len(given)} members answered, {len(same)} see the same"]
-    if left:
-        lines[0] += f"; {len(left)} not queried yet: run the command again"
-    for view in given:
-        if view in left:
+    all_views = document["views"]
+    answered = [view for view in all_views if view.get("answered")]
+    own_digest = cell_text(find(document, "cluster", "view", "digest"))
+    agreeing = [view for view in answered if view.get("agrees", view.get("digest") == own_digest)]
+    not_asked = [view for view in all_views if view.get("asked") is False]
+    lines = [
+        f"VIEWS  {len(answered)} of {len(all_views)} members answered, {len(agreeing)} see the same"
+    ]
+    if not_asked:
+        lines[0] += f"; {len(not_asked)} not queried yet: run the command again"
+    for view in all_views:
+        if view in not_asked:
             continue
         name = cell_text(view.get("name"))
         if not view.get("answered"):
             lines.append(look.paint(f" {name}: no answer", "warning"))
             continue
-        if view in same and not view.get("disagreements"):
+        if view in agreeing and not view.get("disagreements"):
             continue
         sees = ", ".join(
             f"{count(number)} {cell_text(state)}"

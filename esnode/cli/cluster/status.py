@@ -138,16 +138,12 @@ def status(
         conditions = parse_conditions(fail_on)
         options = parse_status_options(ctx, part, **looks)
     path = "/v1/cluster" if view == "local" else "/v1/cluster?view=all"
-    if (
-        view == "local"
-        and not as_json
-        and (node or options.may_fold or part in ("racks", "summary"))
-    ):
-        path = _problems_path(*filter(None, [node]))
-    elif (
-        view == "local" and not as_json and (rack := _ONE_RACK.fullmatch(looks["expression"] or ""))
-    ):
-        path = _problems_path(rack[1])
+    if view == "local" and not as_json:
+        # A large cluster is faster to read if the nodes that will not be shown are left out.
+        if node or options.may_fold or part in ("racks", "summary"):
+            path = _problems_path(*filter(None, [node]))
+        elif rack := _ONE_RACK.fullmatch(looks["expression"] or ""):
+            path = _problems_path(rack[1])
     read = _reader(ctx, path, seconds_of("--timeout", timeout), options)
 
     def show(document: dict[str, Any], width: int | None) -> str:
@@ -193,11 +189,12 @@ def parse_status_options(
         is_wide=is_wide,
     )
     known = options.table_columns
+    chosen = None
+    if columns is not None:
+        chosen = tuple(find_column(name, known) for name in columns.split(",") if name.strip())
     return dataclasses.replace(
         options,
-        columns=None
-        if columns is None
-        else tuple(find_column(name, known) for name in columns.split(",") if name.strip()),
+        columns=chosen,
         condition=None if expression is None else parse_filter(expression, known),
         order=None if sort is None else parse_order(sort, known),
     )

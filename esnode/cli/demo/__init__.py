@@ -96,7 +96,8 @@ def demo(
         fail("--row and --no-budget: choose one", code=EXIT_USAGE)
     if row:
         racks = max(racks, 2)
-        nodes = 2 * racks if ctx.get_parameter_source("nodes") is ParameterSource.DEFAULT else nodes
+        if ctx.get_parameter_source("nodes") is ParameterSource.DEFAULT:
+            nodes = 2 * racks
     spec = hardware.removeprefix("simulated:")
     try:
         parse_spec(spec)
@@ -111,7 +112,7 @@ def demo(
     is_cluster = nodes > 1 or chaos or racks > 1
     watts = _budget_watts(budget, has_none=no_budget, is_cluster=is_cluster)
     for number in (signal.SIGTERM, signal.SIGHUP):  # stop the agents if the terminal closes
-        signal.signal(number, _end)
+        signal.signal(number, _exit_on_signal)
     folder = Path(tempfile.mkdtemp(prefix="esnode-demo-"))
     if is_tour:
         from esnode.cli.demo.tour import run_tour
@@ -121,7 +122,7 @@ def demo(
     if is_cluster:
         from esnode.cli.demo.screen import ClusterDemoOptions, show_cluster
 
-        wished = ClusterDemoOptions(
+        cluster_options = ClusterDemoOptions(
             nodes=max(nodes, racks, 2),
             racks=racks,
             hardware=spec,
@@ -133,7 +134,7 @@ def demo(
             has_chaos=chaos,
             has_row=row,
         )
-        show_cluster(ctx, folder, wished)
+        show_cluster(ctx, folder, cluster_options)
         return
     options = SingleNodeOptions(hardware=spec, is_once=once, as_json=as_json, seconds=seconds)
     _show_one(ctx, folder, options)
@@ -174,11 +175,11 @@ def _budget_watts(text: str | None, *, has_none: bool, is_cluster: bool) -> int 
         fail("--budget and --no-budget: choose one", code=EXIT_USAGE)
     try:
         return read_watts(text)
-    except BadQuantity as bad:
-        fail(f"--budget {bad}", code=EXIT_USAGE)
+    except BadQuantity as error:
+        fail(f"--budget {error}", code=EXIT_USAGE)
 
 
-def _end(number: int, frame: object) -> NoReturn:
+def _exit_on_signal(number: int, frame: object) -> NoReturn:
     sys.exit(128 + number)
 
 
@@ -188,23 +189,14 @@ def running_agent(folder: Path, hardware: str) -> Iterator[str]:
     from esnode.runtime.state_dir import announced_address
 
     command = [
-        sys.executable,
-        "-m",
-        "esnode",
-        "agent",
-        "--listen-address",
-        "127.0.0.1:0",
-        "--state-dir",
-        str(folder),
-        "--hardware",
-        f"simulated:{hardware}",
-        "--scrape-interval",
-        "1s",
-        "--enable-ipmi",
-        "false",
-        "--simulated-sensors",
-        "realistic",
-    ]
+        sys.executable, "-m", "esnode", "agent",
+        "--listen-address", "127.0.0.1:0",
+        "--state-dir", str(folder),
+        "--hardware", f"simulated:{hardware}",
+        "--scrape-interval", "1s",
+        "--enable-ipmi", "false",
+        "--simulated-sensors", "realistic",
+    ]  # fmt: skip
     log = folder / "agent.log"
     inherited_env = {
         name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")
@@ -247,7 +239,8 @@ def _show_once(ctx: click.Context, folder: Path, url: str, *, as_json: bool) -> 
 
     if sys.stderr.isatty():
         echo(f"agent at {url}; putting load on its GPUs ...", err=True)
-    apply_load(folder, SCENES[2][1])
+    _, load = SCENES[2]
+    apply_load(folder, load)
     time.sleep(SETTLE_SECONDS)
     document = fetch_status(url)
     if as_json:
@@ -269,13 +262,14 @@ def _show_live(
         if seconds is not None and passed >= seconds:
             return
         scene_index = int(passed / SCENE_SECONDS) % len(SCENES)
+        title, load = SCENES[scene_index]
         if scene_index != scene:
             scene = scene_index
-            apply_load(folder, SCENES[scene][1])
+            apply_load(folder, load)
         text = render(fetch_status(url), is_colored=wants_color(ctx))
-        head = f"esnode demo  {url}  {SCENES[scene][0]}  (Ctrl-C to exit)"
+        head = f"esnode demo  {url}  {title}  (Ctrl-C to exit)"
         if caption:
-            caption(f"Demo: {SCENES[scene][0]}. q exits. Web view: {url}/")
+            caption(f"Demo: {title}. q exits. Web view: {url}/")
         else:
             screen.draw(head, text)
         time.sleep(1.0)

@@ -11,6 +11,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 from pathlib import Path
+from typing import NamedTuple
 
 from cluster.base.structs import dataclass
 
@@ -63,8 +64,8 @@ class GpuLimitHistory:
     def in_force_watts(self, at_seconds: float) -> int | None:
         """Return the effective limit at an instant; None before the first."""
         obeyed: int | None = None
-        for number, (at, watts) in enumerate(self.limits):
-            if at + (self.spec.settle_seconds if number else 0.0) <= at_seconds:
+        for number, (requested_at, watts) in enumerate(self.limits):
+            if requested_at + (self.spec.settle_seconds if number else 0.0) <= at_seconds:
                 obeyed = watts
         return obeyed
 
@@ -101,7 +102,7 @@ class MachineHistory:
             lines.pop()  # ignore a partly written change
         whole = text.split(b"\n", len(lines))[: len(lines)]
         self._offset_bytes += sum(len(line) + 1 for line in whole)
-        return sum(self._take(line) for line in lines)
+        return sum(self._apply_line(line) for line in lines)
 
     def _read_boards(self) -> None:
         machine = json.loads(self._path.read_bytes())["state"]["machine"]
@@ -110,10 +111,10 @@ class MachineHistory:
             for value in machine["gpus"]
         }
 
-    def _take(self, line: dict[str, object]) -> int:
-        at = line["at_seconds"]
+    def _apply_line(self, line: dict[str, object]) -> int:
+        at_seconds = line["at_seconds"]
         event = line["event"]
-        assert isinstance(at, float | int)
+        assert isinstance(at_seconds, float | int)
         assert isinstance(event, dict)
         match line["change"]:
             case "limit":
@@ -125,7 +126,7 @@ class MachineHistory:
             case _:
                 limited = {}
         for uuid, watts in limited.items():
-            self.gpus[uuid].limits.append((float(at), watts))
+            self.gpus[uuid].limits.append((float(at_seconds), watts))
         return len(limited)
 
     def in_force_watts(self, at_seconds: float) -> int | None:
@@ -156,8 +157,23 @@ class BudgetCheckResult:
     """The first violations."""
 
 
+class _LimitChange(NamedTuple):
+    """A limit starts or ends to count. At one instant, starts sort before ends."""
+
+    at_seconds: float
+    is_end: bool
+    machine: int
+    uuid: str
+    watts: int
+
+
 class BudgetChecker:
-    """Checks that the power limits of a rack never exceed its budget."""
+    """Checks that the power limits of a rack never exceed its budget.
+
+    A limit counts from its request until its successor has settled, so a GPU can have several at
+    once, of which the highest counts. The checker goes through all starts and ends in time order,
+    keeps the sum up to date, and compares it with the budget at each of them.
+    """
 
     def __init__(
         self, paths: Iterable[Path], *, allowed_watts: float, since_seconds: float
@@ -166,15 +182,15 @@ class BudgetChecker:
         self.machines = [MachineHistory(path) for path in paths]
         self.allowed_watts = allowed_watts
         self.since_seconds = since_seconds
-        self._taken: dict[tuple[int, str], int] = {}
-        self._due: list[tuple[float, int, int, str, int]] = []
-        """Heap of (time, 0 for start or 1 for end, machine, GPU, watts)."""
+        self._queued_counts: dict[tuple[int, str], int] = {}
+        self._changes: list[_LimitChange] = []
+        """A heap of the changes that are not applied yet."""
         self._in_force: dict[tuple[int, str], list[int]] = {}
         self._sum_watts = 0
         self._has_started = False
         self._instants = 0
-        self._over = 0
-        self._overs: list[BudgetViolation] = []
+        self._violation_count = 0
+        self._violations: list[BudgetViolation] = []
         self._worst_watts: float | None = None
 
     def poll(self, now_seconds: float) -> BudgetCheckResult:
@@ -185,7 +201,7 @@ class BudgetChecker:
         """
         self._read()
         self._check_until(now_seconds - LATE_SECONDS)
-        return self._verdict()
+        return self._result()
 
     def conclude(self) -> BudgetCheckResult:
         """Recheck the complete history, after all writers have stopped."""
@@ -194,38 +210,41 @@ class BudgetChecker:
         )
         self._read()
         whole.machines = self.machines
-        whole._take_limits()
+        whole._queue_limits()
         whole._check_until(math.inf)
-        return whole._verdict()
+        return whole._result()
 
     def _read(self) -> None:
         for machine in self.machines:
             machine.read()
-        self._take_limits()
+        self._queue_limits()
 
-    def _take_limits(self) -> None:
-        """Queue new limits. The previous one ends when they settle; the highest active one
-        counts.
-        """
+    def _queue_limits(self) -> None:
+        """Queue the start of each new limit, and the end of the limit before it."""
         for number, machine in enumerate(self.machines):
             for uuid, gpu in machine.gpus.items():
                 key = (number, uuid)
                 limits = gpu.limits
-                for index in range(self._taken.get(key, 0), len(limits)):
-                    at, watts = limits[index]
-                    heapq.heappush(self._due, (at, 0, number, uuid, watts))
+                for index in range(self._queued_counts.get(key, 0), len(limits)):
+                    at_seconds, watts = limits[index]
+                    heapq.heappush(
+                        self._changes, _LimitChange(at_seconds, False, number, uuid, watts)
+                    )
                     if index:
-                        end = at + gpu.spec.settle_seconds
-                        heapq.heappush(self._due, (end, 1, number, uuid, limits[index - 1][1]))
-                self._taken[key] = len(limits)
+                        _, old_watts = limits[index - 1]
+                        end = at_seconds + gpu.spec.settle_seconds
+                        heapq.heappush(
+                            self._changes, _LimitChange(end, True, number, uuid, old_watts)
+                        )
+                self._queued_counts[key] = len(limits)
 
     def _check_until(self, until_seconds: float) -> None:
-        while self._due and self._due[0][0] <= until_seconds:
-            at = self._due[0][0]
-            self._check_start(at)
-            self._change_all(at, is_end=False)
-            self._check(at)  # limits that start and end at the same instant overlap
-            self._change_all(at, is_end=True)
+        while self._changes and self._changes[0].at_seconds <= until_seconds:
+            at_seconds = self._changes[0].at_seconds
+            self._check_start(at_seconds)
+            self._change_all(at_seconds, is_end=False)
+            self._check(at_seconds)  # limits that start and end at the same instant overlap
+            self._change_all(at_seconds, is_end=True)
         self._check_start(until_seconds)
 
     def _check_start(self, before_seconds: float) -> None:
@@ -236,9 +255,13 @@ class BudgetChecker:
 
     def _change_all(self, at_seconds: float, *, is_end: bool) -> None:
         """Apply all starts, or all ends, of one instant. Starts sort first."""
-        while self._due and self._due[0][:2] == (at_seconds, int(is_end)):
-            _, _, number, uuid, watts = heapq.heappop(self._due)
-            self._change(number, uuid, watts, is_end=is_end)
+        while (
+            self._changes
+            and self._changes[0].at_seconds == at_seconds
+            and self._changes[0].is_end == is_end
+        ):
+            change = heapq.heappop(self._changes)
+            self._change(change.machine, change.uuid, change.watts, is_end=is_end)
 
     def _change(self, number: int, uuid: str, watts: int, *, is_end: bool) -> None:
         claims = self._in_force.setdefault((number, uuid), [])
@@ -256,22 +279,22 @@ class BudgetChecker:
         self._instants += 1
         self._worst_watts = max(watts, self._worst_watts or 0.0)
         if watts > self.allowed_watts + OVER_WATTS:
-            self._over += 1
-            if len(self._overs) < OVER_KEPT_MAX:
-                self._overs.append(BudgetViolation(at_seconds=at_seconds, watts=watts))
+            self._violation_count += 1
+            if len(self._violations) < OVER_KEPT_MAX:
+                self._violations.append(BudgetViolation(at_seconds=at_seconds, watts=watts))
 
     def _watts(self) -> float:
         """Return the total possible inlet power."""
         chassis = sum(machine.chassis_watts for machine in self.machines)
         return (self._sum_watts + chassis) / SUPPLY_RATIO
 
-    def _verdict(self) -> BudgetCheckResult:
+    def _result(self) -> BudgetCheckResult:
         return BudgetCheckResult(
             instants=self._instants,
-            over=self._over,
+            over=self._violation_count,
             worst_watts=self._worst_watts,
             now_watts=self._watts() if self._in_force else None,
-            overs=tuple(self._overs),
+            overs=tuple(self._violations),
         )
 
 

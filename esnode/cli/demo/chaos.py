@@ -35,7 +35,7 @@ class Chaos:
         victim = self._victim
         if victim is not None:
             if now >= victim.until_seconds:
-                self._mend(victim.machine)
+                self._restore(victim.machine)
                 self._victim = None
                 self._next_seconds = now + UP_SECONDS
         elif self._next_seconds is None:
@@ -46,7 +46,7 @@ class Chaos:
     def end(self) -> None:
         """Restore the current victim."""
         if self._victim is not None:
-            self._mend(self._victim.machine)
+            self._restore(self._victim.machine)
             self._victim = None
 
     def _inject_fault(self, now: float) -> _Victim | None:
@@ -63,7 +63,7 @@ class Chaos:
         self.events.append(f"{machine.name} is killed with -9")
         return _Victim(machine=machine, until_seconds=now + DOWN_SECONDS)
 
-    def _mend(self, machine: DemoNode) -> None:
+    def _restore(self, machine: DemoNode) -> None:
         if machine.is_frozen:
             machine.thaw()
             self.events.append(f"{machine.name} is resumed")

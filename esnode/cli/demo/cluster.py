@@ -87,45 +87,25 @@ class DemoNode:
         if not profile.exists():
             profile.write_text(PROFILE, encoding="utf-8")
         command = [
-            sys.executable,
-            "-m",
-            "esnode",
-            "agent",
-            "--listen-address",
-            "127.0.0.1:0",
-            "--cluster-bind",
-            "127.0.0.1:0",
-            "--state-dir",
-            str(self.folder),
-            "--hardware",
-            f"simulated:{self.hardware}",
-            "--scrape-interval",
-            "1s",
-            "--simulated-sensors",
-            "realistic",
-            "--enable-ipmi",
-            "false",
-            "--enable-app",
-            "false",
-            "--power-rest-watts",
-            str(self.rest_watts),
-            "--jobs-from-peers",
-            "all",
-            "--control-thermal",
-            "enforce",
-            "--control-migration",
-            "enforce",
-            "--control-settle",
-            "5s",
-            "--checkpoint-free-gib",
-            "0",
-            "--efficiency-profile-path",
-            str(profile),
-            "--enforcement-mode",
-            "enforce",
-            "--enforcement-interval",
-            "1s",
-        ]
+            sys.executable, "-m", "esnode", "agent",
+            "--listen-address", "127.0.0.1:0",
+            "--cluster-bind", "127.0.0.1:0",
+            "--state-dir", str(self.folder),
+            "--hardware", f"simulated:{self.hardware}",
+            "--scrape-interval", "1s",
+            "--simulated-sensors", "realistic",
+            "--enable-ipmi", "false",
+            "--enable-app", "false",
+            "--power-rest-watts", str(self.rest_watts),
+            "--jobs-from-peers", "all",
+            "--control-thermal", "enforce",
+            "--control-migration", "enforce",
+            "--control-settle", "5s",
+            "--checkpoint-free-gib", "0",
+            "--efficiency-profile-path", str(profile),
+            "--enforcement-mode", "enforce",
+            "--enforcement-interval", "1s",
+        ]  # fmt: skip
         inherited_env = {
             name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")
         }
@@ -222,7 +202,8 @@ class DemoCluster:
             show_progress(f"{machine.name} is joining rack {machine.rack} through {address}")
         for number, machine in enumerate(self.machines):
             self._address_of(machine)
-            apply_load(machine.folder, SCENES[1 + number % 3][1])
+            _, load = SCENES[1 + number % 3]
+            apply_load(machine.folder, load)
 
     def _address_of(self, machine: DemoNode) -> str:
         """Wait for the agent to start and return its gossip address."""

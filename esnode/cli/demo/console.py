@@ -66,9 +66,8 @@ def demo_console(
         if not closing.is_set():
             signal.pthread_kill(main_thread, signal.SIGINT)
 
-    signal.signal(
-        signal.SIGINT, signal.default_int_handler
-    )  # it may have been inherited as ignored
+    # The signal may have been inherited as ignored.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     threading.Thread(target=interrupt_on_exit, daemon=True).start()
     try:
         with redirect_stdout(output), redirect_stderr(output):

@@ -45,47 +45,51 @@ class MigrationScenario:
         self._machines = machines
         self._program = folder / "counter.py"
         self._job = make_job_id(unix_seconds(), random.Random(secrets.randbits(64)))
-        self._is_handed_in = False
-        self._at: DemoNode | None = None
+        self._is_submitted = False
+        self._owner: DemoNode | None = None
         self._since_seconds = 0.0
         """When the job started on its current node."""
-        self._hot: DemoNode | None = None
+        self._overheated: DemoNode | None = None
         self.events: list[str] = []
 
     def play(self, now: float) -> None:
         """Advance the scenario: submit the job, track it, and fail or repair fans."""
-        if not self._is_handed_in:
-            self._is_handed_in = self._hand_in(self._machines[0])
+        if not self._is_submitted:
+            self._is_submitted = self._submit(self._machines[0])
             return
-        at, document = self._find()
-        if at is None:
+        owner, document = self._find()
+        if owner is None:
             return
-        if at is not self._at:
-            self._arrive(at, document, now)
-        lasts = now - self._since_seconds
-        if self._hot is not None and self._hot is not at and lasts >= COOL_SECONDS:
-            _cool(self._hot, 1.0)
-            self.events.append(f"the fans of {self._hot.name} are repaired")
-            self._hot = None
-        elif self._hot is None and lasts >= HEAT_AFTER_SECONDS:
-            _cool(at, BAD_COOLING_RATIO)
-            self.events.append(f"the fans of {at.name} fail, where job counter runs")
-            self._hot = at
+        if owner is not self._owner:
+            self._record_arrival(owner, document, now)
+        running_seconds = now - self._since_seconds
+        if (
+            self._overheated is not None
+            and self._overheated is not owner
+            and running_seconds >= COOL_SECONDS
+        ):
+            _set_cooling(self._overheated, 1.0)
+            self.events.append(f"the fans of {self._overheated.name} are repaired")
+            self._overheated = None
+        elif self._overheated is None and running_seconds >= HEAT_AFTER_SECONDS:
+            _set_cooling(owner, BAD_COOLING_RATIO)
+            self.events.append(f"the fans of {owner.name} fail, where job counter runs")
+            self._overheated = owner
 
-    def _arrive(self, at: DemoNode, document: dict[str, Any], now: float) -> None:
+    def _record_arrival(self, owner: DemoNode, document: dict[str, Any], now: float) -> None:
         epoch = document["epoch"]
-        if self._at is None:
-            self.events.append(f"job counter is running on {at.name}")
+        if self._owner is None:
+            self.events.append(f"job counter is running on {owner.name}")
         else:
-            first = _first_step(at, self._job)
+            first = _first_step(owner, self._job)
             self.events.append(
-                f"job counter migrated from {self._at.name} to {at.name} and resumed at step "
+                f"job counter migrated from {self._owner.name} to {owner.name} and resumed at step "
                 f"{first} (generation {epoch})"
             )
-        self._at = at
+        self._owner = owner
         self._since_seconds = now
 
-    def _hand_in(self, machine: DemoNode) -> bool:
+    def _submit(self, machine: DemoNode) -> bool:
         self._program.write_text(PROGRAM)
         spec = {
             "name": "counter",
@@ -104,7 +108,7 @@ class MigrationScenario:
     def _find(self) -> tuple[DemoNode | None, dict[str, Any]]:
         for machine in self._machines:
             document = machine.ask(PATH, JOBS_SCHEMA) if machine.is_running else None
-            for job in () if document is None else document["jobs"]:
+            for job in document["jobs"] if document else ():
                 if job["id"] == self._job and job["state"] == "running":
                     return machine, job
         return None, {}
@@ -119,12 +123,12 @@ def _first_step(machine: DemoNode, job: str) -> str:
     return lines[0] if lines else "?"
 
 
-def _cool(machine: DemoNode, ratio: float) -> None:
+def _set_cooling(machine: DemoNode, ratio: float) -> None:
     from esnode.drivers.simulated.machine import CoolingSet
     from esnode.drivers.simulated.store import Store
 
     store = Store(machine.folder / MACHINE_FILE)
     store.change(
-        lambda found: [CoolingSet(gpu=gpu.uuid, cooling_ratio=ratio) for gpu in found.gpus],
+        lambda hardware: [CoolingSet(gpu=gpu.uuid, cooling_ratio=ratio) for gpu in hardware.gpus],
         cause="demo",
     )

@@ -53,7 +53,7 @@ class DemoRacks:
         self._demo = demo
         self._wanted_watts = budget_watts
         self._has_row = has_row
-        self._witnesses: dict[str, BudgetChecker] = {}
+        self._checkers: dict[str, BudgetChecker] = {}
         self._budgets_watts: dict[str, int] = {}
         self._turn = -1
         self._shift_seconds: float | None = None
@@ -84,12 +84,11 @@ class DemoRacks:
         for rack, machines in self._groups().items():
             for machine in machines:
                 self._wait_protected(rack, machine)
-            margin = (
-                1.0 - _rack_spec(rack, machines, (lowest, highest), None).margin_ppm / 1_000_000
-            )
-            self._witnesses[rack] = BudgetChecker(
+            spec = _rack_spec(rack, machines, (lowest, highest), None)
+            usable_ratio = 1.0 - spec.margin_ppm / 1_000_000
+            self._checkers[rack] = BudgetChecker(
                 [machine.hardware_path for machine in machines],
-                allowed_watts=self._budgets_watts[rack] * margin,
+                allowed_watts=self._budgets_watts[rack] * usable_ratio,
                 since_seconds=boottime_seconds(),
             )
 
@@ -97,7 +96,8 @@ class DemoRacks:
         """Give the row the floors, and part of what the racks have above them."""
         floors = _rack_spec(ROW, self._demo.machines, range_watts, None, 0.0).budget_watts
         above = max(ROUND_WATTS, DYNAMIC_RATIO * (sum(self._budgets_watts.values()) - floors))
-        watts = self._budgets_watts[ROW] = floors + round(above / ROUND_WATTS) * ROUND_WATTS
+        watts = floors + round(above / ROUND_WATTS) * ROUND_WATTS
+        self._budgets_watts[ROW] = watts
         plan = partial(
             plan_domain,
             session,
@@ -140,12 +140,16 @@ class DemoRacks:
         self._turn += 1
         working: list[str] = []
         groups = list(self._demo.racks().values())
-        step = len(groups[0]) if self._has_row else 1  # in a row, the load moves by whole racks
-        for machines in [list(chain(*groups))] if self._has_row else groups:
+        step = 1
+        if self._has_row:  # in a row, the load moves by whole racks
+            step = len(groups[0])
+            groups = [list(chain(*groups))]
+        for machines in groups:
             for index, machine in enumerate(machines):
                 is_busy = (index - step * self._turn) % len(machines) < (len(machines) + 1) // 2
                 _set_load(machine, is_busy=is_busy)
-                working += [machine.name] if is_busy else []
+                if is_busy:
+                    working.append(machine.name)
         return f"load moves to {', '.join(working)}"
 
     def states(self) -> list[DemoRackState]:
@@ -155,18 +159,18 @@ class DemoRacks:
                 rack=rack,
                 budget_watts=self._budgets_watts[rack],
                 document=next(filter(None, map(partial(_power_of, rack), machines)), None),
-                verdict=self._witnesses[rack].poll(boottime_seconds()),
+                verdict=self._checkers[rack].poll(boottime_seconds()),
             )
             for rack, machines in self._groups().items()
         ]
 
     def conclude(self) -> dict[str, BudgetCheckResult]:
         """Recheck the complete hardware history of every rack."""
-        return {rack: witness.conclude() for rack, witness in self._witnesses.items()}
+        return {rack: checker.conclude() for rack, checker in self._checkers.items()}
 
     def allowed_watts(self, rack: str) -> float:
         """The budget of a rack, less its margin."""
-        return self._witnesses[rack].allowed_watts
+        return self._checkers[rack].allowed_watts
 
 
 def _rack_spec(
@@ -181,9 +185,9 @@ def _rack_spec(
 
     lowest, highest = range_watts
     if budget_watts is None:
-        each = lowest + ratio * (highest - lowest)
-        margin = 1.0 - MARGIN_PPM_DEFAULT / 1_000_000
-        budget_watts = round(len(machines) * each / margin / ROUND_WATTS) * ROUND_WATTS
+        node_watts = lowest + ratio * (highest - lowest)
+        usable_ratio = 1.0 - MARGIN_PPM_DEFAULT / 1_000_000
+        budget_watts = round(len(machines) * node_watts / usable_ratio / ROUND_WATTS) * ROUND_WATTS
     return RackSpec(
         domain_id=domain_id_of(rack),
         budget_watts=budget_watts,
@@ -220,7 +224,7 @@ def _power_of(rack: str, machine: DemoNode) -> dict[str, Any] | None:
     """Return a machine's power document with only the budget of this rack or row."""
     if (power := _power(machine)) is None:
         return None
-    domains = [one for one in power["currencies"] if one["currency"] == domain_id_of(rack)]
+    domains = [domain for domain in power["currencies"] if domain["currency"] == domain_id_of(rack)]
     return power | {"currencies": domains}
 
 

@@ -102,12 +102,12 @@ def _show_once(
     if racks is not None:
         racks.shift(monotonic_seconds())
         time.sleep(FOLLOW_SECONDS)
-    document, seen = _wait_until_healthy(demo, racks)
+    document, states = _wait_until_healthy(demo, racks)
     if options.as_json:
         echo(json.dumps(document, indent=2))
         return exit_code(document, None)
     echo_colored(render(cast("ClusterStatus", document), StatusOptions(style=style)))
-    for rack in seen:
+    for rack in states:
         echo_colored(f"\n{_rack_text(rack, style)}\n{_verdict_text(rack, style)}")
     is_over = racks is not None and _conclude(racks)
     return EXIT_DEGRADED if is_over else exit_code(document, None)
@@ -125,7 +125,8 @@ def _wait_until_healthy(
         document = demo.settled(has_budget=racks is not None)
         states = [] if racks is None else racks.states()
         is_verified = all(
-            state.document and all(one["grade"] == "A" for one in state.document["currencies"])
+            state.document
+            and all(domain["grade"] == "A" for domain in state.document["currencies"])
             for state in states
         )
         if (is_verified and not exit_code(document, None)) or monotonic_seconds() > deadline:
@@ -142,7 +143,7 @@ def _show_live(
     folder: Path,
 ) -> int:
     chaos = Chaos(demo.machines, random.Random(secrets.randbits(64)))
-    traveller = MigrationScenario(demo.machines, folder)
+    scenario = MigrationScenario(demo.machines, folder)
     events: list[str] = []
     started = monotonic_seconds()
     try:
@@ -150,11 +151,11 @@ def _show_live(
             now = monotonic_seconds()
             if options.has_chaos:
                 chaos.play(now)
-            moved = None if racks is None else racks.shift(now)
-            traveller.play(now)
-            events += [*chaos.events, *([moved] if moved else []), *traveller.events]
+            load_shift = None if racks is None else racks.shift(now)
+            scenario.play(now)
+            events += [*chaos.events, *([load_shift] if load_shift else []), *scenario.events]
             chaos.events.clear()
-            traveller.events.clear()
+            scenario.events.clear()
             del events[:-EVENTS_SHOWN]
             if isinstance(screen, Screen):
                 _draw(demo, racks, screen, style, events)
@@ -163,8 +164,8 @@ def _show_live(
                 over = "".join(
                     f"{rack.rack} exceeded its budget. " for rack in checks if rack.verdict.over
                 )
-                news = events[-1].rstrip(".") if events else "q exits"
-                screen(f"Demo: {over}{news}. Web view: {demo.machines[0].web_address}")
+                latest = events[-1].rstrip(".") if events else "q exits"
+                screen(f"Demo: {over}{latest}. Web view: {demo.machines[0].web_address}")
             time.sleep(1.0)
     except KeyboardInterrupt:
         pass
@@ -179,23 +180,23 @@ def _show_live(
 def _draw(
     demo: DemoCluster, racks: DemoRacks | None, screen: Screen, style: TableStyle, events: list[str]
 ) -> None:
-    seen = demo.document()
-    if seen is None:
+    answer = demo.document()
+    if answer is None:
         return
-    name, document = seen
+    name, document = answer
     head = (
         f"esnode demo  {len(demo.machines)} agents on this machine; view from {name}  (Ctrl-C to "
         "exit)"
     )
-    looked = [] if racks is None else racks.states()
+    states = [] if racks is None else racks.states()
     # Rack tables come last, because a small terminal cuts off the end.
     viewer = next(machine for machine in demo.machines if machine.name == name)
     blocks = [
         f"Web view: {viewer.web_address}",
-        "\n".join(f"{rack.rack}: {_verdict_text(rack, style)}" for rack in looked),
+        "\n".join(f"{rack.rack}: {_verdict_text(rack, style)}" for rack in states),
         _cluster_text(document, style, has_budget=racks is not None),
         "\n".join(events),
-        *(_rack_text(rack, style) for rack in looked),
+        *(_rack_text(rack, style) for rack in states),
     ]
     screen.draw(head, "\n\n".join(block for block in blocks if block))
 
@@ -212,11 +213,9 @@ def _cluster_text(document: dict[str, Any], style: TableStyle, *, has_budget: bo
 def _rack_text(rack: DemoRackState, style: TableStyle) -> str:
     from esnode.cli.power.screen import render as render_power
 
-    return (
-        "no agent in this rack responds"
-        if rack.document is None
-        else render_power(cast("NodePowerStatus", rack.document), style)
-    )
+    if rack.document is None:
+        return "no agent in this rack responds"
+    return render_power(cast("NodePowerStatus", rack.document), style)
 
 
 def _verdict_text(rack: DemoRackState, style: TableStyle) -> str:

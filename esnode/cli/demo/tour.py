@@ -82,14 +82,12 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
                 tour.run(caption)
                 has_passed = True
                 if caption:
+                    hint = "j: jobs, t: events, q: quit."
+                    if keep_running:
+                        hint = f"Use --state-dir {state_dir} in commands."
                     caption(
-                        "Demo passed: the job resumed and the budget held. "
-                        + (
-                            f"Use --state-dir {state_dir} in commands."
-                            if keep_running
-                            else "j: jobs, t: events, q: quit."
-                        )
-                        + f" Web view: {demo.machines[0].web_address}"
+                        f"Demo passed: the job resumed and the budget held. {hint}"
+                        f" Web view: {demo.machines[0].web_address}"
                     )
                     signal.pause()
             if keep_running:
@@ -116,8 +114,9 @@ def resumed_step(progress: list[tuple[str, int]]) -> int:
     starts = [index for index, (event, _) in enumerate(progress) if event == "start"]
     if len(starts) != 2:
         raise DemoFailed(f"the job started {len(starts)} times instead of twice")
-    before = progress[: starts[1]]
-    ((_, resumed), *after) = progress[starts[1] :]
+    _, restart = starts
+    before = progress[:restart]
+    (_, resumed), *after = progress[restart:]
     if [step for event, step in before if event == "checkpoint"][-1:] != [resumed]:
         raise DemoFailed(f"the job restarted at step {resumed}, not at its last checkpoint")
     steps = [step for event, step in after if event == "step"]
@@ -127,11 +126,16 @@ def resumed_step(progress: list[tuple[str, int]]) -> int:
 
 
 class _Tour:
-    """The steps of the demo, on a cluster whose agents have started."""
+    """The steps of the demo, on a cluster whose agents have started.
+
+    `create_budget` prepares the rack. `run` then submits two jobs, breaks a fan under one of them,
+    waits until the agents have migrated that job, and checks the result.
+    """
 
     def __init__(self, demo: DemoCluster, folder: Path, started: float) -> None:
         self._caption: Caption | None = None
-        self._stable_at = self._capped_since = 0.0
+        self._stable_at = 0.0
+        self._capped_since = 0.0
         self._demo = demo
         self._folder = folder
         self._started = started
@@ -149,7 +153,8 @@ class _Tour:
         self._demo.settled(has_budget=True)
 
     def run(self, caption: Caption | None) -> None:
-        self._caption, machines = caption, self._demo.machines
+        self._caption = caption
+        machines = self._demo.machines
         (rack,) = self._racks.states()
         nodes = self._demo.settled(has_budget=True)["nodes"]
         uncapped = sum(node["power"]["highest_watts"]["value"] for node in nodes)
@@ -224,8 +229,10 @@ class _Tour:
         self._narrate(f"Simulating a fan failure on {machine.name}, under job train.")
 
         def warning() -> dict[str, Any] | None:
-            found = (machine.ask() or {}).get("warnings", ())
-            return next((entry for entry in found if entry["code"] == "gpu-overheating"), None)
+            all_warnings = (machine.ask() or {}).get("warnings", ())
+            return next(
+                (entry for entry in all_warnings if entry["code"] == "gpu-overheating"), None
+            )
 
         reported = self._wait(warning, "the GPU did not overheat")
         self._narrate(
@@ -243,19 +250,22 @@ class _Tour:
     def _show_nodes(self, title: str) -> None:
         time.sleep(REBALANCE_SECONDS)
         jobs = self._running_jobs()
+
+        def jobs_on(node_name: str) -> str:
+            return ", ".join(
+                f"{name} (step {step})"
+                for name, job in jobs.items()
+                if job["machine"].name == node_name
+                for _, step in self._progress(name)[-1:]
+            )
+
         rows = [
             [
                 node["name"],
                 number(node["power"]["draw_watts"]["value"], " W"),
                 number(node["power"]["cap_watts"]["value"], " W"),
                 number(node["gpus"]["temperature_max_celsius"]["value"], " C"),
-                ", ".join(
-                    f"{name} (step {step})"
-                    for name, job in jobs.items()
-                    if job["machine"].name == node["name"]
-                    for _, step in self._progress(name)[-1:]
-                )
-                or "none",
+                jobs_on(node["name"]) or "none",
             ]
             for node in self._demo.settled()["nodes"]
         ]

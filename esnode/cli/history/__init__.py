@@ -126,6 +126,6 @@ def _csv(document: Mapping[str, Any]) -> str:
     for series in document["series"]:
         key = series_key(series["name"], series["labels"])
         for at_ms, value in series["points"]:
-            at = datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
-            writer.writerow((at.replace("+00:00", "Z"), key, value))
+            timestamp = datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
+            writer.writerow((timestamp.replace("+00:00", "Z"), key, value))
     return output.getvalue()

@@ -29,15 +29,12 @@ def render_charts(
         low = min(0, *(other["min"] for other in family))
         high = max(other["max"] for other in family)
         values = dict(series["points"])
-        lines += [
-            one_line(series_key(series["name"], series["labels"]))
-            + (" per second" if is_rate else ""),
-            " " * AXIS_WIDTH
-            + "  ".join(
-                f"{name} {_short(series[name])}" for name in ("min", "mean", "max", "last")
-            ),
-            *_bars([values.get(at_ms) for at_ms in columns], low, high, max(2, 10 // len(shown))),
-        ]
+        title = one_line(series_key(series["name"], series["labels"]))
+        figures = (f"{name} {_short(series[name])}" for name in ("min", "mean", "max", "last"))
+        lines.append(f"{title} per second" if is_rate else title)
+        lines.append(" " * AXIS_WIDTH + "  ".join(figures))
+        height = max(2, 10 // len(shown))
+        lines += _bars([values.get(at_ms) for at_ms in columns], low, high, height)
     start = utc_text(from_ms / 1000)
     end = utc_text(document["to_ms"] / 1000)
     lines += [

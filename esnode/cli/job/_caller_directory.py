@@ -47,12 +47,12 @@ def local_references(command: Sequence[str], *, own_folder: str | None = None) -
     """
     if container := container_command(command):
         return list(_container_references(container))
-    found = [os.path.relpath(script) for script in local_scripts(command, ".")]
+    paths = [os.path.relpath(script) for script in local_scripts(command, ".")]
     for name in _names(command):
         is_local = name and not name.startswith(("/", "~")) and os.path.exists(name)
         if is_local and not (own_folder and _is_within(name, own_folder)):
-            found.append(name)
-    return found
+            paths.append(name)
+    return paths
 
 
 def absent_script(command: Sequence[str], folder: str) -> str | None:
@@ -82,8 +82,8 @@ def _names(command: Sequence[str]) -> Iterator[str]:
     programs = {os.path.basename(word) for word in command}
     for before, word in pairwise(("", *command)):
         if word in ("cd", "pushd"):
-            target = command[list(command).index(word) + 1 :][:1]
-            yield from target
+            # Later paths are relative to the new directory, so only that one is a reference.
+            yield from command[list(command).index(word) + 1 :][:1]
             return
         yield from _PROJECT_FILES.get(os.path.basename(word), ())
         if word in scripts:

@@ -38,18 +38,9 @@ _PASSED = (
     "NEPTUNE_*", "CLEARML_*", "NGC_*", "KAGGLE_*", "OPENAI_*",
 )  # fmt: skip
 _SET_BY_AGENT = (
-    *RESERVED,
-    "HIP_VISIBLE_DEVICES",
-    "ZE_AFFINITY_MASK",
-    "HOME",
-    "USER",
-    "LOGNAME",
-    "PWD",
-    "TERM",
-    "OLDPWD",
-    "SHLVL",
-    "_",
-)
+    *RESERVED, "HIP_VISIBLE_DEVICES", "ZE_AFFINITY_MASK", "HOME", "USER", "LOGNAME", "PWD", "TERM",
+    "OLDPWD", "SHLVL", "_",
+)  # fmt: skip
 _INTERACTIVE_ONLY = ("PYTHONSTARTUP", "PYTHONINSPECT", "CONDA_PROMPT_MODIFIER")
 _SCRIPT_NAME = re.compile(r"(?i)\.(py|sh|bash|sbatch|slurm|R|jl)$|makefile$|justfile$")
 _SCRIPT_CHARACTERS_MAX = 1_000_000

@@ -44,10 +44,8 @@ def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
     if as_json:
         echo(json.dumps(document, indent=2))
     else:
-        echo(
-            screen
-            or ("no jobs" if is_all else "no queued or running jobs (--all includes finished jobs)")
-        )
+        empty = "no jobs" if is_all else "no queued or running jobs (--all includes finished jobs)"
+        echo(screen or empty)
         for line in missing:
             note(line)
 
@@ -70,5 +68,7 @@ def job_table(found: list[dict[str, Any]], *, is_wide: bool = False) -> str:
         [*(column.write(job, Units.AUTO) for column in columns[:-1]), job["why"]] for job in found
     ]
     header = [column.name for column in columns]
-    right = [at for at, column in enumerate(columns) if column.is_right and column.name != "AGE"]
+    right = [
+        index for index, column in enumerate(columns) if column.is_right and column.name != "AGE"
+    ]
     return table(header, rows, right=right)

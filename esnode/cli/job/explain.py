@@ -58,21 +58,25 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     if document["phase"] == "gone" and document["to_node"]:
         document["to_node"] = fetch_trace(endpoint, document["id"])["node_name"]
     explained = _explained(endpoint, document)
-    places = _fetch_candidates(endpoint, document)
+    candidates = _fetch_candidates(endpoint, document)
     for node in located.nodes[:-1]:
         if not node.is_remote:  # the node that placed the job knows why
-            places = places or _fetch_candidates(node.endpoint, document)
+            candidates = candidates or _fetch_candidates(node.endpoint, document)
     decisions, indices = _decisions(endpoint, document["id"])
     if as_json:
         document = without_values(document)
-        echo(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))
+        echo(
+            json.dumps({**explained, "job": document, "places": candidates, "decisions": decisions})
+        )
         return
     # For a finished job, show only the actions that were executed.
-    meant = [decision for decision in decisions if decision["ticket"] or document["phase"] in HELD]
+    shown_decisions = [
+        decision for decision in decisions if decision["ticket"] or document["phase"] in HELD
+    ]
     decision_lines = dict.fromkeys(
-        named_gpus(_decision_line(entry, document["id"]), indices) for entry in meant
+        named_gpus(_decision_line(entry, document["id"]), indices) for entry in shown_decisions
     )
-    candidate_lines = _candidate_lines(places)
+    candidate_lines = _candidate_lines(candidates)
     power = [f"  {power_cap_line(explained['power_cap'])}"] if explained.get("power_cap") else []
     for line in (
         *_state_lines(document),
@@ -122,15 +126,15 @@ def _fetch_candidates(endpoint: "AgentEndpoint", document: dict[str, Any]) -> di
     return response if response["options"] else None
 
 
-def _candidate_lines(places: dict[str, Any] | None) -> list[str]:
+def _candidate_lines(candidates: dict[str, Any] | None) -> list[str]:
     """Format the placement candidates."""
-    if places is None:
+    if candidates is None:
         return []
-    head = f"  placement candidates, {duration(places['age_seconds'])} ago:"
-    lines = [f"    {line}" for line in places_table(places["options"]).split("\n")]
-    if places["silent"]:
-        lines.append(f"    no answer: {', '.join(places['silent'])}")
-    if others := places.get("not_asked_count"):
+    head = f"  placement candidates, {duration(candidates['age_seconds'])} ago:"
+    lines = [f"    {line}" for line in places_table(candidates["options"]).split("\n")]
+    if candidates["silent"]:
+        lines.append(f"    no answer: {', '.join(candidates['silent'])}")
+    if others := candidates.get("not_asked_count"):
         lines.append(f"    not queried: {others} more (too small, full, or over the query limit)")
     return [head, *lines]
 
@@ -161,8 +165,8 @@ def _state_lines(document: dict[str, Any]) -> list[str]:
     elif document["phase"] == "ended":
         lines = [f"{name} has ended: {job_state(document)}."]
     else:
-        on = f" on {document['node_name']}" if document.get("node_name") else ""
-        lines = [f"{name} is {document['state']}{on}."]
+        place = f" on {document['node_name']}" if document.get("node_name") else ""
+        lines = [f"{name} is {document['state']}{place}."]
     if document["phase"] == "queued" and not document["waits"]:
         lines.append("The scheduler will evaluate it within a second.")
     lines += [f"  waits: {line}" for line in document["waits"]]
@@ -235,9 +239,9 @@ def _gpus(explained: dict[str, Any]) -> list[str]:
     for gpu in explained.get("gpus", ()):
         margin = gpu["margin_celsius"]
         side = "below" if margin is None or margin >= 0 else "above"
-        cool = "" if margin is None else f", {abs(margin):.0f} C {side} its limit"
-        word = "runs this job" if gpu["is_its"] else gpu["refusal"] or f"is free{cool}"
-        lines.append(f"    GPU {gpu['index']} {word}{cool if gpu['is_its'] else ''}")
+        margin_text = "" if margin is None else f", {abs(margin):.0f} C {side} its limit"
+        state = "runs this job" if gpu["is_its"] else gpu["refusal"] or f"is free{margin_text}"
+        lines.append(f"    GPU {gpu['index']} {state}{margin_text if gpu['is_its'] else ''}")
     shared = SHARED.get(explained.get("gpus_share", ""))
     return lines + ([f"  its GPUs {shared}"] if shared else [])
 

@@ -78,42 +78,43 @@ def logs(
     Each node keeps `logs.files` files of `logs.size`; older output is deleted.
     """
     if count is not None and tail_lines is None:
-        option = next(one for one in ctx.command.params if one.name == "count")
+        option = next(param for param in ctx.command.params if param.name == "count")
         if count.isdecimal() or count.lower() == "all":
             tail_lines = _line_count(ctx, option, count)
         else:
             tail_bytes = click.types.convert_type(SIZE).convert(count, option, ctx)
-    groups = locate_job(ctx, socket_path, job, with_history=True)
-    reader = _Reader(groups.id)
+    located = locate_job(ctx, socket_path, job, with_history=True)
+    reader = _Reader(located.id)
     with until_interrupted():
         if tail_lines is None:
-            data = reader.read(groups.nodes, tail_bytes).encode()
+            data = reader.read(located.nodes, tail_bytes).encode()
             if len(data) >= tail_bytes == TAIL_BYTES:
                 note("note: showing the last 64 KiB; `--tail all` prints everything")
             _print(data[max(0, len(data) - tail_bytes) :].decode(errors="replace"))
         else:
-            _print(reader.last_lines(groups.nodes, tail_lines))
-        if groups.lost_nodes:
-            nodes = one_line(", ".join(groups.lost_nodes))
+            _print(reader.last_lines(located.nodes, tail_lines))
+        if located.lost_nodes:
+            nodes = one_line(", ".join(located.lost_nodes))
             note(f"note: output from {nodes} is missing: the node is down or was removed")
-        elif groups.unreachable and groups.owner.record["epoch"] > 1:
-            note(f"note: output may be missing from {groups.unreachable}")
+        elif located.unreachable and located.owner.record["epoch"] > 1:
+            note(f"note: output may be missing from {located.unreachable}")
+        # Poll the owner while the job is live there. Otherwise it has migrated, so locate it again.
         while is_following and reader.last.get("phase") != "ended":
             time.sleep(FOLLOW_SECONDS)
             if reader.last["is_live"]:
-                _print(reader.read([groups.owner]))
+                _print(reader.read([located.owner]))
                 continue
-            before = groups
-            groups = locate_job(ctx, socket_path, groups.id, with_history=True)
-            _print(reader.read(groups.nodes))
+            before = located
+            located = locate_job(ctx, socket_path, located.id, with_history=True)
+            _print(reader.read(located.nodes))
             if (
-                groups.owner.record == before.owner.record
-                and groups.owner.record["phase"] == "gone"
+                located.owner.record == before.owner.record
+                and located.owner.record["phase"] == "gone"
             ):
                 break  # no other node knows the job
         if reader.last.get("phase") == "gone" and reader.last["to_node"]:
             where = location_hint(
-                fetch_trace(groups.owner.endpoint, groups.id), f"esnode job logs {groups.id}"
+                fetch_trace(located.owner.endpoint, located.id), f"esnode job logs {located.id}"
             )
             note(f"the job {where}; each node stores only its own part of the log")
         elif reader.last.get("phase") == "queued" and not any(reader.cursors.values()):

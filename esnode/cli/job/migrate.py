@@ -71,10 +71,10 @@ def migrate(
     """
     from esnode.sdk._migration import COPY_OVER
 
-    order = {"dry_run": dry_run, **({"to": to} if to else {})}
+    body = {"dry_run": dry_run, **({"to": to} if to else {})}
     local = control_endpoint(ctx, socket_path)
     if runs := find_runs(local, job):
-        migrate_run(ctx, local, runs, order, waits=not no_wait, as_json=as_json)
+        migrate_run(ctx, local, runs, body, waits=not no_wait, as_json=as_json)
         return
     operator = job_operator(ctx, socket_path)
     plan = operator.plan_migration(job, to=to)
@@ -98,14 +98,14 @@ def migrate(
                 on_progress=printer,
             )
         migration = document["migrations"][0]
+    _, failed_stage = COPY_OVER
     is_aborted = migration["outcome"] not in ("released", None)
     if "replacements" in document:
-        line = (
-            f"{migration['name']} was not migrated: {migration['detail']}"
-            if is_aborted
-            else _replacement_line(document)
-        )
-        is_failed = any(entry["stage"] == COPY_OVER[1] for entry in document["replacements"])
+        if is_aborted:
+            line = f"{migration['name']} was not migrated: {migration['detail']}"
+        else:
+            line = _replacement_line(document)
+        is_failed = any(entry["stage"] == failed_stage for entry in document["replacements"])
     else:
         line = _outcome_line(migration)
         is_failed = bool(migration.get("is_save_failed"))
@@ -164,16 +164,14 @@ def migrations(
         echo(table(("JOB", "NAME", "TO", "STEP", "TOOK", "DATA", "REASON"), rows, right=(4, 5)))
     for replacement in replacements:
         echo(_copy_line(replacement))
-    for replacement in document["held"]:
+    for blocked in document["held"]:
         echo(
-            f"job {replacement['job'][-SHORT:]} should leave "
-            f"({replacement['cause']}): {replacement['reason']}"
+            f"job {blocked['job'][-SHORT:]} should leave ({blocked['cause']}): {blocked['reason']}"
         )
-    for replacement in document["places"]:
+    for reservation in document["places"]:
         echo(
-            f"resources are reserved for job {replacement['job'][-SHORT:]} "
-            f"from {replacement['from_name']} (for "
-            f"{replacement['left_seconds']:.0f} s more)"
+            f"resources are reserved for job {reservation['job'][-SHORT:]} "
+            f"from {reservation['from_name']} (for {reservation['left_seconds']:.0f} s more)"
         )
 
 
@@ -205,7 +203,8 @@ class _MigrationPrinter:
         now = monotonic_seconds()
         if migration["step"] != "staging" or verified is None or migration["detail"]:
             return ""
-        self._first = began_at, first = self._first or (now, verified)
+        self._first = self._first or (now, verified)
+        began_at, first = self._first
         return _rate(verified - first, migration["checkpoint_bytes"] - verified, now - began_at)
 
 
@@ -217,27 +216,27 @@ def _replacement_line(document: Mapping[str, Any]) -> str:
 
 def _copy_line(replacement: dict[str, Any]) -> str:
     """Format the progress of a replica replacement."""
-    first = replacement["job"][-SHORT:]
-    second = replacement["copy"][-SHORT:]
-    at = f" at {replacement['to_name']}" if replacement["to_name"] else ""
+    old = replacement["job"][-SHORT:]
+    new = replacement["copy"][-SHORT:]
+    place = f" at {replacement['to_name']}" if replacement["to_name"] else ""
     detail = f": {replacement['detail']}" if replacement["detail"] else ""
     match replacement["stage"]:
         case "replaced":
-            return f"{replacement['name']}: job {second}{at} has replaced job {first}"
+            return f"{replacement['name']}: job {new}{place} has replaced job {old}"
         case "given up":
             return (
-                f"{replacement['name']}: job {first} stays; "
-                f"its replacement {second}{at} failed{detail}"
+                f"{replacement['name']}: job {old} stays; "
+                f"its replacement {new}{place} failed{detail}"
             )
         case "draining" | "stopping":
             return (
-                f"{replacement['name']}: job {second}{at} is healthy; "
-                f"job {first} is {replacement['stage']}{detail}"
+                f"{replacement['name']}: job {new}{place} is healthy; "
+                f"job {old} is {replacement['stage']}{detail}"
             )
         case _:
             pass
     return (
-        f"{replacement['name']}: job {first} is still serving; its replacement {second}{at} is "
+        f"{replacement['name']}: job {old} is still serving; its replacement {new}{place} is "
         f"starting{detail}"
     )
 
@@ -295,11 +294,10 @@ def _row(migration: dict[str, Any]) -> tuple[str, ...]:
         took = max(0.0, unix_seconds() - started_at)
     data = UNKNOWN if migration["checkpoint_bytes"] is None else size(migration["checkpoint_bytes"])
     step = step_text(migration["outcome"] or migration["step"], migration.get("cause", ""))
-    why = (
-        migration["reason"]
-        + (f"; {migration['detail']}" if migration["detail"] else "")
-        + _loss(migration)
-    )
+    why = migration["reason"]
+    if migration["detail"]:
+        why += f"; {migration['detail']}"
+    why += _loss(migration)
     return (
         migration["job"][-SHORT:],
         migration["name"],

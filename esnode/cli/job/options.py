@@ -48,6 +48,27 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
     _apply_limits(document, options)
     is_local = not _is_for_remote_agent()
     _apply_environment(document, options, is_local=is_local)
+    _apply_directories(document, options, is_local=is_local)
+    if options.get("instrument"):
+        document["instrument"] = True
+    if options["preemptible"]:
+        document["preemptible"] = True
+        saves = document["checkpoint"].get("class") == "app"
+        if not saves and not document.get("idempotent"):
+            document["idempotent"] = True
+            note("note: without --checkpoint, the job starts over when preempted or migrated.")
+    if not options.get("is_forced"):
+        _refuse_certain_failures(document, is_local=is_local)
+    if is_local:
+        _warn_of_own_choice(document["command"])
+        if warning := logout_warning():
+            note(warning)
+
+
+def _apply_directories(
+    document: dict[str, Any], options: Mapping[str, Any], *, is_local: bool
+) -> None:
+    """Set the working directory and the checkpoint, whose path is relative to it."""
     workdir = options.get("workdir")
     saves_to = options.get("checkpoint")
     checkpoint = document.setdefault("checkpoint", {})
@@ -61,6 +82,7 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
             fail(f"the remote job would not see {used[0]!r}; {advice}", code=EXIT_USAGE)
     if workdir is not None:
         document["workdir"] = _workdir(workdir, is_local=is_local)
+
     if saves_to is not None:
         saves_to = _checkpoint_path(saves_to, document.get("workdir"))
         checkpoint |= {"class": "app", "path": saves_to}
@@ -71,19 +93,6 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
     is_private = "workdir" not in document and not os.path.isabs(saves_to or "")
     if saves and not is_private and (workdir or saves_to):
         checkpoint["shared"] = True
-    if options.get("instrument"):
-        document["instrument"] = True
-    if options["preemptible"]:
-        document["preemptible"] = True
-        if not saves and not document.get("idempotent"):
-            document["idempotent"] = True
-            note("note: without --checkpoint, the job starts over when preempted or migrated.")
-    if not options.get("is_forced"):
-        _refuse_certain_failures(document, is_local=is_local)
-    if is_local:
-        _warn_of_own_choice(document["command"])
-        if warning := logout_warning():
-            note(warning)
 
 
 def _warn_of_own_choice(command: Sequence[str]) -> None:

@@ -29,17 +29,17 @@ def where(ctx: click.Context, job: str, socket_path: str | None, *, as_json: boo
     """
     from esnode.sdk._reclaim import fetch_whereabouts
 
-    found = locate_job(ctx, socket_path, job)
+    located = locate_job(ctx, socket_path, job)
     # Any node that knows the job can query the others, also while the owner is down.
-    reachable = [node for node in found.nodes if not node.record.get("is_unreachable")]
+    reachable = [node for node in located.nodes if not node.record.get("is_unreachable")]
     node = next((node for node in reachable if not node.is_remote), reachable[-1])
-    document = fetch_whereabouts(node.endpoint, found.id)
+    document = fetch_whereabouts(node.endpoint, located.id)
     if as_json:
         echo(json.dumps(document))
         return
     moved = f"migrated to {document['to_name']}" if document["to_name"] else ""
-    own = (node.name or "this node", document["phase"], str(document["epoch"]), moved)
-    rows = [own, *map(_row, document["others"])]
+    first_row = (node.name or "this node", document["phase"], str(document["epoch"]), moved)
+    rows = [first_row, *map(_row, document["others"])]
     echo(table(("NODE", "STATE", "GENERATION", "REASON"), rows, right=(2,)))
 
 
@@ -90,14 +90,15 @@ def reclaim(
         f"Confirm that {', '.join(off)} is powered off, and resume {name} here?", is_sure=is_sure
     )
     on_interrupt = f"the reclaim still applies; check `esnode job show {plan.command.job}`"
-    if not apply_plan(
+    is_reclaimed = apply_plan(
         session,
         plan,
         as_json=as_json,
         wait_seconds=FOLLOW_SECONDS,
         on_interrupt=on_interrupt,
         is_timeout_an_error=False,
-    ):
+    )
+    if not is_reclaimed:
         ctx.exit(EXIT_DEGRADED)
 
 

@@ -62,11 +62,15 @@ def _with_lost_nodes(job: LocatedJob) -> LocatedJob:
 
 def _lost_nodes(history: Sequence[Mapping[str, Any]], names: Mapping[str, str]) -> tuple[str, ...]:
     """Return the neighbours in a job's path that have no record of it."""
-    found = {record["node"] for record in history}
-    lost = {r["to_node"]: r["to_name"] for r in history if r["to_node"]}
+    recorded = {record["node"] for record in history}
+    neighbours = {record["to_node"]: record["to_name"] for record in history if record["to_node"]}
     for record in history:
         if (source := record.get("from_node")) and record["earlier_attempts"]:
-            lost.setdefault(source, names.get(source, source[:8]))
-    missing = tuple(name or node[:8] for node, name in lost.items() if node not in found)
-    is_recovered = any(record.get("is_recovered") for record in history)
-    return missing or (("the node that the job was recovered from",) if is_recovered else ())
+            neighbours.setdefault(source, names.get(source, source[:8]))
+    if missing := tuple(
+        name or node[:8] for node, name in neighbours.items() if node not in recorded
+    ):
+        return missing
+    if any(record.get("is_recovered") for record in history):
+        return ("the node that the job was recovered from",)
+    return ()

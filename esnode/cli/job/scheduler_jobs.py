@@ -96,8 +96,10 @@ def migrate_run(
             code=EXIT_DEGRADED,
         )
     if nodes[0] and (cluster := _fetch(endpoint, "/v1/cluster", "esnode.cluster_status/")):
-        own = cluster["asked"]["id"]
-        endpoint = endpoint_for_node(ctx, endpoint, via=own, to=own if own in nodes else nodes[0])
+        local_id = cluster["asked"]["id"]
+        endpoint = endpoint_for_node(
+            ctx, endpoint, via=local_id, to=local_id if local_id in nodes else nodes[0]
+        )
     result = request_document(
         endpoint,
         f"{PATH}/migrate",
@@ -126,10 +128,11 @@ def _follow(endpoint: "AgentEndpoint", migration: Row, *, shows_progress: bool) 
     while migration["is_active"]:
         line = f"Waiting for the scheduler: {error}" if error else _progress(migration)
         if shows_progress and line != shown:
-            echo(shown := line, err=True)
+            shown = line
+            echo(line, err=True)
         time.sleep(POLL_SECONDS)
         status = fetch_scheduler(endpoint) or {}
-        matches = [one for one in status.get("migrations", ()) if one["job"] == job]
+        matches = [entry for entry in status.get("migrations", ()) if entry["job"] == job]
         if not matches:
             fail(f"The agent has restarted; see `esnode why {job}`.", code=EXIT_DEGRADED)
         migration = matches[0]

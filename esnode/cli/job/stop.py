@@ -63,9 +63,9 @@ def stop(
     """
     operator = job_operator(ctx, socket_path)
     plans = [operator.plan_job_stop(job, requeue=is_requeued, reason=reason or "") for job in jobs]
-    _apply_all(
-        ctx, operator, plans, as_json=as_json, wait=False if as_json and wait is None else wait
-    )
+    if as_json and wait is None:
+        wait = False
+    _apply_all(ctx, operator, plans, as_json=as_json, wait=wait)
 
 
 @click.command()
@@ -129,7 +129,10 @@ def _apply_all(
     as_json: bool,
     wait: bool | None = False,
 ) -> None:
-    """Send a request for every job, even if one fails, and print the results."""
+    """Send a request for every job, even if one fails, and print the results.
+
+    With `wait` as None, wait only for the jobs that checkpoint.
+    """
 
     def apply(plan: "StopPlan | ResumePlan", seconds: float) -> Mapping[str, Any]:
         job_id = plan.job.id
@@ -151,16 +154,16 @@ def _apply_all(
         except EsnodeError as error:
             note(f"esnode: {error}")
             code = EXIT_DEGRADED if isinstance(error, InvalidRequest) else exit_code(error)
-    for plan, first in accepted:
-        saves = (first.get("spec") or {}).get("checkpoint", {}).get("class") == "app"
+    for plan, accepted_state in accepted:
+        saves = (accepted_state.get("spec") or {}).get("checkpoint", {}).get("class") == "app"
         job = plan.job
-        last = apply(plan, math.inf) if wait or (wait is None and saves) else first
-        line = f"job {job.id} ({last['name']}) is {job_state(last)}"
+        final_state = apply(plan, math.inf) if wait or (wait is None and saves) else accepted_state
+        line = f"job {job.id} ({final_state['name']}) is {job_state(final_state)}"
         if job.owner.is_remote:
             line += f" on {job.owner.name}"
-        if last.get("trouble"):
-            line += f": {last['trouble']}"
-        if last.get("progress_lost_at") != first.get("progress_lost_at"):
-            line += f"; {last['progress_lost']}"
-        echo(json.dumps(without_values(last)) if as_json else one_line(line))
+        if final_state.get("trouble"):
+            line += f": {final_state['trouble']}"
+        if final_state.get("progress_lost_at") != accepted_state.get("progress_lost_at"):
+            line += f"; {final_state['progress_lost']}"
+        echo(json.dumps(without_values(final_state)) if as_json else one_line(line))
     ctx.exit(code)

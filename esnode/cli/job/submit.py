@@ -149,8 +149,9 @@ def submit(
     plan = operator.plan_job(spec, force=is_forced)
     with message_on_interrupt(plan.uncertainty):
         document = dict(operator.apply(plan).document)
-    for line in () if as_json else plan.warnings:
-        echo(f"{'note' if line in plan.notes else 'warning'}: {one_line(line)}", err=True)
+    if not as_json:
+        for line in plan.warnings:
+            echo(f"{'note' if line in plan.notes else 'warning'}: {one_line(line)}", err=True)
     job_id = str(document["id"])
     if document.get("memory_limit_warning"):
         echo(f"warning: {one_line(document['memory_limit_warning'])}", err=True)
@@ -158,10 +159,10 @@ def submit(
         reason = one_line(document["unprotected_reason"])
         echo(f"note: the job is unprotected, and is lost if its node dies: {reason}", err=True)
     if is_waiting:
-        again = f"{job_id}{agent_options(ctx)}"
+        arguments = f"{job_id}{agent_options(ctx)}"
         with message_on_interrupt(
             f"job {job_id} ({document['name']}) continues: follow it with `esnode job logs -f "
-            f"{again}`, or stop it with `esnode job stop {again}`"
+            f"{arguments}`, or stop it with `esnode job stop {arguments}`"
         ):
             document = _wait(operator.agent.endpoint, job_id)
     if as_json:

@@ -86,10 +86,10 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
     for job in document["jobs"]:
         if job.get("resume_warning"):
             note(one_line(f"warning: {job['name']}: {job['resume_warning']}"))
-    left = [job for job in document["jobs"] if job["phase"] == "gone"]
-    if left and not is_all and sys.stdout.isatty() and any(map(_is_open, document["jobs"])):
-        are = "1 more has" if len(left) == 1 else f"{len(left)} more have"
-        note(f"{are} migrated to other nodes: `esnode jobs`")
+    migrated = [job for job in document["jobs"] if job["phase"] == "gone"]
+    if migrated and not is_all and sys.stdout.isatty() and any(map(_is_open, document["jobs"])):
+        subject = "1 more has" if len(migrated) == 1 else f"{len(migrated)} more have"
+        note(f"{subject} migrated to other nodes: `esnode jobs`")
 
 
 def _list_table(document: dict[str, Any], *, is_all: bool) -> str:
@@ -144,11 +144,11 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
     \b
       esnode job show ticker
     """
-    found = locate_job(ctx, socket_path, job, with_history=True)
-    endpoint = found.owner.endpoint
-    document = {**fetch_job(endpoint, found.id), "node_name": found.owner.name or None}
+    located = locate_job(ctx, socket_path, job, with_history=True)
+    endpoint = located.owner.endpoint
+    document = {**fetch_job(endpoint, located.id), "node_name": located.owner.name or None}
     # Agents before 0.3.0 do not pass on the losses of their attempts.
-    records = [*(node.record for node in found.nodes), document]
+    records = [*(node.record for node in located.nodes), document]
     latest = max(records, key=lambda record: record.get("progress_lost_at") or "")
     document |= {key: latest.get(key) for key in ("progress_lost", "progress_lost_at")}
     if as_json:
@@ -221,9 +221,12 @@ def job_row(job: dict[str, Any], why: str) -> tuple[str, ...]:
 def _cpu_ratio(job: dict[str, Any], before: tuple[float, float] | None, now: float) -> float | None:
     if before is None and job["started_at"] is not None:  # first sample: average since start
         before = (0.0, datetime.datetime.fromisoformat(job["started_at"]).timestamp())
-    if before is None or job["cpu_seconds"] is None or now <= before[1]:
+    if before is None or job["cpu_seconds"] is None:
         return None
-    return float(job["cpu_seconds"] - before[0]) / (now - before[1])
+    cpu_seconds_before, sampled_at = before
+    if now <= sampled_at:
+        return None
+    return float(job["cpu_seconds"] - cpu_seconds_before) / (now - sampled_at)
 
 
 def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:

@@ -48,23 +48,27 @@ def lint(ctx: click.Context, files: tuple[str, ...], strict: bool, as_json: bool
       esnode policy lint profiles/*.yaml
     """
     results: list[dict[str, object]] = []
-    code = 0
+    exit_code = 0
     for file in files:
         try:
             error = None
-            warnings = read_profile(file)[1].warnings
+            _, profile = read_profile(file)
+            warnings = profile.warnings
         except BadDocument as invalid:
             error = str(invalid)
             warnings = ()
         results.append({"file": file, "error": error, "warnings": warnings})
-        code = max(code, EXIT_USAGE if error else EXIT_DEGRADED if strict and warnings else 0)
+        if error:
+            exit_code = EXIT_USAGE
+        elif strict and warnings:
+            exit_code = max(exit_code, EXIT_DEGRADED)
         if not as_json:
             for warning in warnings:
                 echo(one_line(f"{file}: warning: {warning}"), err=True)
             echo(one_line(f"{file}: {error or 'valid'}"), err=bool(error))
     if as_json:
         echo(json.dumps({"schema": "esnode.policy_lint/1", "files": results}))
-    ctx.exit(code)
+    ctx.exit(exit_code)
 
 
 @policy.command()

@@ -40,7 +40,8 @@ def backtest_rows(
     rules = {rule.name: rule for rule in profile.rules}
     rows = []
     for row in plan["rules"]:
-        if (rule := rules[row["policy"]]).condition is None:
+        rule = rules[row["policy"]]
+        if rule.condition is None:
             continue
         _progress(f"Backtesting {rule.name} on GPU {row['index']}")
         readings = read(rule.condition.target, row["gpu"])
@@ -52,6 +53,7 @@ def backtest_rows(
 
 
 def _readings(endpoint: AgentEndpoint, days: range, target: Target, gpu: str) -> dict[float, float]:
+    """Return a GPU's recorded values by Unix time, in the unit that conditions use."""
     labels = "" if target is Target.TOKENS_PER_WATT else f'{{uuid="{gpu}"}}'
     values = _series(endpoint, days, METRICS[target] + labels)
     if target is Target.MEMORY:
@@ -70,8 +72,9 @@ def _series(endpoint: AgentEndpoint, days: range, selector: str) -> dict[float, 
     def points(start: int, end: int, **options: int) -> dict[int, float]:
         query = urlencode({"metric": f"esnode_{selector}", "from": start, "to": end, **options})
         series = fetch(endpoint, f"/v1/history?{query}", "history")["series"]
-        return {at_ms: value for series in series for at_ms, value in series["points"]}
+        return {at_ms: value for item in series for at_ms, value in item["points"]}
 
+    # Over a longer period, a coarse query first finds the days that have data.
     starts = days if len(days) <= 2 else points(days.start, days.stop, step=DAY_MS)
     return {
         at_ms / 1000: value

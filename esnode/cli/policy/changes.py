@@ -72,7 +72,8 @@ def apply(scope: Scope, file: str | None, named_file: str | None, **options: boo
       esnode policy apply thermal.yaml --cluster -y
       esnode enforce -f thermal.yaml         the spelling of esnode-core
     """
-    _apply(scope, profile_or_exit(file, named_file)[0], **options)
+    text, _ = profile_or_exit(file, named_file)
+    _apply(scope, text, **options)
 
 
 @click.command()
@@ -87,18 +88,18 @@ def rollback(scope: Scope, name: str, number: int | None, **options: bool) -> No
     \b
       esnode policy rollback thermal --to 2
     """
-    earlier = [
+    earlier_texts = [
         revision["text"]
         for revision in scope.revisions(name)[:-1]
         if revision["text"] and number in (None, revision["revision"])
     ]
-    if not earlier:
+    if not earlier_texts:
         fail(
             f"Profile {name!r} has no such earlier revision applied to {scope}. See `esnode policy "
             "history`; cluster profiles need --cluster.",
             code=EXIT_USAGE,
         )
-    _apply(scope, earlier[-1], **options)
+    _apply(scope, earlier_texts[-1], **options)
 
 
 @click.command()
@@ -117,6 +118,7 @@ def delete(scope: Scope, name: str, is_sure: bool, as_json: bool) -> None:
 
 
 def _apply(scope: Scope, text: str, *, is_sure: bool, as_json: bool) -> None:
+    """Preview a profile, ask for confirmation, and store it."""
     body = {"text": text, "cluster": scope.operator is not None}
     preview = fetch(scope.endpoint, PLAN_PATH, "policy_plan", body)
     name = preview["name"]

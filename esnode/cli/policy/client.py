@@ -92,6 +92,7 @@ class Scope:
         current = next((revision["text"] for revision in reversed(self.revisions(name))), "")
         if not text and not current:
             fail(f"No profile {name!r} in {self}; see `esnode policy status`.", code=EXIT_USAGE)
+        # The record would change nothing if the newest revision has this text.
         if text != current:
             self.operator.submit(encode_profile_record(name, text))
         return {"schema": "esnode.policy_change/1"} | self.revisions(name)[-1]
@@ -105,7 +106,9 @@ def with_scope(command: Callable[..., None]) -> Callable[..., None]:
     @with_socket
     @exits_on_error
     @functools.wraps(command)
-    def run(cluster: bool, operator_dir: str | None, socket_path: str | None, **more: Any) -> None:
+    def run(
+        cluster: bool, operator_dir: str | None, socket_path: str | None, **arguments: Any
+    ) -> None:
         ctx = click.get_current_context()
         operator = None
         endpoint = control_endpoint(ctx, socket_path)
@@ -117,6 +120,6 @@ def with_scope(command: Callable[..., None]) -> Callable[..., None]:
             operator.status()
         elif operator_dir is not None:
             raise click.UsageError("--operator-dir needs --cluster.")
-        command(Scope(endpoint=endpoint, operator=operator), **more)
+        command(Scope(endpoint=endpoint, operator=operator), **arguments)
 
     return run

@@ -1,7 +1,7 @@
 """Text views of plans, policy status and efficiency."""
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
@@ -25,8 +25,11 @@ def plan_sections(plan: Json) -> Iterator[str]:
     """Render a plan."""
     is_cluster = "nodes" in plan
     nodes = plan.get("nodes", [plan])
-    selected, total = (sum(node[key] for node in nodes) for key in ("selected_count", "gpu_count"))
-    where = f"{len(nodes)} node{'s' if len(nodes) > 1 else ''}" if is_cluster else "this node"
+    selected = sum(node["selected_count"] for node in nodes)
+    total = sum(node["gpu_count"] for node in nodes)
+    where = "this node"
+    if is_cluster:
+        where = f"{len(nodes)} node{'s' if len(nodes) > 1 else ''}"
     yield f"Profile {plan['name']} selects {selected} of {total} GPUs on {where}."
     changes = [_change(change) for change in plan["changes"]]
     yield "\n".join(f"  {sign} {text}" for sign, text in changes)
@@ -45,12 +48,12 @@ def plan_sections(plan: Json) -> Iterator[str]:
     ]
     header = "POLICY GPU VALUE CONDITION VERDICT ACTION"
     if is_cluster:
-        yield _table(f"NODE {header}", rows, 2, 3)
+        yield _table(f"NODE {header}", rows, right=(2, 3))
     else:
-        yield _table(header, [row[1:] for row in rows], 1, 2)
+        yield _table(header, [row[1:] for row in rows], right=(1, 2))
     if backtests := [_backtest(row) for row in plan.get("backtest", ())]:
         yield "Backtest on recorded readings (the effects of actions are not simulated):"
-        yield _table("POLICY GPU HISTORY FIRED ACTIVE FLAPPING", backtests, 1, 2, 3, 4, 5)
+        yield _table("POLICY GPU HISTORY FIRED ACTIVE FLAPPING", backtests, right=range(1, 6))
     warnings = _cluster_warnings(plan) if is_cluster else plan["warnings"]
     yield "\n".join(f"Warning: {line}" for line in warnings)
     modes = _by_nodes(nodes, lambda node: [_mode(node)]) if is_cluster else [_mode(plan)]
@@ -71,20 +74,21 @@ def _cluster_warnings(plan: Json) -> list[str]:
 
 def _by_nodes(nodes: list[Json], lines_of: Callable[[Json], list[str]]) -> list[str]:
     """Return each distinct line once, with the nodes that it applies to."""
-    names: dict[str, list[str]] = {}
+    names_by_line: dict[str, list[str]] = {}
     for node in nodes:
         for line in lines_of(node):
-            names.setdefault(line, []).append(node["name"])
+            names_by_line.setdefault(line, []).append(node["name"])
     return [
-        f"{line} [{'all nodes' if len(some) == len(nodes) else ', '.join(some)}]"
-        for line, some in names.items()
+        f"{line} [{'all nodes' if len(node_names) == len(nodes) else ', '.join(node_names)}]"
+        for line, node_names in names_by_line.items()
     ]
 
 
 def _firing(counts: dict[str, int] | None) -> str:
     if counts is None:
         return UNKNOWN
-    return ", ".join(f"{name} ({n} GPU{'s' * (n > 1)})" for name, n in counts.items()) or "none"
+    parts = (f"{name} ({count} GPU{'s' if count > 1 else ''})" for name, count in counts.items())
+    return ", ".join(parts) or "none"
 
 
 def status_sections(status: Json) -> Iterator[str]:
@@ -100,13 +104,12 @@ def status_sections(status: Json) -> Iterator[str]:
         ]
         for item in status["profiles"]
     ]
-    none = "No profile is in force. Add one with `esnode policy apply FILE`."
-    yield _table("PROFILE VERSION SOURCE REVISION GPUS", profiles, 3, 4) or none
+    empty_text = "No profile is in force. Add one with `esnode policy apply FILE`."
+    yield _table("PROFILE VERSION SOURCE REVISION GPUS", profiles, right=(3, 4)) or empty_text
     rules = []
-    shared = ("profile", "policy", "condition", "state", "detail")
-    for (profile, policy, *cells), group in groupby(
-        status["rules"], lambda r: [*map(r.get, shared)]
-    ):
+    shared_keys = ("profile", "policy", "condition", "state", "detail")
+    groups = groupby(status["rules"], lambda row: [row.get(key) for key in shared_keys])
+    for (profile, policy, *cells), group in groups:
         rows = list(group)
         values = sorted(row["value"] for row in rows if row["value"] is not None) or [None]
         spread = " to ".join(dict.fromkeys(map(_value, (values[0], values[-1]))))
@@ -123,7 +126,7 @@ def status_sections(status: Json) -> Iterator[str]:
         ]
         for row in status["limits"]
     ]
-    yield _table("GPU POWER_LIMIT CLOCK_LIMIT IN_FORCE SET_BY", limits, 0, 1, 2, 3)
+    yield _table("GPU POWER_LIMIT CLOCK_LIMIT IN_FORCE SET_BY", limits, right=range(4))
     nodes = [
         [
             node["name"],
@@ -145,12 +148,18 @@ def history_sections(history: Json) -> Iterator[str]:
             item["source"],
             str(item["revision"]),
             item["at"],
-            "in force" if item["is_in_force"] else "superseded" if item["text"] else "deleted",
+            _revision_state(item),
             item["by"],
         ]
         for item in history["revisions"]
     ]
-    yield _table("PROFILE SOURCE REVISION TIME STATE BY", rows, 2) or "No revisions."
+    yield _table("PROFILE SOURCE REVISION TIME STATE BY", rows, right=(2,)) or "No revisions."
+
+
+def _revision_state(revision: Json) -> str:
+    if revision["is_in_force"]:
+        return "in force"
+    return "superseded" if revision["text"] else "deleted"
 
 
 def efficiency_sections(report: Json) -> Iterator[str]:
@@ -174,11 +183,12 @@ def efficiency_sections(report: Json) -> Iterator[str]:
         gpu_count = str(len(job["gpus"]))
         rows.append([name, gpu_count, *figures, saved, slowdown, state])
     header = "JOB GPUS DRAW GPU_ENERGY CAPPED TOKENS/J SAVED PER_UNIT SLOWDOWN OPTIMIZER"
-    yield _table(header, rows, *range(1, 9)) or "No jobs are using the GPUs."
+    yield _table(header, rows, right=range(1, 9)) or "No jobs are using the GPUs."
     yield "~ is estimated, - is unknown, and all else is measured. Savings include the host."
 
 
-def _table(header: str, rows: list[list[str]], *right: int) -> str:
+def _table(header: str, rows: list[list[str]], *, right: Sequence[int] = ()) -> str:
+    """Render a table, or "" without rows. In `header`, `_` stands for a space within a title."""
     return table([name.replace("_", " ") for name in header.split()], rows, right) if rows else ""
 
 
@@ -188,10 +198,13 @@ def _mode(document: Json) -> str:
 
 
 def _mode_name(mode: str | None) -> str:
-    return "monitor" if mode == "observe" else mode or UNKNOWN
+    if mode == "observe":
+        return "monitor"
+    return mode or UNKNOWN
 
 
 def _change(change: Json) -> tuple[str, str]:
+    """Return the sign of a change (`+`, `~` or `-`) and its description."""
     name = change["name"]
     before = change["before"]
     after = change["after"]

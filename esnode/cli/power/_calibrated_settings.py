@@ -16,15 +16,16 @@ def settings_of(
     settings: Settings = {}
     if any(gpu["verdict"] != "obeyed" for gpu in result["gpus"]):
         return settings
-    settle, rest = (result["recommended"][key] for key in ("settle_seconds", "rest_watts"))
+    settle = result["recommended"]["settle_seconds"]
+    rest_watts = result["recommended"]["rest_watts"]
     if settle is not None:
         if result.get("is_capped"):  # its steps were smaller than later ones will be
             settle = max(settle, settle_seconds)
         settings["power_settle"] = f"{settle}s"
     may_lower = result.get("has_levelled_off") and not result.get("is_rest_understated")
     is_upper_bound = result.get("is_upper_bound")  # storing it would slow the GPUs needlessly
-    if rest is not None and not is_upper_bound and (rest > reserve_watts or may_lower):
-        settings["power_rest_watts"] = rest
+    if rest_watts is not None and not is_upper_bound and (rest_watts > reserve_watts or may_lower):
+        settings["power_rest_watts"] = rest_watts
     if curve:
         settings["power_speed_curve"] = ",".join(f"{x:g}:{y:g}" for x, y in curve)
     return settings

@@ -15,17 +15,9 @@ if TYPE_CHECKING:
     from esnode.display.html_page import Page
 
 _HEAD = (
-    "Rack",
-    "Nodes",
-    "GPUs",
-    "Coverage",
-    "Budget",
-    "Highest draw",
-    "Above budget",
-    "Gain",
-    "More nodes",
-    "Set-up",
-)
+    "Rack", "Nodes", "GPUs", "Coverage", "Budget", "Highest draw", "Above budget", "Gain",
+    "More nodes", "Set-up",
+)  # fmt: skip
 _LEGEND = (
     "The gain is in points of speed over static caps that are tuned to the budget; a point is 1 % "
     "of the speed without caps. Its range covers the measured speed curves. More nodes are those "
@@ -38,24 +30,28 @@ def rank_racks(
     label: str, racks: Iterable[str], describe: Callable[[str], dict[str, Any]]
 ) -> dict[str, Any]:
     """Return the document of all racks. A rack that cannot be predicted has a reason instead."""
-    found = []
+    predicted = []
     skipped = []
     for rack in racks:
         try:
-            found.append(describe(rack))
+            predicted.append(describe(rack))
         except (InvalidRequest, Rejected) as error:
             skipped.append({"rack": rack, "reason": " ".join(error.lines)})
-    if not found:
-        raise InvalidRequest(*dict.fromkeys(one["reason"] for one in skipped))
-    found.sort(key=_benefit, reverse=True)
-    return {"schema": "esnode.power_capacities/1", "by": label, "racks": found, "skipped": skipped}
+    if not predicted:
+        raise InvalidRequest(*dict.fromkeys(entry["reason"] for entry in skipped))
+    predicted.sort(key=_benefit, reverse=True)
+    return {
+        "schema": "esnode.power_capacities/1",
+        "by": label,
+        "racks": predicted,
+        "skipped": skipped,
+    }
 
 
 def render_ranking(document: Document) -> str:
     """Render the ranking."""
-    cells = table(
-        [one.upper() for one in _HEAD], list(map(_row, document["racks"])), right=range(1, 9)
-    )
+    header = [title.upper() for title in _HEAD]
+    cells = table(header, list(map(_row, document["racks"])), right=range(1, 9))
     first, *conclusion = _conclusion(document)
     notes = "\n".join((*conclusion, "", *_notes(document)))
     return f"{first}\n\n{cells}\n\n{fitted(notes, indent=2)}"
@@ -71,13 +67,13 @@ def ranking_page(document: Document) -> "Page":
     return page
 
 
-def _chosen(rack: Document) -> Any:
+def _recommendation(rack: Document) -> Any:
     return rack["outlook"]["recommendation"]
 
 
 def _benefit(rack: Document) -> tuple[float, int, float]:
     """Order racks by whole points of gain, and then by added nodes."""
-    if (gain := _chosen(rack)["gain"]) is None:
+    if (gain := _recommendation(rack)["gain"]) is None:
         return -inf, 0, 0
     return round(gain["points"]), _more_nodes(rack) or 0, gain["points"]
 
@@ -85,7 +81,7 @@ def _benefit(rack: Document) -> tuple[float, int, float]:
 def _more_nodes(rack: Document) -> int | None:
     """Return how many more nodes the recommended set-up fits than tuned static caps."""
     added = rack["outlook"].get("added_nodes")
-    method = _chosen(rack)["method"]
+    method = _recommendation(rack)["method"]
     return added[method] - added["tuned_static"] if added and method else None
 
 
@@ -95,17 +91,21 @@ def _name(rack: Document) -> str:
 
 def _conclusion(document: Document) -> Iterator[str]:
     racks = document["racks"]
-    times = [one["recording"][key] for one in racks if one["recording"] for key in ("from", "to")]
+    times = [
+        rack["recording"][key] for rack in racks if rack["recording"] for key in ("from", "to")
+    ]
     period = f", from {min(times)} to {max(times)}" if times else ""
-    yield f"Read {sum(len(one['demand']) for one in racks):,} nodes by {document['by']}{period}."
+    yield f"Read {sum(len(rack['demand']) for rack in racks):,} nodes by {document['by']}{period}."
     if times:
         yield from verdict.short_record_warning(min(times), max(times))
-    if best := next((one for one in racks if _chosen(one)["command"] and one["rack"]), None):
+    if best := next(
+        (rack for rack in racks if _recommendation(rack)["command"] and rack["rack"]), None
+    ):
         yield f"Begin with {_name(best)}."
         yield from verdict.recommendation(best)
-    elif any(_chosen(one)["method"] and one["rack"] for one in racks):
+    elif any(_recommendation(rack)["method"] and rack["rack"] for rack in racks):
         yield "No set-up is recommended: the fallback is too low for each rack that would gain."
-    elif any(one.get("is_part_assumed") for one in racks):
+    elif any(rack.get("is_part_assumed") for rack in racks):
         yield "No set-up is recommended for a single rack; predict the domains named below."
     else:
         yield "esnode would not make any named rack faster than tuned static caps."
@@ -116,35 +116,48 @@ def _notes(document: Document) -> Iterator[str]:
     for rack in document["racks"]:
         yield from (f"{_name(rack)}: {line}" for line in _fallback_lines(rack))
         yield from (f"! {_name(rack)}: {warning}" for warning in rack.get("warnings", ()))
-    yield from (f"! {_name(one)} is left out: {one['reason']}" for one in document["skipped"])
+    for skipped in document["skipped"]:
+        yield f"! {_name(skipped)} is left out: {skipped['reason']}"
 
 
 def _row(rack: Document) -> list[str]:
-    read = rack["recording"]
-    outlook = rack["outlook"]
-    chosen = _chosen(rack)
-    setup = "budget too low" if outlook["rows"][0]["missing_watts"] else "no gain"
-    if rack.get("is_part_assumed"):
-        setup = "row or feed binds"
-    elif chosen["method"] and not chosen["command"]:
-        setup = "fallback too low"
-    elif chosen["method"]:
-        is_peak = chosen["method"] == "peak"
-        setup = (
-            f"peak of {verdict.kilowatts(outlook['peak_watts'])}" if is_peak else "strict budget"
-        )
-        setup += ", calibrated" * outlook["is_after_calibration"]
-        setup += ", limits lifted" * outlook["are_limits_lifted"]
-    above = read and read["above_budget_seconds"]
+    recording = rack["recording"]
+    gain = _recommendation(rack)["gain"]
+    more_nodes = _more_nodes(rack)
     return [
         _name(rack),
         str(len(rack["demand"])),
         str(sum(node["gpus"] or 0 for node in rack["demand"])),
-        verdict.percent(read and read["coverage_ratio"]),
+        verdict.percent(recording and recording["coverage_ratio"]),
         verdict.kilowatts(rack["budget_watts"]),
-        verdict.kilowatts(read["highest_watts"]) if read else UNKNOWN,
-        verdict.duration(above) if above else "never" if read else UNKNOWN,
-        verdict.gain_range(chosen["gain"]) if chosen["gain"] else UNKNOWN,
-        UNKNOWN if (count := _more_nodes(rack)) is None else str(count),
-        setup,
+        verdict.kilowatts(recording["highest_watts"]) if recording else UNKNOWN,
+        _time_above_budget(recording) if recording else UNKNOWN,
+        verdict.gain_range(gain) if gain else UNKNOWN,
+        UNKNOWN if more_nodes is None else str(more_nodes),
+        _setup(rack),
     ]
+
+
+def _time_above_budget(recording: Document) -> str:
+    seconds = recording["above_budget_seconds"]
+    return verdict.duration(seconds) if seconds else "never"
+
+
+def _setup(rack: Document) -> str:
+    """Name the recommended set-up, or say why there is none."""
+    outlook = rack["outlook"]
+    recommended = _recommendation(rack)
+    if rack.get("is_part_assumed"):
+        return "row or feed binds"
+    if not recommended["method"]:
+        return "budget too low" if outlook["rows"][0]["missing_watts"] else "no gain"
+    if not recommended["command"]:
+        return "fallback too low"
+    setup = "strict budget"
+    if recommended["method"] == "peak":
+        setup = f"peak of {verdict.kilowatts(outlook['peak_watts'])}"
+    if outlook["is_after_calibration"]:
+        setup += ", calibrated"
+    if outlook["are_limits_lifted"]:
+        setup += ", limits lifted"
+    return setup

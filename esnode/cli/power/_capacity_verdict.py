@@ -1,4 +1,8 @@
-"""The sentences that open the text and the page of `esnode power capacity`."""
+"""The sentences that open the text and the page of `esnode power capacity`.
+
+`NAMES` lists the four ways to keep a budget that are compared. Gains are in points: a point is 1 %
+of the speed without caps. The first row of a document's `outlook` describes the present nodes.
+"""
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
@@ -44,19 +48,21 @@ def kilowatts(watts: float) -> str:
 def duration(seconds: float) -> str:
     """Format a duration in a unit that suits it."""
     units = ((86400, "days"), (3600, "hours"), (60, "minutes"))
-    size, unit = next((one for one in units if seconds >= 2 * one[0]), (1, "seconds"))
-    return f"{round(seconds / size, 1):g} {unit}"
+    for size, unit in units:
+        if seconds >= 2 * size:
+            return f"{round(seconds / size, 1):g} {unit}"
+    return f"{round(seconds, 1):g} seconds"
 
 
 def gain_range(gain: Document) -> str:
     """Format a gain's range over the measured speed curves."""
     low = round(gain["low_points"])
     high = round(gain["high_points"])
-    return " to ".join(f"{one:+}" if one else "0" for one in sorted({low, high}))
+    return " to ".join(f"{points:+}" if points else "0" for points in sorted({low, high}))
 
 
 def _counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'s' * (count != 1)}"
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def _minute(time: str) -> str:
@@ -69,28 +75,35 @@ def _was_overloaded(document: Document) -> bool:
 
 def what_was_read(document: Document) -> Iterator[str]:
     """Yield the nodes, GPUs, period and coverage, if anything was recorded."""
-    if read := document.get("recording"):
+    if recording := document.get("recording"):
         yield (
-            f"Read {_counted(read['nodes'], 'node')} with {_counted(read['gpus'], 'GPU')}, from "
-            f"{_minute(read['from'])} to {_minute(read['to'])} UTC. Readings cover "
-            f"{percent(read['coverage_ratio'])} of that period."
+            f"Read {_counted(recording['nodes'], 'node')} with "
+            f"{_counted(recording['gpus'], 'GPU')}, from {_minute(recording['from'])} to "
+            f"{_minute(recording['to'])} UTC. Readings cover "
+            f"{percent(recording['coverage_ratio'])} of that period."
         )
 
 
 def recorded_draw(document: Document) -> Iterator[str]:
     """Yield the highest draw and the time above the budget."""
-    if read := document.get("recording"):
-        basis = "metered" if read["metered_ratio"] > 0.95 else "estimated from the GPUs"
-        basis = "partly metered" if 0.05 < read["metered_ratio"] <= 0.95 else basis
-        above = read["above_budget_seconds"]
-        bound = "its assumed part" if document.get("is_part_assumed") else "the budget"
-        verdict = f"above {bound} for {duration(above)}" if above else f"never above {bound}"
-        noun = domain_kind(domain_id_of(document["rack"])) if document["rack"] else "rack"
-        gaps = " The draw during gaps is unknown." * (read["coverage_ratio"] < 0.99)
-        yield (
-            f"The highest draw was {kilowatts(read['highest_watts'])} ({basis}), at "
-            f"{_minute(read['highest_at'])} UTC. The {noun} was {verdict}.{gaps}"
-        )
+    recording = document.get("recording")
+    if not recording:
+        return
+    if recording["metered_ratio"] > 0.95:
+        basis = "metered"
+    elif recording["metered_ratio"] > 0.05:
+        basis = "partly metered"
+    else:
+        basis = "estimated from the GPUs"
+    above = recording["above_budget_seconds"]
+    bound = "its assumed part" if document.get("is_part_assumed") else "the budget"
+    verdict = f"above {bound} for {duration(above)}" if above else f"never above {bound}"
+    noun = domain_kind(domain_id_of(document["rack"])) if document["rack"] else "rack"
+    gaps = " The draw during gaps is unknown." if recording["coverage_ratio"] < 0.99 else ""
+    yield (
+        f"The highest draw was {kilowatts(recording['highest_watts'])} ({basis}), at "
+        f"{_minute(recording['highest_at'])} UTC. The {noun} was {verdict}.{gaps}"
+    )
 
 
 def _growth(outlook: Document) -> Iterator[str]:
@@ -157,7 +170,7 @@ def recommendation(document: Document) -> Iterator[str]:
             )
         yield f"Recommended: esnode with {setup}. {benefit}"
         for number, step in enumerate(chosen["steps"], 1):
-            yield f"{number}. " * (len(chosen["steps"]) > 1) + step
+            yield f"{number}. {step}" if len(chosen["steps"]) > 1 else step
     elif chosen:
         yield from _no_gain(document)
         if _was_overloaded(document):
@@ -167,6 +180,7 @@ def recommendation(document: Document) -> Iterator[str]:
 
 
 def _no_gain(document: Document) -> Iterator[str]:
+    """Explain a result without a recommendation: by the nodes that fit, or by its premise."""
     outlook = document["outlook"]
     fits = outlook["nodes_that_fit"]
     method = "peak" if (fits["peak"] or 0) > fits["strict"] else "strict"
@@ -184,20 +198,18 @@ def _no_gain(document: Document) -> Iterator[str]:
 
 
 def _gains_with_a_peak(case: Document) -> bool:
-    ours, theirs = (case[f"{method}_speed_ratio"] or 0 for method in ("peak", "tuned_static"))
+    peak_speed = case["peak_speed_ratio"] or 0
+    static_speed = case["tuned_static_speed_ratio"] or 0
+    points = round(100 * (peak_speed - static_speed))
     added = case["added_nodes"]
-    return round(100 * (ours - theirs)) > GAIN_POINTS_MIN or added["peak"] > added["tuned_static"]
+    return points > GAIN_POINTS_MIN or added["peak"] > added["tuned_static"]
 
 
 def comparisons(document: Document) -> Iterator[str]:
     """Yield esnode against each kind of static caps, and then the results under other premises."""
     outlook = document["outlook"]
     row = outlook["rows"][0]
-    premises = ["after calibration, as the meters suggest"] * outlook.get("is_after_calibration", 0)
-    premises += ["with the present GPU limits lifted"] * outlook.get("are_limits_lifted", 0)
-    if premises:
-        hidden = " Demand above those limits is estimated." * outlook["are_limits_lifted"]
-        yield f"These results apply {', and '.join(premises)}.{hidden}"
+    yield from _premises(outlook)
     if (busiest := row.get("busiest_period_speed_ratio")) and row["speed_ratio"]:
         yield (
             f"With {_counted(row['nodes'], 'node')}, {NAMES[outlook['method']]} runs at "
@@ -205,47 +217,81 @@ def comparisons(document: Document) -> Iterator[str]:
             f"busiest {percent(BUSIEST_RATIO)} of the time. The slowest job runs at "
             f"{percent(row['worst_job_speed_ratio'])}."
         )
+    yield from _gains(document)
+    yield from _nodes_that_fit(document)
+    yield from _alternatives(outlook)
+
+
+def _premises(outlook: Document) -> Iterator[str]:
+    """Yield the changes to the rack that the results assume, if any."""
+    premises = []
+    caveat = ""
+    if outlook.get("is_after_calibration"):
+        premises.append("after calibration, as the meters suggest")
+    if outlook.get("are_limits_lifted"):
+        premises.append("with the present GPU limits lifted")
+        caveat = " Demand above those limits is estimated."
+    if premises:
+        yield f"These results apply {', and '.join(premises)}.{caveat}"
+
+
+def _gains(document: Document) -> Iterator[str]:
+    """Yield a sentence for each comparison of esnode with a kind of static caps."""
+    outlook = document["outlook"]
+    row = outlook["rows"][0]
     for gain in outlook.get("gains", ()):
-        ours = gain["method"]
-        theirs = gain["against"]
+        method = gain["method"]
+        baseline = gain["against"]
         points = round(gain["points"])
-        subject = f"With {_counted(row['nodes'], 'node')}, {NAMES[ours]}"
-        other = NAMES[theirs]
+        subject = f"With {_counted(row['nodes'], 'node')}, {NAMES[method]}"
+        other = NAMES[baseline]
         spread = f"Range: {gain_range(gain)}."
         if points > GAIN_POINTS_MIN:
             yield f"{subject} is {points} points faster than {other}. {spread}"
         elif points < -GAIN_POINTS_MIN:
             yield f"{subject} is {-points} points slower than {other}. {spread}"
-            if (ours, theirs) == ("strict", "tuned_static"):
+            if (method, baseline) == ("strict", "tuned_static"):
                 yield "In exchange, it keeps the budget even if fans and CPUs draw their most."
-        elif row[f"{theirs}_speed_ratio"] > _AMPLE_SPEED_RATIO:
+        elif row[f"{baseline}_speed_ratio"] > _AMPLE_SPEED_RATIO:
             demand = "nearly all demand" if _was_overloaded(document) else "the demand"
             yield f"{subject} gains nothing over {other}: the budget covers {demand}."
-            if theirs == "static":
-                break
+            if baseline == "static":
+                break  # the lowest caps suffice, so further comparisons add nothing
         else:
             yield f"{subject} gains nothing over {other}: too little power is unused when needed."
-    if fits := outlook.get("nodes_that_fit"):
-        counts = [
-            f"{fits[key]} with {name}" for key, name in NAMES.items() if fits[key] is not None
-        ]
-        metered = f" Relying on meters: {', '.join(counts[2:])}." * (len(counts) > 2)
-        speed = percent(document["fit_speed_ratio"])
-        yield f"Nodes that fit at {speed} speed: {', '.join(counts[:2])}.{metered}"
-        if fits["strict"] and not fits["static"]:
-            yield (
-                f"With static caps, even a single node runs below {speed} speed, because its busy "
-                "GPUs cannot use the watts of its idle GPUs."
-            )
-    for other in outlook.get("alternatives", ()):
-        speeds = ((other[f"{key}_speed_ratio"], name) for key, name in NAMES.items())
-        text = ", ".join(f"{percent(one)} with {name}" for one, name in speeds if one is not None)
-        missing = f"the budget is {other['missing_watts']:,} W below what esnode reserves"
-        if (added := other.get("added_nodes")) != outlook.get("added_nodes") and text:
+
+
+def _nodes_that_fit(document: Document) -> Iterator[str]:
+    fits = document["outlook"].get("nodes_that_fit")
+    if not fits:
+        return
+    counts = [f"{fits[key]} with {name}" for key, name in NAMES.items() if fits[key] is not None]
+    # The first two methods need no meters.
+    metered = f" Relying on meters: {', '.join(counts[2:])}." if len(counts) > 2 else ""
+    speed = percent(document["fit_speed_ratio"])
+    yield f"Nodes that fit at {speed} speed: {', '.join(counts[:2])}.{metered}"
+    if fits["strict"] and not fits["static"]:
+        yield (
+            f"With static caps, even a single node runs below {speed} speed, because its busy "
+            "GPUs cannot use the watts of its idle GPUs."
+        )
+
+
+def _alternatives(outlook: Document) -> Iterator[str]:
+    """Yield the speeds under each other premise, and the added nodes if they differ."""
+    for case in outlook.get("alternatives", ()):
+        speeds = ((case[f"{key}_speed_ratio"], name) for key, name in NAMES.items())
+        text = ", ".join(
+            f"{percent(ratio)} with {name}" for ratio, name in speeds if ratio is not None
+        )
+        missing = f"the budget is {case['missing_watts']:,} W below what esnode reserves"
+        added = case.get("added_nodes")
+        if text and added != outlook.get("added_nodes"):
             speed = percent(outlook["growth_speed_ratio"])
             text += f". More nodes at {speed}: {added['strict']} with esnode"
-            text += f", {added['peak']} with the peak" * (added["peak"] is not None)
-        yield f"{_CASES[other['case']]}: {text or missing}."
+            if added["peak"] is not None:
+                text += f", {added['peak']} with the peak"
+        yield f"{_CASES[case['case']]}: {text or missing}."
 
 
 def short_record_warning(start: str, end: str) -> Iterator[str]:

@@ -32,14 +32,21 @@ def with_other_bounds(
     With `endpoint`, read the nodes of those budgets, and predict the slowdown under each.
     """
     nodes = {slot.node_id for domain in domains for slot in domain.slots}
-    own = {one.domain_id for one in domains}
+    own_ids = {domain.domain_id for domain in domains}
     configs = overlapping_domains(context.domain_configs.values(), domains)
-    others = {name_in_file(one.domain_id): one for one in configs if one.domain_id not in own}
+    others = {
+        name_in_file(config.domain_id): config
+        for config in configs
+        if config.domain_id not in own_ids
+    }
     racks = {node.rack for node in context.machines if node.node_id in nodes}
     freezes = active_freezes(context.log.log)
+    # The names of what the prediction leaves out, by the words that introduce them.
     bounds: dict[str, Iterable[str]] = {
         "the freeze of": (rack for rack in racks if freeze_of(freezes, rack)),
-        "temporary limit": {one.id for key in configs for one, _ in pending_limits(context, key)},
+        "temporary limit": {
+            limit.id for config in configs for limit, _ in pending_limits(context, config)
+        },
         "the fallback of": {
             name_in_file(config.domain_id) for config in configs if config.fallback
         },
@@ -47,7 +54,7 @@ def with_other_bounds(
     }
     lines = [prediction]
     if endpoint and others:
-        rack = planned if all(map(is_rack_domain, own)) else None
+        rack = planned if all(map(is_rack_domain, own_ids)) else None
         rows = [
             [name, *_slowdowns(endpoint, context, others[name], rack)] for name in sorted(others)
         ]
@@ -62,16 +69,18 @@ def with_other_bounds(
             lines.append("Each figure is the mean over that budget's nodes.")
         elif any(map(rack_tag_in, others)):
             lines.append("The figure of a phase or bank is the mean over its own nodes.")
-    if found := [
+    left_out = [
         f"{kind} {shortened_list(names)}" for kind in bounds if (names := sorted(bounds[kind]))
-    ]:
-        lines.append(f"! Work may be slower than predicted. Not included: {'; '.join(found)}.")
+    ]
+    if left_out:
+        lines.append(f"! Work may be slower than predicted. Not included: {'; '.join(left_out)}.")
     return "\n".join(lines)
 
 
 def _slowdowns(
     endpoint: AgentEndpoint, context: PowerContext, config: DomainConfig, rack: Setting | None
 ) -> Iterator[str]:
+    """Yield the cells for the present load and for full load under another budget."""
     ratios, is_idle = other_slowdowns(endpoint, context, config, rack)
     for ratio, is_full in zip(ratios, (False, True), strict=True):
         if ratio is not None:

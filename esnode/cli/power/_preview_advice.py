@@ -18,6 +18,7 @@ from esnode.workloads.scheduler.curves import CURVES
 
 _NOTABLE_RATIO = 0.03
 _KEPT_RATIO = 0.99
+"""GPU limits count as kept if they stay at or above this part of the site's."""
 _PEAK_STEP_WATTS = 100
 
 
@@ -69,10 +70,12 @@ def site_limit_warnings(
             f"! At full load, this lowers GPU limits from the site's {site_watts:,.0f} W to "
             f"{planned_watts:,.0f} W. {_peak_advice(setting, readings, site_watts, rating_watts)}"
         )
-    kept = predict_setting(setting, demands, is_full=False).speed_ratio or 0.0
-    raised = predict_setting(setting, lifted(demands), is_full=False).speed_ratio or 0.0
-    points = round(100 * (raised - kept))
-    gain = f"; without them, the present load would run {points} points faster" * (points > 1)
+    present_speed = predict_setting(setting, demands, is_full=False).speed_ratio or 0.0
+    lifted_speed = predict_setting(setting, lifted(demands), is_full=False).speed_ratio or 0.0
+    points = round(100 * (lifted_speed - present_speed))
+    gain = ""
+    if points > 1:
+        gain = f"; without them, the present load would run {points} points faster"
     yield (
         f"! The site's own GPU limits stay in force on {sentence_list(names)}{gain}. No GPU rises "
         "above them unless you set `power_raise_limits = true` and every node enforces."
@@ -101,6 +104,7 @@ def _peak_advice(
         for slot in slots
         if slot.node_id and slot.node_id in highest
     ]
+    # Slots without a reading count as the mean of the others.
     allowed_watts = layout.charged_watts + sum(above_floors) * len(slots) / len(above_floors)
     needed_watts = allowed_watts * MILLION / (MILLION - layout.charged_margin_ppm)
     peak_watts = _PEAK_STEP_WATTS * ceil(needed_watts / _PEAK_STEP_WATTS)

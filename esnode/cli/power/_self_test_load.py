@@ -49,11 +49,17 @@ def parse_step(line: bytes) -> tuple[float, str] | None:
 
 
 class SteeredLoad:
-    """A running load, which ends with `stack`."""
+    """A running load, which ends with `stack`.
+
+    The agent asks for a mode. Most modes are written to a file that the load reads, and the load
+    confirms them in the `step` lines of its output. This class carries out two modes itself: `EXIT`
+    stops the load, and `DISK` writes a file.
+    """
 
     def __init__(self, stack: ExitStack, command: Sequence[str], hold_seconds: float) -> None:
         self._mode_file = Path(stack.enter_context(tempfile.TemporaryDirectory()), "mode")
-        self._wanted = self._confirmed = ""
+        self._wanted = ""
+        self._confirmed = ""
         self._steps: deque[float] = deque(maxlen=STEPS_MAX)
         self._file_mib = min(FILE_MIB_MAX, int(5 * hold_seconds**2))
         self.set_mode("full")
@@ -93,18 +99,21 @@ class SteeredLoad:
         self._confirmed = EXIT
 
     def _read(self, descriptor: int) -> None:
+        """Collect the load's `step` lines, and pass its other output on to stderr."""
         with open(descriptor, "rb") as output:
             while line := output.readline(65536):
                 if (step := parse_step(line)) is None:
                     os.write(2, line)
                 elif self._wanted not in (EXIT, DISK):
-                    self._steps.append(step[0])
-                    self._confirmed = step[1]
+                    seconds, mode = step
+                    self._steps.append(seconds)
+                    self._confirmed = mode
 
     def _write_file(self) -> None:
         """Rewrite a nameless file, as checkpoints do. Without one, the check is not measured."""
         with suppress(OSError), tempfile.TemporaryFile(dir=".", buffering=0) as file:
             block = random.Random(0).randbytes(2**20)  # zeros could be compressed
+            # In blocks of 1 MiB, and at most a tenth of the free space.
             count = min(self._file_mib, shutil.disk_usage(".").free // len(block) // 10)
             while count and self._mode_file.exists():
                 file.seek(0)

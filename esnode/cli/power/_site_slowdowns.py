@@ -36,9 +36,9 @@ class SiteSlowdowns:
             elif change.layout is not None and change.after is not None:
                 self._after[change.domain_id] = Setting(change.layout, *change.after)
                 changed |= _node_ids(change.layout)
-            elif change.layout is not None and (kept := self._after.get(change.domain_id)):
-                self._after[change.domain_id] = kept._replace(layout=change.layout)
-        layouts = (one.layout for one in (*self._before.values(), *self._after.values()))
+            elif change.layout is not None and (setting := self._after.get(change.domain_id)):
+                self._after[change.domain_id] = setting._replace(layout=change.layout)
+        layouts = (setting.layout for setting in (*self._before.values(), *self._after.values()))
         self.node_ids = _connected(changed, list(map(_node_ids, layouts)))
         """The nodes whose demand the predictions need."""
         self.readings: dict[NodeId, NodeReading] = {}
@@ -47,8 +47,8 @@ class SiteSlowdowns:
     def of(self, layout: Layout) -> tuple[float | None, float | None]:
         """Return the slowdown of a layout's nodes before and after the plan; None if unknown."""
         node_ids = _node_ids(layout)
-        own = {node_id: self.readings[node_id] for node_id in node_ids & self.readings.keys()}
-        if not own or blocks_work(layout, power_documents(own)):
+        readings = {node_id: self.readings[node_id] for node_id in node_ids & self.readings.keys()}
+        if not readings or blocks_work(layout, power_documents(readings)):
             return None, None
         before, after = self._predictions
         has_budget = not node_ids.isdisjoint(self._budgeted_before)
@@ -56,7 +56,9 @@ class SiteSlowdowns:
 
     @cached_property
     def _budgeted_before(self) -> set[NodeId]:
-        return {node_id for one in self._before.values() for node_id in _node_ids(one.layout)}
+        return {
+            node_id for setting in self._before.values() for node_id in _node_ids(setting.layout)
+        }
 
     @cached_property
     def _predictions(self) -> tuple[JointPrediction, JointPrediction]:
@@ -75,7 +77,7 @@ def _node_ids(layout: Layout) -> set[NodeId]:
 
 def _connected(node_ids: set[NodeId], domains: list[set[NodeId]]) -> set[NodeId]:
     """Add every node that shares a domain with these nodes, directly or through others."""
-    found = set(node_ids)
-    while joined := [nodes for nodes in domains if nodes & found and not nodes <= found]:
-        found.update(*joined)
-    return found
+    reached = set(node_ids)
+    while adjacent := [nodes for nodes in domains if nodes & reached and not nodes <= reached]:
+        reached.update(*adjacent)
+    return reached

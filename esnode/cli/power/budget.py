@@ -143,6 +143,7 @@ def set_(
         fail("--spread needs --breaker with --phases 3", code=EXIT_USAGE)
     requested_watts = _read_budget(watts, circuit)
     peak_watts = _read_peak(peak, circuit, requested_watts)
+    # The preview goes to stdout only if it is the command's result.
     is_stderr = as_json or not dry_run
     fallback_watts = _read_fallback(fallback)
     if circuit:
@@ -182,6 +183,7 @@ def set_(
     wiring = BreakerPlan(steps=())
     if not isinstance(plan, DomainGrowthPlan):
         wiring = plan_breaker(plan, circuit, is_spread=spread)
+    # Preview the plan, and choose the question to confirm.
     if isinstance(plan, FirstBudgetPlan):
         name = domain_argument(rack)
         slowdown = genesis_slowdown(
@@ -227,7 +229,8 @@ def set_(
     if plan.fallback and not isinstance(plan, DomainGrowthPlan):
         lines = (f"\nFALLBACK: {plan.fallback}", *(f"! {line}" for line in plan.fallback.notes))
         echo("\n".join(lines), err=is_stderr)
-    if (step := plan.fallback) and step.after and step.layout and step.after != step.before:
+    step = plan.fallback
+    if step and step.after and step.layout and step.after != step.before:
         effect = _fallback_effect(endpoint, context.machines, step.layout, step.after.watts)
         echo(f"\n{effect}", err=is_stderr)
     for line in wiring.warnings:
@@ -299,7 +302,8 @@ def _read_circuit(
     """Parse the breaker options; None if there are none."""
     from esnode.power.admin.breakers import read_breaker
 
-    if watts is not None and (amps, volts, phases, power_factor, breaker_factor) == (None,) * 5:
+    breaker_options = (amps, volts, phases, power_factor, breaker_factor)
+    if watts is not None and all(option is None for option in breaker_options):
         return None
     if amps is None or volts is None or phases is None:
         fail(
@@ -311,6 +315,7 @@ def _read_circuit(
 
 
 def _read_budget(watts: str | None, circuit: "Breaker | None") -> int:
+    """Return WATTS, which defaults to the breaker's continuous rating and must not exceed it."""
     if circuit is not None and watts is None:
         return circuit.continuous_watts
     budget_watts = watts_option("WATTS", watts or "")
@@ -330,6 +335,7 @@ def _read_fallback(text: str | None) -> int | Literal["none"] | None:
 
 
 def _read_peak(peak: str | None, circuit: "Breaker | None", budget_watts: int) -> int | None:
+    """Parse --peak: watts, or `breaker` for the breaker's full rating."""
     if peak is None:
         return None
     if peak.lower() == "breaker":

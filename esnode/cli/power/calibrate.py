@@ -158,8 +158,8 @@ def calibrate(
     if self_test:
         note(fitted(_SELF_TEST_PLAN, indent=0))
     confirm("Start the calibration?", is_sure=is_sure)
-    order = options | ({"self_test": True} if self_test else {})
-    run = request_document(agent, f"{PATH}/start", schema=RUN_SCHEMA, order=order)
+    body = options | ({"self_test": True} if self_test else {})
+    run = request_document(agent, f"{PATH}/start", schema=RUN_SCHEMA, order=body)
     run, error = _supervise(agent, run, command, options["hold_seconds"])
     checks, curve = _evaluate(run, report, is_own_load) if self_test else ([], ())
     if checks and not as_json:
@@ -167,7 +167,8 @@ def calibrate(
     if error:
         fail(f"calibration stopped: {error}", code=EXIT_DEGRADED)
     result = run["result"]
-    result["warnings"] += [_CPUS_UNCOUNTED] if plan.get("are_cpus_uncounted") else []
+    if plan.get("are_cpus_uncounted"):
+        result["warnings"].append(_CPUS_UNCOUNTED)
     if not is_own_load and result["measured"]["rest_watts"] is not None:
         result["warnings"].append(_BUILT_IN_LOAD)
     # The built-in load's curve says nothing about the site's jobs.
@@ -248,11 +249,14 @@ def _evaluate(
     result = msgspec.convert(run["result"], Result) if run["result"] else None
     checks = evaluate(readings, result)
     if report:
+        # The report must not identify the hardware.
         if calibration := msgspec.to_builtins(result):
             for index, gpu in enumerate(calibration["gpus"]):
                 gpu["uuid"] = str(index)
             meter = (calibration["node_meter"] or {}).items()  # its texts can name a host
-            calibration["node_meter"] = {k: v for k, v in meter if not isinstance(v, str)}
+            calibration["node_meter"] = {
+                key: value for key, value in meter if not isinstance(value, str)
+            }
         document = {
             "schema": "esnode.power_self_test/1",
             "version": __version__,
@@ -269,9 +273,9 @@ def _evaluate(
 
 
 def _check_lines(checks: list["Check"]) -> Iterator[str]:
-    for one in checks:
-        yield f"{one['result'].replace('fails', 'FAILS'):<14}{one['assumption']}"
-        for text in filter(None, (one["evidence"], one["remedy"])):
+    for check in checks:
+        yield f"{check['result'].replace('fails', 'FAILS'):<14}{check['assumption']}"
+        for text in filter(None, (check["evidence"], check["remedy"])):
             yield fitted(f"{'':16}{text}", indent=16)
 
 
@@ -328,6 +332,7 @@ def _supervise(
         load.set_mode(run["load_mode"])
         return run
 
+    # SIGTERM must restore the limits too, as Ctrl-C does.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with ExitStack() as stack:
@@ -348,19 +353,26 @@ def _supervise(
     blocker = run["restore_blocker"] or "the agent keeps trying"
     outcome = "restored" if run["is_restored"] else f"are not restored yet: {blocker}"
     note(fitted(f"GPU limits {outcome}."))
-    return renew(readings=True) if started.get("load_mode") else run, error
+    if started.get("load_mode"):  # only a self-test has raw readings
+        run = renew(readings=True)
+    return run, error
 
 
 def _follow(renew: Callable[[], dict[str, Any]], exit_code: Callable[[], int | None]) -> str:
     """Print progress until the run ends. Return the error, or "" on success."""
-    shown = ""
+    shown_progress = ""
     loaded_seconds = monotonic_seconds()
-    while not ((run := renew())["result"] or run["error"]):
-        if run["progress"] != shown:
-            note(fitted(shown := run["progress"]))
+    while True:
+        run = renew()
+        if run["result"] or run["error"]:
+            break
+        if run["progress"] != shown_progress:
+            shown_progress = run["progress"]
+            note(fitted(shown_progress))
         if code := exit_code():
             cause = f"status {code}" if code > 0 else f"signal {-code} ({signal.strsignal(-code)})"
             return f"the load command failed with {cause}"
+        # A command that exits with 0 may have left its load running in the background.
         if code is None or not run["is_waiting_for_load"]:
             loaded_seconds = monotonic_seconds()
         elif monotonic_seconds() - loaded_seconds > DETACHED_SECONDS:
@@ -376,11 +388,11 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
         [
             gpu["uuid"][:12],
             gpu["verdict"],
-            _shown(gpu["high_draw_watts"], "{:,} W"),
-            _shown(gpu["lowest_limit_watts"], "{:,} W"),
-            _shown(gpu["low_draw_watts"], "{:,} W"),
-            _shown(gpu["settle_seconds"], "{:.2f} s"),
-            _shown(gpu["overshoot_ratio"], "{:.1%}"),
+            _formatted(gpu["high_draw_watts"], "{:,} W"),
+            _formatted(gpu["lowest_limit_watts"], "{:,} W"),
+            _formatted(gpu["low_draw_watts"], "{:,} W"),
+            _formatted(gpu["settle_seconds"], "{:.2f} s"),
+            _formatted(gpu["overshoot_ratio"], "{:.1%}"),
         ]
         for gpu in result["gpus"]
     ]
@@ -389,7 +401,7 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
     )
     watts_form = "at most {:,} W" if result.get("is_upper_bound") else "{:,} W"
     figures = [
-        [name, *(_shown(result[column][key], form) for column in ("measured", "recommended"))]
+        [name, *(_formatted(result[column][key], form) for column in ("measured", "recommended"))]
         for name, key, form in (
             ("floor", "floor_watts", watts_form),
             ("settle time", "settle_seconds", "{:.2f} s"),
@@ -410,5 +422,5 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
     yield from (f"! {warning}" for warning in result["warnings"])
 
 
-def _shown(value: float | None, form: str) -> str:
+def _formatted(value: float | None, form: str) -> str:
     return "unknown" if value is None else form.format(value)

@@ -120,7 +120,7 @@ def capacity(
     rack = folded(ctx, ctx.command.params[0], rack)
     is_ranking = bool(by and not rack)
     with progress_line() as show:
-        terms: dict[str, Any] = {
+        arguments: dict[str, Any] = {
             "budget_watts": watts,
             "peak_watts": peak_watts,
             "period_ms": period_ms,
@@ -132,7 +132,7 @@ def capacity(
             if watts is None:
                 fail("pass --budget WATTS: the power that the nodes share", code=EXIT_USAGE)
             check_bounds(watts, peak_watts, fallback_watts)
-            document = describe_recording(recording, rack=rack, by=by, **terms)
+            document = describe_recording(recording, rack=rack, by=by, **arguments)
         elif by not in (None, "rack"):
             fail("agents can only be grouped with --by rack", code=EXIT_USAGE)
         else:
@@ -140,10 +140,10 @@ def capacity(
             parts = DomainParts(endpoint, relay_endpoint(ctx), period_ms)
 
             def read(name: str | None) -> dict[str, Any]:
-                return read_capacity(endpoint, relay_endpoint(ctx), name, parts=parts, **terms)
+                return read_capacity(endpoint, relay_endpoint(ctx), name, parts=parts, **arguments)
 
             if is_ranking:
-                racks = [one["id"] for one in Agent(endpoint).cluster()["racks"]]
+                racks = [entry["id"] for entry in Agent(endpoint).cluster()["racks"]]
                 document = rank_racks("rack", racks, read)
             else:
                 document = read(rack)
@@ -160,14 +160,16 @@ def _is_like_files(word: str, files: tuple[str, ...]) -> bool:
     """Whether an argument is another log. A rack may have the name of its logs' folder."""
     path = Path(word)
     if path.is_dir():
-        return not all(Path(one).resolve().is_relative_to(path.resolve()) for one in files)
-    return path.exists() or path.suffix in {Path(one).suffix or None for one in files}
+        return not all(Path(file).resolve().is_relative_to(path.resolve()) for file in files)
+    return path.exists() or path.suffix in {Path(file).suffix or None for file in files}
 
 
 def _period_ms(
     ctx: click.Context, since: float, until: str | None, *, has_files: bool
 ) -> tuple[int, int]:
-    if since > (now := unix_seconds()):
+    """Return the start and end of the history. The default start moves back with --until."""
+    now = unix_seconds()
+    if since > now:
         fail("--since is in the future; pass an age such as 7d", code=EXIT_USAGE)
     # A log in local time can be ahead of UTC.
     end = _LATEST_SECONDS if has_files else now

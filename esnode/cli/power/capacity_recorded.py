@@ -75,6 +75,7 @@ def with_recording_options(command: F) -> F:
 
 
 def _remember(ctx: click.Context, option: click.Parameter, value: object) -> None:
+    """Store an option in the context, so that the command needs no parameter for it."""
     ctx.meta.setdefault(__name__, {})[option.name] = value
 
 
@@ -133,7 +134,7 @@ def describe_recording(
         if name and not (is_group or options["select"] or options["files"]):
             series.warnings[f"No series has a rack label, so all nodes count as {name}."] = None
         source.read(series, (label, name) if is_group else None)
-        return _describe(
+        document = _describe(
             RecordedRack(series, rack_options),
             options,
             name,
@@ -143,9 +144,11 @@ def describe_recording(
             added,
             on_progress,
             fallback_watts,
-        ) | {"origin": series.origin}
+        )
+        return document | {"origin": series.origin}
 
     def describe_group(name: str) -> dict[str, Any]:
+        """Describe one rack of a ranking. Only a failure of the source ends the ranking."""
         try:
             return describe(name)
         except RecordingError as error:
@@ -157,10 +160,11 @@ def describe_recording(
         with ExitStack() as stack:
             source = _open(options, label, period_ms, on_progress, stack)
             label_sets = source.label_sets() if rack or by else []
-            values = {value_of(one, label).lower(): value_of(one, label) for one in label_sets}
-            label = next(
-                (k for one in label_sets for k in one if k.lower() == label.lower()), label
-            )
+            # The label's name and its values are matched without regard to case.
+            names = (value_of(labels, label) for labels in label_sets)
+            values = {name.lower(): name for name in names}
+            keys = (key for labels in label_sets for key in labels)
+            label = next((key for key in keys if key.lower() == label.lower()), label)
             if rack and rack.lower() in values:
                 return describe(values[rack.lower()])
             if not rack and any(values):
@@ -187,6 +191,7 @@ def _describe(
     on_progress: Callable[[str], None],
     fallback_watts: int | None,
 ) -> dict[str, Any]:
+    """Return the capacity document of a recorded rack, with a slot for each of its nodes."""
     from cluster.base.ids import NodeId
     from cluster.rack.ledger.commands import Slot
     from cluster.rack.ledger.layout import Layout
@@ -225,9 +230,12 @@ def _describe(
     assumptions = [*recorded.assumptions(), Assumption("margin", margin_text, "--margin")]
     if options["files"]:  # the other options need Prometheus
         changes = {"nodes": "--file", "node power": ""}
-        assumptions = [a._replace(option=changes.get(a.subject, a.option)) for a in assumptions]
+        assumptions = [
+            assumption._replace(option=changes.get(assumption.subject, assumption.option))
+            for assumption in assumptions
+        ]
     return document | {
-        "assumptions": [one._asdict() for one in assumptions],
+        "assumptions": [assumption._asdict() for assumption in assumptions],
         "warnings": list(recorded.warnings()),
     }
 
@@ -258,6 +266,7 @@ def _open(
     on_progress: Callable[[str], None],
     stack: ExitStack,
 ) -> "LogSource | ServerSource":
+    """Open the logs or the Prometheus server that the options name."""
     from esnode.recordings._log_files import find_logs
     from esnode.recordings._logs import LogSource
     from esnode.recordings._server import ServerSource
@@ -285,9 +294,9 @@ def _headers(values: tuple[str, ...]) -> dict[str, str]:
     for value in values:
         text = _secret("--header", value[1:]) if value.startswith("@") else value
         for line in filter(None, map(str.strip, text.splitlines())):
-            if not (found := re.fullmatch(r"([A-Za-z0-9_-]+) *[:=] *([!-~][ -~]*)", line)):
+            if not (match := re.fullmatch(r"([A-Za-z0-9_-]+) *[:=] *([!-~][ -~]*)", line)):
                 fail("--header must be ASCII, as in 'X-Scope-OrgID: TENANT'", code=EXIT_USAGE)
-            headers[found[1]] = found[2]
+            headers[match[1]] = match[2]
     return headers
 
 
@@ -298,9 +307,10 @@ def _log_options(options: dict[str, Any], label: str) -> "LogOptions":
     from esnode.recordings._log_table import LogOptions
     from esnode.runtime.clock import unix_seconds
 
-    columns, time_format, interval, gpus = (
-        options.get(key) or "" for key in ("columns", "time_format", "interval", "gpus")
-    )
+    columns = options.get("columns") or ""
+    time_format = options.get("time_format") or ""
+    interval = options.get("interval") or ""
+    gpus = options.get("gpus") or ""
     try:
         parse_columns(columns)
     except BadValue as error:
@@ -360,6 +370,7 @@ def _matchers(option: str, text: str) -> "list[Matcher]":
 
 
 def _secret(option: str, path: str | None) -> str:
+    """Return the contents of a secret's file; "" without a path."""
     from esnode.inputs.errors import BadDocument
     from esnode.inputs.files import read_file
 

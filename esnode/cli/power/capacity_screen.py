@@ -57,7 +57,7 @@ def render_capacity(document: Mapping[str, Any]) -> str:
         _lines(*_BASIS, _POINT, *_range_lines(document)),
     ]
     if assumptions := document.get("assumptions"):
-        rows = [[one["subject"], one["option"], one["text"]] for one in assumptions]
+        rows = [[item["subject"], item["option"], item["text"]] for item in assumptions]
         sections.append(table(("ASSUMED", "CHANGE WITH", "VALUE"), rows))
     return "\n\n".join(filter(None, sections))
 
@@ -107,18 +107,19 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
     )
     head, cells = _table(document)
     cells = [[cell.replace("floors do not fit", "too many") for cell in row] for row in cells]
+    _, total_work_meaning = legend[-1]
     page.add(
         "Work against the number of nodes",
         chart if len(rows) > 1 else "",
         html.table(
-            [_HEADINGS.get(one, one.capitalize()) for one in head],
+            [_HEADINGS.get(title, title.capitalize()) for title in head],
             cells,
             right=range(len(head) - 1),
         ),
-        html.paragraphs([f"Total work: {legend[-1][1]}."]),
+        html.paragraphs([f"Total work: {total_work_meaning}."]),
     )
     assumed = [
-        [one["subject"], one["text"], one["option"]] for one in document.get("assumptions", ())
+        [item["subject"], item["text"], item["option"]] for item in document.get("assumptions", ())
     ]
     page.add(
         "Assumptions",
@@ -149,7 +150,7 @@ def _present_speeds(document: Mapping[str, Any]) -> list[tuple[str, float]]:
 
 def _speed_heading(document: Mapping[str, Any]) -> str:
     count = document["outlook"]["rows"][0]["nodes"]
-    return f"Speed of {count:,} node{'s' * (count != 1)}, relative to no caps"
+    return f"Speed of {count:,} node{'' if count == 1 else 's'}, relative to no caps"
 
 
 def _with_outlook(document: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -162,25 +163,26 @@ def _lines(*lines: str) -> str:
 
 
 def _draw_chart(document: Mapping[str, Any]) -> tuple[str, str]:
+    """Return the chart of the draw against the budget, and its notes."""
     from esnode.display import html_page as html
 
     def points(draws: list[dict[str, Any]]) -> html.Points:
-        return [(parse_since(one["at"]), one["watts"]) for one in draws]
+        return [(parse_since(draw["at"]), draw["watts"]) for draw in draws]
 
-    read = document.get("recording")
+    recording = document.get("recording")
     series = {}
     notes = []
-    if not read or any(node["estimated_ratio"] for node in document["demand"]):
+    if not recording or any(node["estimated_ratio"] for node in document["demand"]):
         series["Without caps (sampled estimate)"] = (
             html.PALE_BLUE,
             points(document["uncapped_draw"]),
         )
-    if read:
-        draws = read["highest_draws"]
-        series["Highest draw"] = html.BLUE, points([*draws, {**draws[-1], "at": read["to"]}])
-        step = verdict.duration(read["step_seconds"])
+    if recording:
+        draws = recording["highest_draws"]
+        series["Highest draw"] = html.BLUE, points([*draws, {**draws[-1], "at": recording["to"]}])
+        step = verdict.duration(recording["step_seconds"])
         notes.append(f"Each interval shows its highest mean over {step}. A gap has no readings.")
-    times = sorted(at for _, one in series.values() for at, _ in one)
+    times = sorted(at for _, line in series.values() for at, _ in line)
     for name, colour in (("Budget", html.RED), ("Peak", html.PALE_GREY)):
         if watts := document[f"{name.lower()}_watts"]:
             series[name] = colour, [(at, watts) for at in times[:1] + times[-1:]]
@@ -195,10 +197,11 @@ def _fallback_lines(document: Mapping[str, Any]) -> Iterator[str]:
     if room is None:
         yield f"{opening}, the floors do not fit: they need {fallback['lowest_watts']:,} W."
     else:
+        plural = "" if room == 1 else "s"
         yield (
             f"{opening}, the present nodes run at {percent(fallback['speed_ratio'])}, or "
             f"{percent(fallback['full_load_speed_ratio'])} if all are busy. At their lowest "
-            f"limits, {room or 'no'} more node{'s' * (room != 1)} would fit within the fallback."
+            f"limits, {room or 'no'} more node{plural} would fit within the fallback."
         )
     if speed := fallback["added_speed_ratio"]:
         yield f"With {fallback['added_nodes']} more and a feed lost, nodes run at {percent(speed)}."
@@ -214,23 +217,36 @@ def _range_lines(document: Mapping[str, Any]) -> Iterator[str]:
 
 def _subject(document: Mapping[str, Any]) -> str:
     name = f"rack {document['rack']}" if document["rack"] else "the recorded nodes"
-    name = document["rack"] if ":" in name else name
+    if ":" in name:  # another kind of domain, such as row:a
+        name = document["rack"]
     peak = f", peak {document['peak_watts']:,} W" if document["peak_watts"] else ""
     return f"{name} at {document['budget_watts']:,} W{peak}"
 
 
 def _methods(document: Mapping[str, Any]) -> list[str]:
+    """Return the methods to show: the first two always, and the others if they have a result."""
     row = document["outlook"]["rows"][0]
     return [
-        key for at, key in enumerate(NAMES) if at < 2 or row.get(f"{key}_speed_ratio") is not None
+        key
+        for index, key in enumerate(NAMES)
+        if index < 2 or row.get(f"{key}_speed_ratio") is not None
     ]
 
 
 def _table(document: Mapping[str, Any]) -> tuple[list[str], list[list[str]]]:
+    """Return the header and the cells of the table of node counts."""
     rows = document["outlook"]["rows"]
     best = max(rows, key=lambda row: row["total_work_nodes"] or 0)
     has_choice = sum(not row["missing_watts"] for row in rows) > 1
     methods = _methods(document)
+
+    def remark(row: Mapping[str, Any]) -> str:
+        if row["missing_watts"]:
+            return f"floors do not fit: {row['missing_watts']:,} W missing"
+        if document["enforcement_problem"] and not row["added_nodes"]:
+            return "not enforced now"
+        return "most work" if row is best and has_choice else ""
+
     cells = [
         [
             str(row["nodes"]),
@@ -239,11 +255,7 @@ def _table(document: Mapping[str, Any]) -> tuple[list[str], list[list[str]]]:
             whole_watts(row["gpu_watts"]),
             UNKNOWN if row["total_work_nodes"] is None else f"{row['total_work_nodes']:.2f}",
             percent(row["full_load_speed_ratio"]),
-            f"floors do not fit: {row['missing_watts']:,} W missing"
-            if row["missing_watts"]
-            else "not enforced now"
-            if document["enforcement_problem"] and not row["added_nodes"]
-            else "most work" * (row is best and has_choice),
+            remark(row),
         ]
         for row in rows
     ]
@@ -266,11 +278,12 @@ def _legend(document: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def _demand_lines(document: Mapping[str, Any]) -> list[str]:
+    """Say where the demand came from, with a `!` before each line that weakens the result."""
     nodes = document["demand"]
     lines = []
-    if recorded := [period for period in nodes if period["source"] == "history"]:
-        start = min(period["from"] for period in recorded)
-        end = max(period["to"] for period in recorded)
+    if recorded := [node for node in nodes if node["source"] == "history"]:
+        start = min(node["from"] for node in recorded)
+        end = max(node["to"] for node in recorded)
         lines.append(f"Recorded demand of {len(recorded)}/{len(nodes)} nodes, {start} to {end}.")
         lines += verdict.short_record_warning(start, end)
     else:
@@ -279,18 +292,17 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
         lines.append(f"Source: {origin}.")
     lines += (f"! {warning}" for warning in document.get("warnings", ()))
     groups: dict[tuple[str, str], list[str]] = {}
-    for period in nodes:
-        if period["source"] != "history":
-            groups.setdefault((period["source"], period["reason"]), []).append(period["node"])
+    for node in nodes:
+        if node["source"] != "history":
+            groups.setdefault((node["source"], node["reason"]), []).append(node["node"])
     for (source, reason), names in groups.items():
         basis = "Present demand of" if source == "present" else "! Average demand assumed for"
         lines.append(f"{basis} {sentence_list(names)}: {reason}.")
     if serving := [node for node in nodes if node.get("serving_gpus")]:
         count = sum(node["serving_gpus"] for node in serving)
         where = sentence_list([node["node"] for node in serving])
-        lines.append(
-            f"Includes the present serving reserve of {count} GPU{'s' * (count != 1)} on {where}."
-        )
+        plural = "" if count == 1 else "s"
+        lines.append(f"Includes the present serving reserve of {count} GPU{plural} on {where}.")
     if problem := document["enforcement_problem"]:
         lines.append(f"! Rack {document['rack']}: {problem}.")
         lines.append(
@@ -303,9 +315,9 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
     elif document.get("has_meters") is False:
         lines.append("Under a peak, nodes without a node or rack meter count their whole reserve.")
     capped = [
-        f"{period['node']} ({percent(max(0.01, period['estimated_ratio']))} of samples)"
-        for period in nodes
-        if period["estimated_ratio"]
+        f"{node['node']} ({percent(max(0.01, node['estimated_ratio']))} of samples)"
+        for node in nodes
+        if node["estimated_ratio"]
     ]
     if capped:
         lines.append(f"! Demand is estimated where the draw was capped: {sentence_list(capped)}.")

@@ -46,8 +46,8 @@ def watts_option(name: str, text: str) -> int:
 
     try:
         return read_watts(text)
-    except BadQuantity as bad:
-        fail(f"{name} {bad}", code=EXIT_USAGE)
+    except BadQuantity as error:
+        fail(f"{name} {error}", code=EXIT_USAGE)
 
 
 def watts_or_none(name: str, text: str | None) -> int | None:
@@ -66,7 +66,8 @@ class PowerContext(_context.PowerContext):
 
     @classmethod
     def _of(cls, context: _context.PowerContext) -> Self:
-        return cls(**{one.name: getattr(context, one.name) for one in dataclasses.fields(context)})
+        fields = dataclasses.fields(context)
+        return cls(**{field.name: getattr(context, field.name) for field in fields})
 
 
 @exiting

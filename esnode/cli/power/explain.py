@@ -37,12 +37,12 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     """
     name, sentences = _explanation(ctx, query_endpoint(ctx), node)
     if as_json:
-        shown = {"schema": "esnode.power_explanation/1", "node": name, "sentences": sentences}
-        echo(json.dumps(shown, indent=2))
+        document = {"schema": "esnode.power_explanation/1", "node": name, "sentences": sentences}
+        echo(json.dumps(document, indent=2))
         return
     width = min(LINE_CHARACTERS, terminal_width() or LINE_CHARACTERS)
-    for entry in sentences:
-        echo(textwrap.fill(entry, width, break_on_hyphens=False, break_long_words=False))
+    for sentence in sentences:
+        echo(textwrap.fill(sentence, width, break_on_hyphens=False, break_long_words=False))
 
 
 def _explanation(
@@ -61,29 +61,29 @@ def _explanation(
             sentences.insert(0, holders)
         if name == document["node"] and (advice := peak_advice(document)):
             sentences.append(advice)
-        return name, [cell_text(entry) for entry in sentences]
+        return name, [cell_text(sentence) for sentence in sentences]
 
 
 def _other_circuits(
-    endpoint: AgentEndpoint, cluster: dict[str, Any], own: dict[str, Any]
+    endpoint: AgentEndpoint, cluster: dict[str, Any], local: dict[str, Any]
 ) -> list[dict[str, Any]]:
     """Return the phases and banks of the agent's rack that the agent's node is not on."""
     from esnode.power._wiring.domains import rack_tag, rack_tag_in
     from esnode.sdk._context import read_rack_power
 
-    known = {domain["currency"] for domain in own["currencies"]}
+    known = {domain["currency"] for domain in local["currencies"]}
     return [
         domain
         for summary in cluster.get("domains", ())
-        if rack_tag_in(summary["id"]) == rack_tag(own["rack"]) and summary["id"] not in known
-        for domain in read_rack_power(endpoint, summary["id"], own["rack"])["currencies"]
+        if rack_tag_in(summary["id"]) == rack_tag(local["rack"]) and summary["id"] not in known
+        for domain in read_rack_power(endpoint, summary["id"], local["rack"])["currencies"]
     ]
 
 
 def _document_of(
-    ctx: click.Context, endpoint: AgentEndpoint, own: dict[str, Any], text: str
+    ctx: click.Context, endpoint: AgentEndpoint, local: dict[str, Any], text: str
 ) -> dict[str, Any]:
-    """Return a power document with every domain of a node; for any other text, `own`."""
+    """Return a power document with every domain of a node; for any other text, `local`."""
     from esnode.cli.power.rack_reader import relay_endpoint
     from esnode.power.admin.errors import PowerCommandError
     from esnode.power.admin.inventory import read_machines
@@ -95,18 +95,23 @@ def _document_of(
         cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
         machine = find_machine(read_machines(cluster), text)
     except (AgentRefused, PowerCommandError):
-        return own
-    if machine.rack == own["rack"]:
-        return own | {"currencies": [*own["currencies"], *_other_circuits(endpoint, cluster, own)]}
+        return local
+    if machine.rack == local["rack"]:
+        return local | {
+            "currencies": [*local["currencies"], *_other_circuits(endpoint, cluster, local)]
+        }
     with suppress(AgentRefused, AgentUnreachable):
         read = node_reader(endpoint, relay_endpoint(ctx), machine)
         return read("/v1/power", schema="esnode.power/")
+    # The node's agent cannot be asked, so use what this agent knows of its rack.
     rack, _ = read_domain(endpoint, machine.rack, is_own=False)
-    domains = [*filter(None, [rack]), *own["currencies"]]
-    if machine.node_id.hex() not in (slot["node_id"] for one in domains for slot in one["slots"]):
+    domains = [*filter(None, [rack]), *local["currencies"]]
+    if machine.node_id.hex() not in (
+        slot["node_id"] for domain in domains for slot in domain["slots"]
+    ):
         fail(
             f"{machine.name} is in rack {machine.rack}, and its agent cannot be asked from here. "
             f"Run `esnode power explain` on {machine.name}",
             code=EXIT_DEGRADED,
         )
-    return own | {"currencies": domains}
+    return local | {"currencies": domains}

@@ -45,7 +45,7 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
 
     Exit codes: 0 the gate is open, 1 timed out or agent unreachable, 2 usage error.
     """
-    ends = monotonic_seconds() + seconds_of("--timeout", timeout)
+    deadline = monotonic_seconds() + seconds_of("--timeout", timeout)
     started_at = monotonic_seconds()
     if os.getpid() == 1:  # an init container would otherwise ignore its pod's deletion
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(EXIT_DEGRADED))
@@ -55,21 +55,27 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     line = last_printed = ""
     while True:
         asked_at = monotonic_seconds()
-        previous = line
-        seconds = max(0.1 if previous else _SHORT_REQUEST_SECONDS, ends - asked_at)
-        is_open, line = query_gate(endpoint, seconds)
+        previous_line = line
+        request_seconds = max(0.1 if previous_line else _SHORT_REQUEST_SECONDS, deadline - asked_at)
+        is_open, line = query_gate(endpoint, request_seconds)
         if is_open:
             break
         now = monotonic_seconds()
-        if previous and seconds < _SHORT_REQUEST_SECONDS and now - asked_at >= seconds:
-            line = previous  # --timeout cut the request short, which says nothing about the agent
+        if (
+            previous_line
+            and request_seconds < _SHORT_REQUEST_SECONDS
+            and now - asked_at >= request_seconds
+        ):
+            line = (
+                previous_line  # --timeout cut the request short, which says nothing about the agent
+            )
         if line != last_printed and now - started_at > PROGRESS_DELAY_SECONDS:
             note(f"waiting: {line}")
             last_printed = line
-        if now >= ends:
+        if now >= deadline:
             _print(False, line, as_json=as_json)
             fail(f"the power gate is closed: {line}", code=EXIT_DEGRADED)
-        time.sleep(min(POLL_SECONDS, max(0.0, ends - now)))
+        time.sleep(min(POLL_SECONDS, max(0.0, deadline - now)))
     _print(True, line, as_json=as_json)
 
 

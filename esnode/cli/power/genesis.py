@@ -120,13 +120,13 @@ def _print_proposal(ctx: click.Context, rack: str | None, budget: str | None) ->
 
     try:
         watts = None if budget is None else read_watts(budget)
-    except BadQuantity as bad:
-        fail(f"--budget {bad}", code=EXIT_USAGE)
+    except BadQuantity as error:
+        fail(f"--budget {error}", code=EXIT_USAGE)
     endpoint = query_endpoint(ctx)
     cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
     power = read_power(endpoint)
     with parsing_response(endpoint.shown):
         machines = read_machines(cluster)
-        own = read_local_bounds(power)
-    proposal = propose(rack or str(power["rack"]), machines, own, budget_watts=watts)
+        local_bounds = read_local_bounds(power)
+    proposal = propose(rack or str(power["rack"]), machines, local_bounds, budget_watts=watts)
     echo(write_proposal(proposal), nl=False)

@@ -168,8 +168,8 @@ def set_margin(operator: "Operator", rack: str, value: str) -> "LayoutPlan":
 
     try:
         ratio = read_part(value)
-    except BadQuantity as bad:
-        fail(f"MARGIN {bad}", code=EXIT_USAGE)
+    except BadQuantity as error:
+        fail(f"MARGIN {error}", code=EXIT_USAGE)
     return operator.plan_margin(rack, ratio)
 
 
@@ -198,6 +198,7 @@ def cancel(
 
 
 def _watts(floor: str | None, static: str | None) -> tuple[int | None, int | None]:
+    """Parse --floor and --static, of which exactly one must be given."""
     if (floor is None) == (static is None):
         fail("pass either --floor WATTS (a node) or --static WATTS (other loads)", code=EXIT_USAGE)
     return watts_or_none("--floor", floor), watts_or_none("--static", static)

@@ -131,18 +131,20 @@ def add(
     echo(fitted("\n".join(lines), indent=2), err=as_json or not dry_run)
     if not dry_run:
         confirm("Add this limit?", is_sure=is_sure)
+        # A limit that cannot be met is not waited for.
         seconds = 0.0 if plan.shortfalls else seconds_of("--wait", wait)
         try:
             apply_plan(operator, plan, as_json=as_json, wait_seconds=seconds)
         except TimedOut as error:
-            added = error.outcome and error.outcome.limit_id
+            limit_id = error.outcome and error.outcome.limit_id
             for line in error.lines:
-                note(f"! {line}; follow it with `esnode power limit report {added}`")
+                note(f"! {line}; follow it with `esnode power limit report {limit_id}`")
             ctx.exit(EXIT_DEGRADED)
     ctx.exit(EXIT_DEGRADED if plan.shortfalls else 0)
 
 
 def _target(to: str | None, reduce: str | None) -> int | Fraction:
+    """Return the watts of --to, or the fraction of --reduce."""
     from esnode.power.admin.quantities import BadQuantity, read_part
 
     if (to is None) == (reduce is None):
@@ -153,8 +155,8 @@ def _target(to: str | None, reduce: str | None) -> int | Fraction:
         return watts_option("--to", to)
     try:
         part = read_part(reduce)
-    except BadQuantity as bad:
-        fail(f"--reduce {bad}. For watts, use --to", code=EXIT_USAGE)
+    except BadQuantity as error:
+        fail(f"--reduce {error}. For watts, use --to", code=EXIT_USAGE)
     if not part:
         fail("--reduce must be above 0%", code=EXIT_USAGE)
     if part == 1 and "%" not in str(reduce):
@@ -179,21 +181,23 @@ def list_(ctx: click.Context, is_all: bool, as_json: bool) -> None:
     from esnode.sdk._limit_status import fetch_limits
 
     document = fetch_limits(query_endpoint(ctx))
-    known = document["limits"]
-    document["limits"] = [one for one in known if is_all or one["state"] not in OVER]
+    all_limits = document["limits"]
+    document["limits"] = [entry for entry in all_limits if is_all or entry["state"] not in OVER]
     if as_json:
         echo(json.dumps(document, indent=2))
     elif document["limits"]:
         echo(limit_table(document["limits"]))
-        for rack in sorted(
-            {r for one in document["limits"] for r in one.get("unenforced_racks", ())}
-        ):
+        unenforced_racks = {
+            rack for entry in document["limits"] for rack in entry.get("unenforced_racks", ())
+        }
+        for rack in sorted(unenforced_racks):
             note(
                 f"! Limits are NOT enforced in rack {rack}, because it has no power budget. "
                 f"Set one with `esnode power budget set {rack} WATTS`."
             )
     else:
-        echo("No limit is active or coming." + (" --all lists earlier ones." if known else ""))
+        hint = " --all lists earlier ones." if all_limits else ""
+        echo("No limit is active or coming." + hint)
 
 
 @limit.command()
@@ -226,14 +230,12 @@ def cancel(
     operator = open_operator(ctx, keys)
     plan = operator.plan_limit_cancellation(None if mine else ids)
     if not plan.limits:
-        line = "nothing to cancel: " + (
-            f"{', '.join(plan.named)} already ended or was cancelled"
-            if plan.named
-            else "this key has no active or coming limit"
-        )
-        print_result(line, as_json=as_json, accepted=False)
+        reason = "this key has no active or coming limit"
+        if plan.named:
+            reason = f"{', '.join(plan.named)} already ended or was cancelled"
+        print_result("nothing to cancel: " + reason, as_json=as_json, accepted=False)
         return
-    note(limit_table([describe_limit(one, now_unix_seconds()) for one in plan.limits]))
+    note(limit_table([describe_limit(entry, now_unix_seconds()) for entry in plan.limits]))
     confirm(f"Cancel {'this limit' if len(plan.limits) == 1 else 'these limits'}?", is_sure=is_sure)
     apply_plan(operator, plan, as_json=as_json)
 

@@ -30,19 +30,23 @@ def preview_limit(
 ) -> str:
     """Show each rack's limit and the schedule. Only `predicts` reads other nodes."""
     head = ["RACK", "BUDGET", "DRAWS NOW", "LIMIT", "CUT"]
-    draws = [_draw_watts(context, one) for one in targets]
+    draws = [_draw_watts(context, target) for target in targets]
     rows = [
-        _cells(one.rack, one.config.budget_watts, draw, one.watts)
-        for one, draw in zip(targets, draws, strict=True)
+        _cells(target.rack, target.config.budget_watts, draw, target.watts)
+        for target, draw in zip(targets, draws, strict=True)
     ]
     if predicts:
         head += ["WATTS PER GPU", "SLOWDOWN", "PARKED"]
-        for row, one in zip(rows, targets, strict=True):
+        for row, target in zip(rows, targets, strict=True):
             row += limit_slowdown(
-                session.endpoint, context.machines, one.config, one.watts, is_mean=terms.is_mean
+                session.endpoint,
+                context.machines,
+                target.config,
+                target.watts,
+                is_mean=terms.is_mean,
             )
-            row.append("none" if terms.is_mean else _parked(session, context, one))
-    budget = sum(one.config.budget_watts for one in targets)
+            row.append("none" if terms.is_mean else _parked(session, context, target))
+    budget = sum(target.config.budget_watts for target in targets)
     total = total_watts(targets)
     draw = None if None in draws else sum(filter(None, draws))
     if len(rows) > 1:
@@ -62,7 +66,7 @@ def preview_limit(
     notes += limit_notes(session, context, targets, terms) if remarks is None else remarks
     blocks = [f"TEMPORARY LIMIT: {terms.reason}", table(head, rows, right=(1, 2, 3, 4))]
     if predicts:
-        blocks[-1] = with_other_bounds(blocks[-1], context, [one.config for one in targets])
+        blocks[-1] = with_other_bounds(blocks[-1], context, [target.config for target in targets])
     blocks += [_schedule(session, terms), "\n".join(f"note: {line}" for line in notes)]
     return "\n\n".join(filter(None, blocks))
 
@@ -73,6 +77,7 @@ def _cells(name: str, budget: int, draw: float | None, watts: int) -> list[str]:
 
 
 def _draw_watts(context: PowerContext, target: RackTarget) -> float | None:
+    """Return the draw of the target's nodes; None if that of any node is unknown."""
     rack = target.rack
     holders = set(target.config.holders)
     draws = [
@@ -82,35 +87,44 @@ def _draw_watts(context: PowerContext, target: RackTarget) -> float | None:
 
 
 def _parked(session: Session, context: PowerContext, target: RackTarget) -> str:
+    """Name the nodes that the limit would park."""
     config = target.config
     power = read_rack_power(session.endpoint, target.rack, context.power["rack"])
-    known = find_domain(read_domains(power), config.domain_id)
-    if known is None:
+    domain = find_domain(read_domains(power), config.domain_id)
+    if domain is None:
         return "unknown"
     shared = config.layout.shared_watts(target.watts)
-    changes = cap_changes(config, shared, known)
-    slots = parked_slots(changes, shared, known)
-    names = [context.names.get(one.node_id, one.slot) for one in changes if one.slot in slots]
+    changes = cap_changes(config, shared, domain)
+    slots = parked_slots(changes, shared, domain)
+    names = [
+        context.names.get(change.node_id, change.slot) for change in changes if change.slot in slots
+    ]
     return ", ".join(names) or "none"
 
 
 def _schedule(session: Session, terms: LimitAdded) -> str:
-    (start, seconds, days) = terms.periods[0]
+    start, seconds, days = terms.periods[0]
     ramp = terms.ramp_seconds
     delay = start - int(unix_seconds())
     rows = [
         ("from", utc_text(start), f"in {duration(delay)}" if delay > 0 else "now"),
         ("until", utc_text(start + seconds), f"{duration(seconds)} later"),
     ]
-    own = session.keys.operator_keys
-    is_cut = own is not None and own.operator.window.end_unix_seconds == terms.end_unix_seconds
+    keys = session.keys.operator_keys
+    ends_with_key = (
+        keys is not None and keys.operator.window.end_unix_seconds == terms.end_unix_seconds
+    )
     if days > 1 or len(terms.periods) > 1:
         rows.append(("daily until", utc_text(terms.end_unix_seconds), "or until it is cancelled"))
-    if is_cut:
-        rows[-1] = (*rows[-1][:2], "when this key expires")
+    if ends_with_key:
+        label, time, _ = rows[-1]
+        rows[-1] = (label, time, "when this key expires")
     if ramp:
-        down = "before the start, and " if delay >= ramp else "only "
-        rows.append(("ramp", duration(ramp), f"{down}after the end"))
-        if 0 < delay < ramp:
-            rows[-1] = ("ramp", duration(ramp), "after the end; the start is nearer than that")
+        if delay >= ramp:
+            when = "before the start, and after the end"
+        elif delay > 0:
+            when = "after the end; the start is nearer than that"
+        else:
+            when = "only after the end"
+        rows.append(("ramp", duration(ramp), when))
     return figures(rows, right=())

@@ -76,10 +76,10 @@ def report(
     from esnode.sdk._limit_status import fetch_limits, find_limit
 
     endpoint = control_endpoint(ctx, socket_path)
-    known = {one["id"]: one for one in fetch_limits(endpoint)["limits"]}
+    known = {entry["id"]: entry for entry in fetch_limits(endpoint)["limits"]}
     # Nodes keep their records after a limit is discarded, or its key is revoked.
-    is_whole = re.fullmatch("[0-9a-f]{8}", limit_id.lower())
-    limit_id = limit_id.lower() if is_whole else find_limit(known, limit_id)
+    is_full_id = re.fullmatch("[0-9a-f]{8}", limit_id.lower())
+    limit_id = limit_id.lower() if is_full_id else find_limit(known, limit_id)
     limit = known.get(limit_id)
     cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
     with parsing_response(endpoint.shown):
@@ -90,7 +90,9 @@ def report(
     has_begun = day is None and limit and limit["state"] in ("active", "recovering", *OVER)
     since = limit["start_unix_seconds"] if limit and has_begun else 0
     with ThreadPoolExecutor(_THREADS) as pool:
-        racks = list(pool.map(lambda one: _read_rack(endpoint, machines, one, path, since), names))
+        racks = list(
+            pool.map(lambda name: _read_rack(endpoint, machines, name, path, since), names)
+        )
     records = [rack["record"] for rack in racks if rack["record"]]
     if limit is None:
         if not records:
@@ -102,11 +104,13 @@ def report(
     if limit["state"] == "scheduled" and not records:
         start = utc_text(limit["start_unix_seconds"])
         fail(f"limit {limit_id} has no record; it next starts at {start}", code=EXIT_DEGRADED)
-    for rack in racks:  # an older or a concurrent command is not stopped by the limit
-        left = limit.get("departures_unix_seconds", {}).get(rack["rack"])
-        if left and rack["record"] and left < rack["record"]["end_unix_seconds"]:
-            rack["is_met"] = False if rack["is_met"] is False else None
-            rack["causes"].append(f"a rack left at {utc_text(left)}, and was no longer limited")
+    # An older or a concurrent command can take a rack out of the limited domain.
+    for rack in racks:
+        left_at = limit.get("departures_unix_seconds", {}).get(rack["rack"])
+        if left_at and rack["record"] and left_at < rack["record"]["end_unix_seconds"]:
+            if rack["is_met"] is not False:
+                rack["is_met"] = None
+            rack["causes"].append(f"a rack left at {utc_text(left_at)}, and was no longer limited")
     document: LimitReport = {
         "schema": "esnode.power_limit_report/1",
         "limit": limit,
@@ -122,11 +126,13 @@ def report(
 
 
 def _is_provisional(limit: "LimitDocument", records: "Sequence[LimitRecord]", now: float) -> bool:
+    """Whether the records may still change."""
     end = max((record["end_unix_seconds"] for record in records), default=0)
     return now < min(end, limit["end_unix_seconds"]) + _FINAL_SECONDS
 
 
 def _describe_discarded(records: "Sequence[LimitRecord]") -> "LimitDocument":
+    """Describe a limit that the log no longer has, from the nodes' records of it."""
     first = records[0]
     return {
         "id": first["id"],
@@ -157,14 +163,17 @@ def _read_rack(
     records = []
     problems = []
     nodes = [node for node in machines if node.rack == rack]
-    if ":" in rack:
+    if ":" in rack:  # another kind of domain, such as row:a
         domains = read_domains(read_rack_power(endpoint, rack, ""))
-        nodes = [node for node in machines if any(one.slot_of(node.node_id) for one in domains)]
+        nodes = [
+            node for node in machines if any(domain.slot_of(node.node_id) for domain in domains)
+        ]
     for node in sorted(nodes, key=lambda node: (not node.is_reporting, node.name))[:_WITNESSES_MAX]:
         try:
-            asked = unix_seconds() - _CLOCK_ERROR_SECONDS_MAX
+            earliest = unix_seconds() - _CLOCK_ERROR_SECONDS_MAX
             answer = node_reader(endpoint, endpoint, node)(path, schema="esnode.power_limit/")
-            if not asked <= answer["now_unix_seconds"] <= unix_seconds() + _CLOCK_ERROR_SECONDS_MAX:
+            latest = unix_seconds() + _CLOCK_ERROR_SECONDS_MAX
+            if not earliest <= answer["now_unix_seconds"] <= latest:
                 problems.append(f"the clock of {node.name} is wrong")
             elif answer["record"] is None or answer["record"]["start_unix_seconds"] < since:
                 problems.append(f"{node.name} recorded nothing")
@@ -175,7 +184,8 @@ def _read_rack(
             problems.append(f"{node.name} did not answer, or is older than 0.3.0")
     if not records:
         return report_rack(rack, None, None, f"no record: {'; '.join(problems) or 'no nodes'}")
+    # The latest occurrence, and of that the most complete record.
     record, name, now = max(
-        records, key=lambda one: (one[0].start_unix_seconds, one[0].completeness)
+        records, key=lambda entry: (entry[0].start_unix_seconds, entry[0].completeness)
     )
     return report_rack(rack, record, name, now_unix_seconds=now)

@@ -120,7 +120,8 @@ def _default_slot(operator: "Operator", node: str) -> str:
         if slot["node_id"] == machine.node_id.hex():
             return slot["slot"]
     proposed = _free_slot(domain, machine.name)
-    if any(rack_tag_in(one["id"]) == rack_tag(machine.rack) for one in cluster.get("domains", ())):
+    tag = rack_tag(machine.rack)
+    if any(rack_tag_in(summary["id"]) == tag for summary in cluster.get("domains", ())):
         fail(
             f"rack {machine.rack} has phases or banks, so the slot must match the node's wiring; "
             f"pass --slot, such as --slot {proposed}",

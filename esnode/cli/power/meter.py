@@ -62,6 +62,7 @@ def test(ctx: click.Context, ids: tuple[str, ...], as_json: bool) -> None:
 
 
 def _select(ctx: click.Context, ids: Sequence[str]) -> list[MeterSpec]:
+    """Return the configured meters with these ids, or all of them."""
     require_local(ctx, "reads the meters itself")
     loaded = config_or_exit(ctx)
     specs, invalid = parse_meters(loaded.config.drivers)
@@ -96,6 +97,7 @@ async def _read_all(specs: Sequence[MeterSpec]) -> list[MeterStatus]:
 
 
 async def _read(device: NetworkMeter) -> MeterStatus:
+    """Read a meter. One that pushes its values is polled until its first message."""
     await device.read()
     if device.status().state is MeterState.PENDING:
         note(f"{device.name}: connected, waiting for a message")

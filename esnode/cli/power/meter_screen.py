@@ -35,7 +35,9 @@ def render_meters(document: Document, look: TableStyle) -> str:
         for meter in local
         if meter["reason"] and meter["state"] != "standby"
     ]
-    facts = [*(_rack_facts(rack, look) if rack else ()), *([_pue_fact(pue, look)] if pue else ())]
+    facts = _rack_facts(rack, look) if rack else []
+    if pue:
+        facts.append(_pue_fact(pue, look))
     return "\n".join((*lines, "", figures(facts, right=(), indent=" "))).rstrip()
 
 
@@ -52,10 +54,17 @@ def _row(meter: Document, style: TableStyle) -> tuple[str, ...]:
 
 
 def _rack_facts(rack: Document, style: TableStyle) -> list[tuple[str, str, str]]:
+    """Compare the rack's meters with the sum of its nodes."""
     missing = rack["nodes_missing_count"]
     static = rack["static_watts"]
     unaccounted = long_watts(rack["unaccounted_watts"], style.units)
     is_divided = unaccounted == UNKNOWN and None not in (rack["watts"], rack["nodes_watts"])
+    if is_divided:
+        basis = "nodes without a meter divide the rack's reading among themselves"
+    else:
+        basis = "metered less the nodes' sum"
+        if static:
+            basis += f" and {long_watts(static, style.units)} of static loads"
     return [
         (
             "metered",
@@ -70,10 +79,7 @@ def _rack_facts(rack: Document, style: TableStyle) -> list[tuple[str, str, str]]
         (
             "unaccounted",
             f"at most {unaccounted}" if missing and unaccounted != UNKNOWN else unaccounted,
-            "nodes without a meter divide the rack's reading among themselves"
-            if is_divided
-            else "metered less the nodes' sum"
-            + (f" and {long_watts(static, style.units)} of static loads" if static else ""),
+            basis,
         ),
     ]
 

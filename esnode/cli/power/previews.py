@@ -31,7 +31,7 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
     rows = [
         [
             slot.slot,
-            name_or(None if slot.machine is None else slot.machine.name, _emptiness(slot)),
+            name_or(None if slot.machine is None else slot.machine.name, _occupant(slot)),
             whole_watts(None if slot.machine is None else slot.machine.draw_watts),
             whole_watts(slot.floor_watts),
             UNKNOWN if slot.share_ratio is None else percent_text(slot.share_ratio),
@@ -44,31 +44,26 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
     )
     head = ["SLOT", "NODE", "DRAWS NOW", "FLOOR", "SHARE", "FIRST CAP"]
     margin = percent_text(Fraction(genesis.margin_ppm, MILLION))
-    sums = figures(
-        [
-            ("budget", watts_text(genesis.budget_watts), ""),
-            ("floors", watts_text(plan.floors_watts), "reserved for every slot, occupied or empty"),
-            ("margin", watts_text(plan.margin_watts), f"{margin}, reserved for meter error"),
-            ("shared", watts_text(plan.shared_watts), "traded between nodes"),
-            *(
-                [("peak", watts_text(peak_watts), "caps rise toward this as meters show room")]
-                if peak_watts
-                else []
-            ),
-        ]
-    )
+    totals = [
+        ("budget", watts_text(genesis.budget_watts), ""),
+        ("floors", watts_text(plan.floors_watts), "reserved for every slot, occupied or empty"),
+        ("margin", watts_text(plan.margin_watts), f"{margin}, reserved for meter error"),
+        ("shared", watts_text(plan.shared_watts), "traded between nodes"),
+    ]
+    if peak_watts:
+        totals.append(("peak", watts_text(peak_watts), "caps rise toward this as meters show room"))
     answer, details = _split_answer(slowdown)
     return _page(
         f"NEW BUDGET of {genesis.domain_id}",
         answer,
         table(head, rows, right=(2, 3, 4, 5)),
-        sums,
+        figures(totals),
         details,
         _notes(plan.notes),
     )
 
 
-def _emptiness(slot: "GenesisSlot") -> str:
+def _occupant(slot: "GenesisSlot") -> str:
     if slot.machine is not None:
         return slot.machine.name
     return "static load" if slot.is_static else "empty"
@@ -164,16 +159,16 @@ def _caps_table(
 ) -> str:
     rows = [
         [
-            name.slot,
-            names.get(name.node_id, name.node_id.short),
-            whole_watts(name.floor_watts),
-            whole_watts(name.before_watts),
-            whole_watts(name.after_watts),
-            change_of(name.before_watts, name.after_watts),
-            whole_watts(name.minimum_watts),
-            "parked" if name.slot in parked else "",
+            cap.slot,
+            names.get(cap.node_id, cap.node_id.short),
+            whole_watts(cap.floor_watts),
+            whole_watts(cap.before_watts),
+            whole_watts(cap.after_watts),
+            change_of(cap.before_watts, cap.after_watts),
+            whole_watts(cap.minimum_watts),
+            "parked" if cap.slot in parked else "",
         ]
-        for name in caps
+        for cap in caps
     ]
     head = ["SLOT", "NODE", "FLOOR", "CAP NOW", "NEW CAP", "CHANGE", "MINIMUM", ""]
     return table(head, rows, right=(2, 3, 4, 5, 6))

@@ -49,10 +49,12 @@ def reconcile(
       r01: {power: 20kW, nodes: 4, peak: 25kW, static: {switch: 400W}}
     esnode power reconcile racks.yaml
     """
-    (racks, site), seconds = _load(file), max(seconds_of("--interval", interval), _QUICK_SECONDS)
+    racks, site = _load(file)
+    seconds = max(seconds_of("--interval", interval), _QUICK_SECONDS)
     if dry_run:
-        above = (one for one in (site or {}).values() if not is_rack_domain(one.domain_id))
-        lines = [*map(_describe, racks), *map(_describe_domain, above)]
+        tables = (site or {}).values()
+        other_domains = (table for table in tables if not is_rack_domain(table.domain_id))
+        lines = [*map(_describe, racks), *map(_describe_domain, other_domains)]
         echo("\n".join([*lines, *_describe_wirings(site or {})]))
         return
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
@@ -65,6 +67,7 @@ def reconcile(
 
 
 def _load(file: str) -> tuple[tuple[DeclaredRack, ...], Site | None]:
+    """Return the racks of a file, and its site if it is a site file."""
     try:
         text = read_file(file)
         document = parse_document(text, file)
@@ -80,7 +83,8 @@ def _load(file: str) -> tuple[tuple[DeclaredRack, ...], Site | None]:
 
 def _describe(rack: DeclaredRack) -> str:
     parts = [f"budget {rack.budget_watts:,} W", f"slots for nodes: {rack.nodes}"]
-    parts += [f"peak {rack.peak_watts:,} W"] if rack.peak_watts else []
+    if rack.peak_watts:
+        parts.append(f"peak {rack.peak_watts:,} W")
     parts += [f"{name} {watts:,} W" for name, watts in sorted(rack.static_watts.items())]
     return f"{rack.rack}: {'; '.join(parts)}"
 

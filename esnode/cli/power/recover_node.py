@@ -109,11 +109,9 @@ def recover(
         echo(json.dumps(document, indent=2))
     elif not dry_run:
         echo(_outcome(list(plan.power), jobs, errors, plan.missing))
-    if (
-        errors
-        or plan.missing
-        or not all(job["to_node" if dry_run else "is_recovered"] for job in jobs)
-    ):
+    # A preview succeeds if each job has a node to go to.
+    success_key = "to_node" if dry_run else "is_recovered"
+    if errors or plan.missing or not all(job[success_key] for job in jobs):
         ctx.exit(EXIT_DEGRADED)
 
 
@@ -123,6 +121,9 @@ def _preview(
     jobs: Sequence[dict[str, Any]],
     lost: Mapping[str, str],
 ) -> str:
+    """Describe what happens to each dead node. `lost` says, by node id, why its jobs
+    are unknown.
+    """
     lines = []
     for node, steps in power.items():
         lines.append(f"RECOVER {node.name}, ID {node.id}")

@@ -39,13 +39,10 @@ EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = False) -> str:
     """Render the power status screen."""
-    blocks = [_own(document, look), freeze_line(document.get("freeze"))]
+    blocks = [_node_line(document, look), freeze_line(document.get("freeze"))]
     for domain in document["currencies"]:
-        meter = (
-            document.get("rack_meter")
-            if is_rack_domain(domain["currency"])
-            else domain.get("meter")
-        )
+        is_rack = is_rack_domain(domain["currency"])
+        meter = document.get("rack_meter") if is_rack else domain.get("meter")
         blocks += [_summary(domain, look, meter), _slots(domain, look)]
     blocks.append(render_meters(document, look))
     if has_gpus:
@@ -65,7 +62,7 @@ def _no_budget(rack: str) -> str:
     return f"rack {cell_text(rack)} {_NO_BUDGET}\nCreate one with {command}."
 
 
-def _own(document: NodePowerStatus, style: TableStyle) -> str:
+def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
     """Render the state of the queried node."""
     cap: Row = document.get("cap") or {}
     state = str(document["state"])
@@ -109,93 +106,92 @@ def _own(document: NodePowerStatus, style: TableStyle) -> str:
 
 
 def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] | None) -> str:
-    """Render the budget and totals of a power domain."""
+    """Render the heading, totals and notes of a power domain."""
     grade = str(domain["grade"])
-    shown = style.paint(f"grade {grade}", GRADE_WORDS.get(grade, "warning"))
-    if domain.get("is_shadow"):
-        shown = style.paint(f"grade {grade}", "warning")
-    observed = {slot["slot"] for slot in domain["slots"] if slot.get("is_observing")}
-    budget = figure(domain["budget_watts"])
-    draw = figure(domain["draw_watts"])
-    slots = domain["slots"]
-    telling = [slot for slot in slots if slot["state"] not in ("empty", "off", "static")]
-    is_part = (figure(domain.get("draw_known_count")) or 0) < len(telling)
-    margin = figure(domain.get("margin_ratio"))
-    words = UNKNOWN if margin is None else f"{percent(margin)}%"
-    is_contested = domain.get("is_unanimous") is False
-    kind, _, domain_name = cell_text(domain["currency"]).partition(":")
-    head = f"{kind.upper()} {domain_name}  {shown}: {cell_text(domain.get('grade_reason'))}"
-    # While a rack meter has no reading, the loads that only it sees are unknown.
-    limit = domain.get("limit")
-    bound, name = (budget, "budget") if limit is None else (limit["watts"], "limit")
-    headroom = _headroom(draw, bound, slots, style, is_part=is_part or meter is not None)
-    basis = f"{name} less draw and static loads"
-    reporting = f"{count(domain.get('draw_known_count'))}/{len(telling)} nodes reporting"
-    if modelled := domain.get("draw_modelled_count"):
-        reporting += f", {count(modelled)} by a model that can be far too low"
-    if bound is not None and (metered := figure(domain.get("metered_watts"))) is not None:
-        headroom = long_watts(bound - metered, style.units)
-        basis = f"{name} less metered draw"
-    elif modelled:
-        basis += "; not measured, and possibly much less"
-    facts = [
-        (
-            "budget",
-            long_watts(budget, style.units),
-            "CONTESTED: operators set different budgets, the lowest applies"
-            if is_contested
-            else "",
-        ),
-        *(
-            [("peak", long_watts(peak, style.units), cell_text(domain.get("guarantee_reason")))]
-            if (peak := figure(domain.get("peak_watts")))
-            else []
-        ),
-        *(
-            (label, long_watts(level, style.units), text)
-            for label, level, text in limit_facts(domain)
-        ),
-        (
-            "shared",
-            long_watts(domain.get("shared_watts"), style.units),
-            f"after {words} margin and "
-            f"{long_watts(domain.get('floors_watts'), style.units)} of floors"
-            + ("; less during the limit" if limit else ""),
-        ),
-        (
-            "caps",
-            long_watts(domain.get("caps_watts"), style.units),
-            "in force, static loads included",
-        ),
-        ("draw", _draw(draw, bound, style, is_part=is_part), reporting),
-        ("headroom", headroom, basis),
-        *(
-            (f"  {name}", long_watts(part, style.units), reason)
-            for name, part, reason in headroom_parts(domain)
-        ),
-        (
-            "blocked",
-            long_watts(domain.get("stranded_watts"), style.units),
-            "reserved by unreachable nodes",
-        ),
-    ]
-    if domain.get("is_shadow"):  # without caps, nothing is reserved or usable
-        facts = [one for one in facts if one[0] not in ("caps", "blocked") and one[0][0] != " "]
-    lines = [head]
+    colour = "warning" if domain.get("is_shadow") else GRADE_WORDS.get(grade, "warning")
+    grade_text = style.paint(f"grade {grade}", colour)
+    kind, _, name = cell_text(domain["currency"]).partition(":")
+    lines = [f"{kind.upper()} {name}  {grade_text}: {cell_text(domain.get('grade_reason'))}"]
+    totals = _totals(domain, style, has_meter=meter is not None)
     if verdict := domain.get("verdict"):
         answer = (power_text(verdict, style.units, style.paint), *work_lines(verdict))
         lines += [*(f" {line}" for line in answer), ""]
-    lines += [figures([*facts, *_prediction(domain)], right=(), indent=" ")]
-    missing = [cell_text(one) for one in domain.get("missing_slots") or () if one not in observed]
+    lines.append(figures([*totals, *_prediction(domain)], right=(), indent=" "))
+    return "\n".join([*lines, *_domain_notes(domain)])
+
+
+def _totals(
+    domain: DomainStatus, style: TableStyle, *, has_meter: bool
+) -> list[tuple[str, str, str]]:
+    """Return the label, value and comment of each total."""
+
+    def watts(value: Any) -> str:
+        return long_watts(value, style.units)
+
+    budget = figure(domain["budget_watts"])
+    draw = figure(domain["draw_watts"])
+    slots = domain["slots"]
+    limit = domain.get("limit")
+    bound = budget if limit is None else limit["watts"]
+    bound_name = "budget" if limit is None else "limit"
+
+    nodes_count = sum(slot["state"] not in ("empty", "off", "static") for slot in slots)
+    is_part = (figure(domain.get("draw_known_count")) or 0) < nodes_count
+    reporting = f"{count(domain.get('draw_known_count'))}/{nodes_count} nodes reporting"
+    if modelled := domain.get("draw_modelled_count"):
+        reporting += f", {count(modelled)} by a model that can be far too low"
+
+    # While a rack meter has no reading, the loads that only it sees are unknown.
+    headroom = _headroom(draw, bound, slots, style, is_part=is_part or has_meter)
+    basis = f"{bound_name} less draw and static loads"
+    metered = figure(domain.get("metered_watts"))
+    if bound is not None and metered is not None:
+        headroom = watts(bound - metered)
+        basis = f"{bound_name} less metered draw"
+    elif modelled:
+        basis += "; not measured, and possibly much less"
+
+    margin = figure(domain.get("margin_ratio"))
+    margin_text = UNKNOWN if margin is None else f"{percent(margin)}%"
+    sharing = f"after {margin_text} margin and {watts(domain.get('floors_watts'))} of floors"
+    if limit:
+        sharing += "; less during the limit"
+    contested = ""
+    if domain.get("is_unanimous") is False:
+        contested = "CONTESTED: operators set different budgets, the lowest applies"
+
+    has_caps = not domain.get("is_shadow")  # without caps, nothing is reserved or usable
+    totals = [("budget", watts(budget), contested)]
+    if peak := figure(domain.get("peak_watts")):
+        totals.append(("peak", watts(peak), cell_text(domain.get("guarantee_reason"))))
+    totals += [(label, watts(level), text) for label, level, text in limit_facts(domain)]
+    totals.append(("shared", watts(domain.get("shared_watts")), sharing))
+    if has_caps:
+        totals.append(("caps", watts(domain.get("caps_watts")), "in force, static loads included"))
+    totals.append(("draw", _draw(draw, bound, style, is_part=is_part), reporting))
+    totals.append(("headroom", headroom, basis))
+    if has_caps:
+        totals += [(f"  {name}", watts(part), why) for name, part, why in headroom_parts(domain)]
+        blocked = watts(domain.get("stranded_watts"))
+        totals.append(("blocked", blocked, "reserved by unreachable nodes"))
+    return totals
+
+
+def _domain_notes(domain: DomainStatus) -> list[str]:
+    """Return the lines below the totals: missing caps, pending changes and unmet conditions."""
+    slots = domain["slots"]
+    observed = {slot["slot"] for slot in slots if slot.get("is_observing")}
+    lines = []
+    missing = [
+        cell_text(name) for name in domain.get("missing_slots") or () if name not in observed
+    ]
     missing += [f"a slot for {cell_text(name)}" for name in domain.get("outside_nodes") or ()]
     if missing:
         lines.append(f" no cap    {', '.join(missing)}")
     if closing := domain.get("closing"):
         absent = ", ".join(cell_text(name) for name in closing.get("absent") or ())
-        lines.append(
-            " change    decommissioning in progress"
-            + (f"; waiting for acknowledgement from {absent}" if absent else "")
-        )
+        waiting = f"; waiting for acknowledgement from {absent}" if absent else ""
+        lines.append(" change    decommissioning in progress" + waiting)
     if observed and any(slot["state"] == "enforcing" for slot in slots):
         lines.append(f" note      {_MIXED}")
     if domain.get("stranded_watts") and (away := domain.get("absent_nodes")):
@@ -212,7 +208,7 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
     for condition in domain.get("unmet_conditions") or ():
         label = "notice" if condition["severity"] == "info" else "unmet"
         lines.append(f" {label:<9} {cell_text(condition['text'])}")
-    return "\n".join(lines)
+    return lines
 
 
 def _prediction(domain: Mapping[str, Any]) -> list[tuple[str, str, str]]:
@@ -225,12 +221,12 @@ def _prediction(domain: Mapping[str, Any]) -> list[tuple[str, str, str]]:
         assumption = f"; average demand is assumed for {cell_text(shortened_list(assumed))}"
     if limits := predicted.get("site_limits"):
         present = percent(limits["present_slowdown_ratio"])
-        kept = percent(limits["kept_slowdown_ratio"])
-        lifted = percent(limits["lifted_slowdown_ratio"])
+        with_limits = percent(limits["kept_slowdown_ratio"])
+        without_limits = percent(limits["lifted_slowdown_ratio"])
         return [
             ("slowdown", f"{present}%", f"at this moment, under your own GPU limits{assumption}"),
-            ("", f"{kept}%", "predicted, if those limits stay"),
-            ("", f"{lifted}%", "predicted, with power_raise_limits = true"),
+            ("", f"{with_limits}%", "predicted, if those limits stay"),
+            ("", f"{without_limits}%", "predicted, with power_raise_limits = true"),
         ]
     static = percent(predicted["static_slowdown_ratio"])
     text = f"predicted; {static}% with static caps{assumption}"
@@ -261,23 +257,21 @@ def _headroom(
         for slot in slots
         if slot["state"] == "static" and figure(slot.get("draw_watts")) is None
     ]
-    return (
-        f"{'at most ' if is_part else ''}{long_watts(budget - draw - sum(unmeasured), style.units)}"
-    )
+    mark = "at most " if is_part else ""
+    return f"{mark}{long_watts(budget - draw - sum(unmeasured), style.units)}"
 
 
 def _watts_column(name: str, field: fields.Field, *, keeps: int) -> Column:
     column = fields.numeric(name, field, keeps=keeps)
 
     def write(row: Row, units: Units) -> str:
-        return (
-            UNKNOWN if (amount := figure(column.read(row))) is None else _watts_text(amount, units)
-        )
+        amount = figure(column.read(row))
+        return UNKNOWN if amount is None else _watts_text(amount, units)
 
     return replace(column, write=write)
 
 
-def _who(row: Row) -> str:
+def _node_name(row: Row) -> str:
     known = row.get("node")
     if known is None and row.get("node_id"):
         return str(row["node_id"])[:8]
@@ -286,9 +280,9 @@ def _who(row: Row) -> str:
 
 def _share(row: Row) -> float | None:
     """Return the watts above the floor; `share_watts` includes the floor."""
-    worth = figure(row.get("share_watts"))
+    share = figure(row.get("share_watts"))
     floor = figure(row.get("floor_watts"))
-    return None if worth is None or floor is None else worth - floor
+    return None if share is None or floor is None else share - floor
 
 
 def _state(row: Row) -> str:
@@ -298,7 +292,7 @@ def _state(row: Row) -> str:
 
 SLOT_COLUMNS: tuple[Column, ...] = (
     fields.text("SLOT", "slot", keeps=ALWAYS),
-    fields.text("NODE", _who, keeps=16),
+    fields.text("NODE", _node_name, keeps=16),
     _watts_column("DRAW", "draw_watts", keeps=15),
     _watts_column("CAP", "cap_watts", keeps=17),
     _watts_column("SHARE", _share, keeps=13),

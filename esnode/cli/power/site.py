@@ -39,6 +39,7 @@ def site() -> None:
 
 
 def _with_file(command: _Command) -> _Command:
+    """Add FILE and the options that `plan` and `apply` share."""
     for decorate in (
         with_operator_folder,
         with_socket,
@@ -140,7 +141,7 @@ def apply(
     echo(text, err=bool(planned.steps))
     if planned.steps:
         count = len(planned.steps)
-        confirm(f"Apply {count} change{'s' * (count > 1)}?", is_sure=is_sure)
+        confirm(f"Apply {count} change{'s' if count > 1 else ''}?", is_sure=is_sure)
     apply_plan(
         operator,
         planned,

@@ -28,16 +28,18 @@ def plan_document(
     """
     machines = {node.node_id: node for node in plan.context.machines}
     slowdowns = SiteSlowdowns(plan)
-    asked = [one for key, one in machines.items() if key in slowdowns.node_ids]
+    nodes_to_read = [node for node_id, node in machines.items() if node_id in slowdowns.node_ids]
+    if not is_reviewed and len(nodes_to_read) > _BATCH:
+        nodes_to_read = []
     readings = slowdowns.readings
     with progress_line() as show:
-        for at in range(0, len(asked), _BATCH) if is_reviewed or len(asked) <= _BATCH else ():
-            show(f"reading the demand of nodes: {at:,} of {len(asked):,}")
-            readings |= read_demand(socket, socket, asked[at : at + _BATCH])
+        for start in range(0, len(nodes_to_read), _BATCH):
+            show(f"reading the demand of nodes: {start:,} of {len(nodes_to_read):,}")
+            readings |= read_demand(socket, socket, nodes_to_read[start : start + _BATCH])
 
     def step(line: str, change: SiteChange) -> SiteStep:
         slots = () if change.layout is None else change.layout.slots
-        nodes = [machines[one.node_id] for one in slots if one.node_id in machines]
+        nodes = [machines[slot.node_id] for slot in slots if slot.node_id in machines]
         before = after = None
         if readings and change.layout is not None and change.after is not None:
             before, after = slowdowns.of(change.layout)
@@ -73,15 +75,16 @@ def render_plan(document: SitePlanDocument) -> str:
     lines = ["Nothing to change."]
     if steps:
         rows = [
-            [str(number), cell_text(one["line"]), _acknowledgers(one), _slowdown(one)]
-            for number, one in enumerate(steps, 1)
+            [str(number), cell_text(step["line"]), _acknowledgers(step), _slowdown(step)]
+            for number, step in enumerate(steps, 1)
         ]
         lines = [table(["STEP", "CHANGE", "ACKNOWLEDGED BY", "SLOWDOWN"], rows)]
-    if is_predicted := any(one["slowdown_ratio"] is not None for one in steps):
+    is_predicted = any(step["slowdown_ratio"] is not None for step in steps)
+    if is_predicted:
         lines.append("SLOWDOWN is predicted for the present load, under all planned budgets.")
-    if down := sorted({name for one in steps for name in one["unreachable_nodes"]}):
+    if unreachable := sorted({name for step in steps for name in step["unreachable_nodes"]}):
         lines.append(
-            f"! not reachable: {shortened_list(down, _NAMES_MAX)}. The other nodes lower "
+            f"! not reachable: {shortened_list(unreachable, _NAMES_MAX)}. The other nodes lower "
             "their caps to compensate"
         )
         if is_predicted:

@@ -38,12 +38,14 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     except BadValue as error:
         fail(str(error), code=EXIT_USAGE)
     document = {"schema": "esnode.site_status/1", "domains": rows}
-    shown, lines = _fold_tree(rows, ROWS_MAX)
-    if lines:
+    unfolded_rows, summaries = _fold_tree(rows, ROWS_MAX)
+    if summaries:
         verdict = f"{sum(map(needs_attention, rows)):,} of {len(rows):,} domains have a problem."
-        hint = "Name a domain to see its parts."
-        lines = [verdict, render_tree(shown) if shown else "", *lines, hint]
-    lines = [*(lines or [render_tree(rows)]), summaries_note(cluster)]
+        tree = render_tree(unfolded_rows) if unfolded_rows else ""
+        lines = [verdict, tree, *summaries, "Name a domain to see its parts."]
+    else:
+        lines = [render_tree(rows)]
+    lines.append(summaries_note(cluster))
     lines += map(freeze_line, cluster["cluster"].get("freezes") or ())
     echo(json.dumps(document, indent=2) if as_json else "\n".join(filter(None, lines)))
     sys.exit(EXIT_DEGRADED if any(map(needs_attention, rows)) else 0)

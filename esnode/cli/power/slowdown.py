@@ -123,16 +123,20 @@ def _fallback_effect(
     rows = []
     for label, demands in ((_PRESENT_LOAD, present), ("all GPUs busy", at_full_load(present))):
         caps = predict_rack_caps(layout, watts, demands, None).values()
-        span = " to ".join(f"{one:,}" for one in sorted({min(caps), max(caps)}))
+        span = " to ".join(f"{cap:,}" for cap in sorted({min(caps), max(caps)}))
         rows.append([label, f"{span} W", *_compared(setting, setting, demands, is_full=False)])
     return table(["WITH A FEED LOST", "NODE CAPS", "WATTS PER GPU", "SLOWDOWN"], rows)
 
 
 def _compared(before: Setting, after: Setting, demands: Demands, *, is_full: bool) -> list[str]:
+    """Return the cells for watts per GPU and slowdown, each with its old value if that differs."""
     old, new = (_cells(predict_setting(setting, demands, is_full)) for setting in (before, after))
     if new == _UNPREDICTED:
         return list(_IDLE if not is_full and is_idle(after.layout, demands) else _UNPREDICTED)
-    return [b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True)]
+    return [
+        new_cell if old_cell == new_cell else f"{new_cell} (was {old_cell})"
+        for old_cell, new_cell in zip(old, new, strict=True)
+    ]
 
 
 def _describe(
@@ -143,6 +147,10 @@ def _describe(
     config: DomainConfig | None = None,
     rating_watts: int | None = None,
 ) -> str:
+    """Read the nodes' demand, and describe the slowdown with its assumptions and warnings.
+
+    `before` is None if the rack has no budget now.
+    """
     readings = read_slots(socket, machines, after.layout)
     present = known_demands(readings)
     unmet = planned_conditions(slot_floors(after.layout), power_documents(readings))
@@ -153,12 +161,15 @@ def _describe(
         unknown = "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
         return "\n".join((unknown, *warnings))
     is_first_budget = before is None
+    # Without a budget, compare with the site's own GPU limits.
     if before is None and any(reading.limited for reading in readings.values()):
         before = Setting(after.layout, WATTS_MAX)
-    full = "all GPUs busy" + (", empty slots filled" if empty_slot_count(after.layout) else "")
+    full_label = "all GPUs busy" + (
+        ", empty slots filled" if empty_slot_count(after.layout) else ""
+    )
     rows = [
         [label, *_compared(before or after, after, present, is_full=is_full)]
-        for label, is_full in ((_PRESENT_LOAD, False), (full, True))
+        for label, is_full in ((_PRESENT_LOAD, False), (full_label, True))
     ]
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
     lines += compute_bound_note(after, present)
@@ -166,8 +177,10 @@ def _describe(
     lines += breaker_note(after, present, rating_watts)
     if capped := [reading.name for reading in readings.values() if reading.capped_ratio]:
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
-    if blind := [reading.name for reading in readings.values() if reading.has_unknown_draw]:
-        lines.append(f"A GPU of {sentence_list(blind)} reports no draw, and counts at its limit.")
+    if without_draw := [reading.name for reading in readings.values() if reading.has_unknown_draw]:
+        lines.append(
+            f"A GPU of {sentence_list(without_draw)} reports no draw, and counts at its limit."
+        )
     if fixed := [reading.name for reading in readings.values() if reading.has_firmware_limit]:
         lines.append(
             f"The power limit of a GPU of {sentence_list(fixed)} cannot be set, because its "
@@ -184,19 +197,22 @@ def _describe(
         )
     # Floors and calibration are explained once. `esnode power explain` repeats that on request.
     lines += floor_lines(readings, config, only_faults=not is_first_budget)
-    names = [one.name for one in readings.values() if one.is_calibrated is False]
-    if names and not is_first_budget:
-        lines.append(f"! Not calibrated: {sentence_list(names)}. See `esnode power calibrate`.")
-    elif names:
+    uncalibrated = [reading.name for reading in readings.values() if reading.is_calibrated is False]
+    if uncalibrated and not is_first_budget:
         lines.append(
-            f"! Not calibrated: {sentence_list(names)}. Without power_rest_watts, the reserve for "
-            "fans and CPUs is a default: full load can exceed it, or it can slow the GPUs "
+            f"! Not calibrated: {sentence_list(uncalibrated)}. See `esnode power calibrate`."
+        )
+    elif uncalibrated:
+        lines.append(
+            f"! Not calibrated: {sentence_list(uncalibrated)}. Without power_rest_watts, the "
+            "reserve for fans and CPUs is a default: full load can exceed it, or it can slow the "
+            "GPUs "
             "needlessly. With a node meter, run `esnode power calibrate` uncapped on each kind of "
             "node; without one, add up the parts' ratings. Set the result on every node, and "
             "restart the agents."
         )
     lines += site_limit_warnings(after, readings, rating_watts)
-    return _answer(after, present, full) + "\n".join((*lines, *warnings))
+    return _answer(after, present, full_label) + "\n".join((*lines, *warnings))
 
 
 def _answer(setting: Setting, demands: Demands, full_label: str) -> str:

@@ -82,7 +82,9 @@ def status(
     def read() -> dict[str, Any]:
         document = _read_rack(endpoint, rack or rack_id or None)
         with parsing_response(endpoint.shown):
-            power = document["rack"].get("power") or {} if "asked_rack" in document else document
+            power = document
+            if "asked_rack" in document:  # another rack than the agent's
+                power = document["rack"].get("power") or {}
             for domain in power.get("currencies") or ():
                 if any(slot.get("is_observing") for slot in domain["slots"]):
                     from esnode.cli.power.shadow import add_predicted_caps
@@ -111,12 +113,11 @@ def exit_code(document: dict[str, Any]) -> int:
     if "asked_rack" in document:
         power = document["rack"].get("power") or {}
         domains = power.get("currencies") or ()
-        is_unknown = power.get("is_governed") and not power.get("grade")
-        is_bad = (
-            any(map(domain_problem, domains))
-            if domains
-            else is_unknown or power.get("grade") == "C"
-        )
+        if domains:
+            is_bad = any(map(domain_problem, domains))
+        else:  # only the rack's totals are known
+            is_unknown = power.get("is_governed") and not power.get("grade")
+            is_bad = is_unknown or power.get("grade") == "C"
         return EXIT_DEGRADED if is_bad else 0
     is_bad = (
         document["state"] in BAD_STATES
@@ -135,21 +136,22 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
         return read_power(endpoint)
     document = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
     with parsing_response(endpoint.shown):
-        asked = str(document["asked"]["rack"])
-        if asked == rack:
+        agent_rack = str(document["asked"]["rack"])
+        if agent_rack == rack:
             return read_power(endpoint)
         domains = document.get("domains", ())
-        racks, ids = ([entry["id"] for entry in some] for some in (document["racks"], domains))
-        rack = resolve_name(rack, racks, ids)
+        rack_ids = [entry["id"] for entry in document["racks"]]
+        domain_ids = [entry["id"] for entry in domains]
+        rack = resolve_name(rack, rack_ids, domain_ids)
         if any(entry["id"] == rack and entry.get("parts") for entry in domains):
             fail(f"{rack} is divided; see `esnode power site status {rack}`", code=EXIT_USAGE)
-        if found := next((entry for entry in domains if entry["id"] == rack), None):
+        if domain_row := next((entry for entry in domains if entry["id"] == rack), None):
             path = f"/v1/racks/{quote(rack)}/power"
             power = request_document(endpoint, path, schema="esnode.power_rack/")
             return {
                 "schema": power["schema"],
-                "asked_rack": asked,
-                "rack": found | {"power": power},
+                "asked_rack": agent_rack,
+                "rack": domain_row | {"power": power},
             }
         rack_row = next((entry for entry in document["racks"] if entry["id"] == rack), None)
         if rack_row is None and any(rack in entry["racks"] for entry in domains):
@@ -159,7 +161,11 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
                 ", ".join(str(entry["id"]) for entry in (*document["racks"], *domains)) or "none"
             )
             fail(f"unknown rack {rack}; known racks: {choices}", code=EXIT_USAGE)
-        shown = {"schema": "esnode.power_rack/1", "asked_rack": asked, "rack": rack_row}
+        totals_document = {
+            "schema": "esnode.power_rack/1",
+            "asked_rack": agent_rack,
+            "rack": rack_row,
+        }
     try:
         detail = request_document(
             endpoint, f"/v1/racks/{quote(rack)}/power", schema="esnode.power_rack/"
@@ -167,12 +173,12 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
     except AgentRefused as error:
         if error.status != 404:  # 404: an older agent, which only has totals
             raise
-        return shown
+        return totals_document
     for domain in detail.get("currencies") or ():
         if "verdict" in rack_row:  # only this one knows what the budgets above the rack have left
             domain["verdict"] = rack_row["verdict"]
     totals = rack_row.get("power") or {}
-    return {**shown, "rack": {**rack_row, "power": {**totals, **detail}}}
+    return {**totals_document, "rack": {**rack_row, "power": {**totals, **detail}}}
 
 
 def _watch(
@@ -182,27 +188,30 @@ def _watch(
     *,
     as_json: bool,
 ) -> None:
+    """Refresh until Ctrl-C. Once something was shown, an unreachable agent does not end this."""
     from esnode.cli.live import Screen
     from esnode.client import AgentUnreachable
 
     is_terminal = sys.stdout.isatty() and not as_json
     screen = Screen(is_colored=False)
-    last = ""
+    last_output = ""
     try:
         while True:
             started_at = monotonic_seconds()
             try:
                 document = read()
-                last = json.dumps(with_plainer_names(document)) if as_json else show(document)
+                last_output = (
+                    json.dumps(with_plainer_names(document)) if as_json else show(document)
+                )
                 if is_terminal:
-                    screen.draw("esnode power status   Ctrl-C to exit", last)
+                    screen.draw("esnode power status   Ctrl-C to exit", last_output)
                 else:
-                    echo_colored(last if as_json else f"{last}\n")
+                    echo_colored(last_output if as_json else f"{last_output}\n")
             except AgentUnreachable as error:
-                if not last:
+                if not last_output:
                     raise
                 if is_terminal:
-                    screen.draw(f"AGENT UNREACHABLE, showing stale data: {error}", last)
+                    screen.draw(f"AGENT UNREACHABLE, showing stale data: {error}", last_output)
                 else:
                     note(f"esnode: {error}")
             time.sleep(max(0.0, started_at + interval_seconds - monotonic_seconds()))

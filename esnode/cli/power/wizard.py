@@ -60,9 +60,11 @@ def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
             continue
         floor = _ask("  Floor", read_watts, str(proposed.slot.floor_watts))
         slots.append(replace(proposed.slot, name=name, floor_watts=floor))
-    slots = _weighed(slots)
-    slots += _others("static load (switch, pump, a machine that cannot be capped)", is_static=True)
-    slots += _others("empty slot to reserve for a future machine", is_static=False)
+    slots = _ask_weights(slots)
+    slots += _ask_other_slots(
+        "static load (switch, pump, a machine that cannot be capped)", is_static=True
+    )
+    slots += _ask_other_slots("empty slot to reserve for a future machine", is_static=False)
     return RackSpec(
         domain_id=rack_domain_id(rack_name),
         budget_watts=budget,
@@ -71,7 +73,7 @@ def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
     )
 
 
-def _weighed(slots: list[SlotSpec]) -> list[SlotSpec]:
+def _ask_weights(slots: list[SlotSpec]) -> list[SlotSpec]:
     """Prompt for the initial share weights."""
     if len(slots) < 2 or click.confirm("\nBegin with equal shares?", default=True, err=True):
         return slots
@@ -80,7 +82,7 @@ def _weighed(slots: list[SlotSpec]) -> list[SlotSpec]:
     ]
 
 
-def _others(what: str, *, is_static: bool) -> list[SlotSpec]:
+def _ask_other_slots(what: str, *, is_static: bool) -> list[SlotSpec]:
     """Prompt for any number of slots without a node."""
     slots: list[SlotSpec] = []
     question = f"\nIs there one more {what}?"
@@ -97,8 +99,8 @@ def _ask(question: str, read: Callable[[object], T], proposed: str | None) -> T:
         answer = click.prompt(question, default=proposed, err=True, type=str)
         try:
             return read(answer)
-        except BadQuantity as bad:
-            note(f"  the value {bad}")
+        except BadQuantity as error:
+            note(f"  the value {error}")
 
 
 def _text(value: object) -> str:

@@ -25,6 +25,12 @@ SYNONYMS = (
 """Words that command lines use for the same thing."""
 
 
+_SYNONYM_WEIGHT_RATIO = 0.7
+"""How much a synonym counts, relative to the word itself."""
+_SCORE_RATIO_MIN = 0.55
+"""A match is shown only if it scores above this part of the best score."""
+
+
 class Entry(NamedTuple):
     """One command."""
 
@@ -47,22 +53,33 @@ def entries(ctx: click.Context, group: click.Group, path: tuple[str, ...] = ()) 
         is_replaced = name in getattr(group, "replaced", ())
         if is_replaced or not (command := group.get_command(ctx, name)) or command.hidden:
             continue
-        own = (*path, name)
-        summary = command.get_short_help_str(200)
-        flags = [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
-        options = {stem: flag for one in flags for flag in one.opts for stem in stems(flag)}
-        values = [str(v) for one in command.params for v in getattr(one.type, "choices", ())]
-        is_group = isinstance(command, click.Group)
-        texts = (
-            (HELP, ["" if is_group else command.help or "", *(one.help or "" for one in flags)]),
-            (SUMMARY, [summary, *values]),
-            (OPTION, [*(() if name == "agent" else options.values()), *path]),  # has every setting
-            (NAME, [name]),
-        )
-        weights = {stem: weight for weight, parts in texts for stem in stems(" ".join(parts))}
-        yield Entry(own, summary, weights, options)
+        command_path = (*path, name)
+        yield _entry(command, command_path)
         if isinstance(command, click.Group):
-            yield from entries(ctx, command, own)
+            yield from entries(ctx, command, command_path)
+
+
+def _entry(command: click.Command, path: tuple[str, ...]) -> Entry:
+    """Index the words of a command. A word in several places gets the highest weight."""
+    *groups, name = path
+    summary = command.get_short_help_str(200)
+    visible = [
+        param for param in command.params if isinstance(param, click.Option) and not param.hidden
+    ]
+    options = {stem: flag for option in visible for flag in option.opts for stem in stems(flag)}
+    choices = [
+        str(choice) for param in command.params for choice in getattr(param.type, "choices", ())
+    ]
+    help_text = "" if isinstance(command, click.Group) else command.help or ""
+    flags = () if name == "agent" else options.values()  # it has a flag for every setting
+    texts = (
+        (HELP, [help_text, *(option.help or "" for option in visible)]),
+        (SUMMARY, [summary, *choices]),
+        (OPTION, [*flags, *groups]),
+        (NAME, [name]),
+    )
+    weights = {stem: weight for weight, parts in texts for stem in stems(" ".join(parts))}
+    return Entry(path, summary, weights, options)
 
 
 def related_commands(ctx: click.Context, words: Sequence[str], *, only_names: bool) -> list[str]:
@@ -76,25 +93,46 @@ def related_commands(ctx: click.Context, words: Sequence[str], *, only_names: bo
     unknown = stems(words[0])[:WORDS_MAX]
     group = ctx.command_path.removeprefix(root.command_path)
     if not only_names:
-        for similar in (row for row in map(stems, SYNONYMS) if set(row) & set(unknown)):
-            for one in known:
-                if (best := max(one.weights.get(stem, 0) for stem in similar)) >= SUMMARY:
-                    one.weights[unknown[0]] = max(0.7 * best, one.weights.get(unknown[0], 0))
-    context = stems(" ".join((group, *(w for w in words[1:WORDS_MAX] if w.isalpha()))))
+        _weigh_synonyms(known, unknown)
+    later_words = (word for word in words[1:WORDS_MAX] if word.isalpha())
+    context = stems(" ".join((group, *later_words)))
+    # A word that few commands have counts more.
     rarity = {
-        stem: math.log(1 + len(known) / (1 + sum(stem in one.weights for one in known)))
+        stem: math.log(1 + len(known) / (1 + sum(stem in entry.weights for entry in known)))
         for stem in (*unknown, *context)
     }
-    scored = []
-    for one in known:
-        least = OPTION if only_names else HELP
-        if any(one.weights.get(stem, 0) >= least for stem in unknown):
-            score = sum(one.weights.get(stem, 0) * rare for stem, rare in rarity.items())
-            scored.append((score, one))
+    weight_min = OPTION if only_names else HELP
+    scored = [
+        (sum(entry.weights.get(stem, 0) * factor for stem, factor in rarity.items()), entry)
+        for entry in known
+        if any(entry.weights.get(stem, 0) >= weight_min for stem in unknown)
+    ]
     scored.sort(key=lambda pair: -pair[0])
-    lines = []
-    for score, one in scored[:HINTS_MAX]:
-        if score > 0.55 * scored[0][0]:
-            flags = [one.options[s] for s in unknown if s in one.options and one.weights[s] < NAME]
-            lines.append(f"`{' '.join(('esnode', *one.path, *flags[:1]))}`: {one.summary}")
-    return lines
+    best_score = max((score for score, _ in scored), default=0.0)
+    return [
+        _describe(entry, unknown)
+        for score, entry in scored[:HINTS_MAX]
+        if score > _SCORE_RATIO_MIN * best_score
+    ]
+
+
+def _weigh_synonyms(known: Sequence[Entry], unknown: Sequence[str]) -> None:
+    """Give the first unknown stem a weight in each command that has one of its synonyms."""
+    for synonyms in map(stems, SYNONYMS):
+        if set(synonyms).isdisjoint(unknown):
+            continue
+        word = unknown[0]
+        for entry in known:
+            best = max(entry.weights.get(stem, 0) for stem in synonyms)
+            if best >= SUMMARY:
+                entry.weights[word] = max(_SYNONYM_WEIGHT_RATIO * best, entry.weights.get(word, 0))
+
+
+def _describe(entry: Entry, unknown: Sequence[str]) -> str:
+    """Return a command with its summary, and with the option that matched, if any."""
+    flags = [
+        entry.options[stem]
+        for stem in unknown
+        if stem in entry.options and entry.weights[stem] < NAME
+    ]
+    return f"`{' '.join(('esnode', *entry.path, *flags[:1]))}`: {entry.summary}"

@@ -33,9 +33,9 @@ def completion(shell: str) -> None:
 
     from esnode.cli import cli
 
-    kind = get_completion_class(shell)
-    assert kind is not None
-    echo_document(kind(cli, {}, "esnode", VARIABLE).source() + "\n")
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None
+    echo_document(completion_class(cli, {}, "esnode", VARIABLE).source() + "\n")
 
 
 class NameCompleter(click.types.StringParamType):
@@ -109,6 +109,7 @@ def attach_completers(command: click.Command) -> None:
 
 
 def _ask(ctx: click.Context, what: str) -> list[dict[str, Any]]:
+    """Return the agent's jobs, nodes or racks."""
     from esnode.cli.shared.context import remember_options
     from esnode.cli.shared.options import control_endpoint, query_endpoint
     from esnode.client import request_document

@@ -44,17 +44,19 @@ def add_config_options(*, is_hidden: bool) -> Callable[[F], F]:
         for key in reversed(list(KEYS.values())):
             for alias, _ in key.file_aliases:
                 # A separate option, because the alias has a different value format.
-                older = "--" + alias.replace("_", "-")
-                function = click.option(older, alias, metavar=key.metavar, hidden=True)(function)
+                older_flag = "--" + alias.replace("_", "-")
+                function = click.option(older_flag, alias, metavar=key.metavar, hidden=True)(
+                    function
+                )
+            # The socket is the only key that is for clients, so it shows where the others do not.
+            is_for_other_commands = is_hidden != (key.name == "socket")
             option = click.option(
                 key.flag,
                 *key.flag_aliases,
                 key.attribute,
                 metavar=key.metavar,
                 default=None,
-                hidden=is_hidden != (key.name == "socket")  # the only key that is for clients
-                or key.is_dormant
-                or key.metavar == "TABLES",
+                hidden=is_for_other_commands or key.is_dormant or key.metavar == "TABLES",
                 help=key.help,
             )
             function = option(function)
@@ -193,9 +195,9 @@ def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
 def wants_color(ctx: click.Context) -> bool:
     """Whether output goes to a terminal and colour is not disabled (no-color.org)."""
     root_options: dict[str, Any] = ctx.find_root().obj or {}
-    refused = (
+    is_disabled = (
         root_options.get("no_color")
         or os.environ.get("NO_COLOR")
         or os.environ.get("ESNODE_NO_COLOR")
     )
-    return not refused and sys.stdout.isatty() and os.environ.get("TERM") != "dumb"
+    return not is_disabled and sys.stdout.isatty() and os.environ.get("TERM") != "dumb"

@@ -102,16 +102,15 @@ class CommandGroup(click.Group):
 
         from esnode.cli.shared._command_search import related_commands
 
-        current = [known for known in self.list_commands(ctx) if known not in self.replaced]
-        near = difflib.get_close_matches(name, current, n=1)
+        advertised = [known for known in self.list_commands(ctx) if known not in self.replaced]
+        closest = difflib.get_close_matches(name, advertised, n=1)
         hint = f"`{ctx.command_path} --help` lists the commands"
-        if near and near[0] in SAFE_TO_SUGGEST:
-            hint = f"did you mean {near[0]}?"
-        is_typo = bool(difflib.get_close_matches(name, current, cutoff=_TYPO_RATIO))
+        if closest and closest[0] in SAFE_TO_SUGGEST:
+            hint = f"did you mean {closest[0]}?"
+        is_typo = bool(difflib.get_close_matches(name, advertised, cutoff=_TYPO_RATIO))
         if related := related_commands(ctx, (name, *rest), only_names=is_typo):
-            hint = "\n  ".join(
-                (f"{hint} See also:" if is_typo and "?" in hint else "see:", *related)
-            )
+            heading = f"{hint} See also:" if is_typo and "?" in hint else "see:"
+            hint = "\n  ".join((heading, *related))
         raise click.UsageError(f"no command {name!r}; {self._hints.get(name, hint)}", ctx)
 
 

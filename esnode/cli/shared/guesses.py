@@ -96,18 +96,23 @@ def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageErr
     while ctx is not None and ctx.parent is not None:
         names.insert(0, ctx.command.name or "")
         ctx = ctx.parent
-    known = _ADVICE.get(" ".join(names), {})
+    advice = _ADVICE.get(" ".join(names), {})
     message = error.format_message()
+    # Click quotes a rejected word, and puts extra arguments in parentheses.
     has_extra = type(error) is click.UsageError and any(f"({word}" in message for word in words)
     if names in (["cluster", "drain"], ["cluster", "undrain"]) and has_extra:
         hint = "name several nodes as one host list, such as n2,n3 or 'gpu-[01-04]'"
         return click.UsageError(f"{message}; {hint}", error.ctx)
-    for word in (word.partition("=")[0] for word in words):
-        if word in known and any(
-            form in message.split(";")[0] for form in (f"'{word}'", f"({word}")
-        ):
-            kind = "option" if word.startswith("-") else "value"
-            is_command = error.ctx is not None and isinstance(error.ctx.command, click.Group)
-            kind = "command" if is_command and kind == "value" else kind
-            return click.UsageError(f"no {kind} {word!r}; use {known[word]}", error.ctx)
+    first_clause, _, _ = message.partition(";")
+    for argument in words:
+        word, _, _ = argument.partition("=")
+        if word in advice and (f"'{word}'" in first_clause or f"({word}" in first_clause):
+            kind = _kind_of(word, error.ctx)
+            return click.UsageError(f"no {kind} {word!r}; use {advice[word]}", error.ctx)
     return error
+
+
+def _kind_of(word: str, ctx: click.Context | None) -> str:
+    if word.startswith("-"):
+        return "option"
+    return "command" if ctx is not None and isinstance(ctx.command, click.Group) else "value"

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 
 def _remember(ctx: click.Context, option: click.Parameter, path: Path | None) -> None:
+    """Check the path before the command does its work, and store it for `write_html`."""
     if path is not None and not ctx.resilient_parsing:
         if not path.parent.is_dir():
             fail(f"--html {path}: the directory {path.parent} does not exist", code=EXIT_USAGE)

@@ -39,12 +39,12 @@ class LazyCommands(CommandGroup):
         return [name for name in self._places if name not in self._unlisted]
 
     def _load(self, ctx: click.Context, name: str) -> click.Command | None:
-        where = self._places.get(name)
-        if where is None:
+        place = self._places.get(name)
+        if place is None:
             return None
-        module, _, attribute = where.partition(":")
+        module, _, attribute = place.partition(":")
         command: click.Command = getattr(importlib.import_module(module), attribute)
-        guard_command(where, command)
+        guard_command(place, command)
         fold_name_parameters(command)
         add_output_option(command)
         if ctx.resilient_parsing:  # shell completion
@@ -56,15 +56,17 @@ class LazyCommands(CommandGroup):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands without importing them."""
         is_all = ctx.meta.get(SHOWS_ALL)
-        omitted = (*self.replaced, *(() if is_all else self._advanced))
+        omitted = set(self.replaced)
+        if not is_all:
+            omitted.update(self._advanced)
         names = [name for name in self.list_commands(ctx) if name not in omitted]
         width = max(map(len, names), default=0)
-        rest = [name for name in names if not any(name in part for part in self._sections.values())]
+        in_sections = {name for section in self._sections.values() for name in section}
+        rest = [name for name in names if name not in in_sections]
         rest_title = "Other commands" if self._sections else "Commands"
-        for title, part in (*self._sections.items(), (rest_title, rest)):
-            if rows := [
-                (name.ljust(width), self._summaries[name]) for name in part if name in names
-            ]:
+        for title, section in (*self._sections.items(), (rest_title, rest)):
+            rows = [(name.ljust(width), self._summaries[name]) for name in section if name in names]
+            if rows:
                 with formatter.section(title):
                     formatter.write_dl(rows)
         if is_all and self.replaced:

@@ -19,7 +19,8 @@ _COMMANDS = frozenset(
 def require_linux(ctx: click.Context, advice: str = "run it on a node") -> None:
     """Exit on Windows and macOS."""
     if not system.IS_LINUX:
-        fail(f"{system.needs_linux(f'`{ctx.command_path}`')}; {advice}", code=EXIT_USAGE)
+        problem = system.needs_linux(f"`{ctx.command_path}`")
+        fail(f"{problem}; {advice}", code=EXIT_USAGE)
 
 
 def guard_command(place: str, command: click.Command) -> None:

@@ -146,6 +146,7 @@ def state_folder(ctx: click.Context) -> Path:
 
 @contextlib.contextmanager
 def _needs_home() -> Iterator[None]:
+    """Exit if a default path needs a home directory and the user has none."""
     try:
         yield
     except RuntimeError:
@@ -192,7 +193,7 @@ def locked_state_folder(ctx: click.Context) -> Iterator[Path]:
     path = state_folder(ctx)
     with as_owner_of(path):
         try:
-            held = StateDirectory(path)
+            locked = StateDirectory(path)
         except StateInUse:
             fail(
                 f"the agent in {path} has no control socket: it is still starting, or is an older "
@@ -202,7 +203,7 @@ def locked_state_folder(ctx: click.Context) -> Iterator[Path]:
         try:
             yield path
         finally:
-            held.close()
+            locked.close()
 
 
 config_home = exiting(_keys.config_home)

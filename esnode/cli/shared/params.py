@@ -66,6 +66,7 @@ def add_output_option(command: click.Command) -> None:
 
 
 def _wants_json(ctx: click.Context, param: click.Parameter, has_flag: bool) -> bool:
+    """Return the value of --json, which `-o json` also sets."""
     output = ctx.meta.get(_OUTPUT)
     if has_flag and output not in (None, "json"):
         raise click.UsageError(f"pass either --json or --output {output}", ctx)
@@ -73,6 +74,8 @@ def _wants_json(ctx: click.Context, param: click.Parameter, has_flag: bool) -> b
 
 
 def _click_type(parse: Callable[[object], float]) -> Callable[[object], float]:
+    """Turn a parser that raises `BadValue` into a click parameter type."""
+
     def convert(value: object) -> float:
         try:
             return parse(value)

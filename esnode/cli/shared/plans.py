@@ -52,8 +52,8 @@ class ProgressPrinter:
         if progress.kind == "signed" and not self._prints_steps:
             return
         if progress.kind == "accepted":
-            more = progress.document or {}
-            print_result(progress.message, as_json=self._as_json, accepted=True, **more)
+            details = progress.document or {}
+            print_result(progress.message, as_json=self._as_json, accepted=True, **details)
         else:
             note(f"note: {progress}" if progress.kind == "note" else progress.message)
 
@@ -115,6 +115,7 @@ def apply_plan(
         note(f"note: {error}")
         return None
     except KeyboardInterrupt:
+        # Once a record is signed, Ctrl-C no longer stops the change, so say that.
         if not printer.kinds & {"signed", "accepted"}:
             raise
         with message_on_interrupt(on_interrupt):

@@ -31,9 +31,11 @@ def fetch_slot_hint(endpoint: "AgentEndpoint", node: Mapping[str, Any]) -> str:
         with contextlib.suppress(AgentRefused):
             # A node that has just joined has no power report, and so no name, for a dead node.
             status = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
-            old = [one for one in status["nodes"] if one["name"] == node["name"]]
-            machines = read_machines({"nodes": old})
-            others = [one.node_id for one in machines if one.node_id.hex() != node["id"]]
+            namesakes = [member for member in status["nodes"] if member["name"] == node["name"]]
+            machines = read_machines({"nodes": namesakes})
+            others = [
+                machine.node_id for machine in machines if machine.node_id.hex() != node["id"]
+            ]
             if advice := udp_advice(machines, others):
                 return f"the name is still in use: the other {advice}"
             names = {member["id"]: member["name"] for member in status["nodes"]}

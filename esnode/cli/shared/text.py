@@ -73,8 +73,8 @@ def echo(text: str = "", *, err: bool = False, nl: bool = True) -> None:
 
 def echo_colored(screen: str) -> None:
     """Print text with colour codes. Untrusted parts must already be sanitized."""
-    parts = _COLOR.split(screen)
-    click.echo("".join(piece if i % 2 else printable(piece) for i, piece in enumerate(parts)))
+    parts = _COLOR.split(screen)  # the colour codes are at the odd indices
+    click.echo("".join(part if index % 2 else printable(part) for index, part in enumerate(parts)))
 
 
 def echo_progress(line: str) -> None:

@@ -291,8 +291,10 @@ def heat_command(
         return events
 
     words = [f"heat {gpu}"]
-    words += [f"--ambient {ambient:g}"] if ambient is not None else []
-    words += [f"--cooling-ratio {cooling_ratio:g}"] if cooling_ratio is not None else []
+    if ambient is not None:
+        words.append(f"--ambient {ambient:g}")
+    if cooling_ratio is not None:
+        words.append(f"--cooling-ratio {cooling_ratio:g}")
     change(open_store(context, path), plan, " ".join(words))
 
 
@@ -401,9 +403,12 @@ def history_command(
     with exit_on_store_error():
         lines = store.history()
         machine = store.read()
-    chosen = [one.uuid for one in choose_gpus(machine, gpu)] if gpu is not None else None
-    if chosen is not None:
-        lines = tuple(line for line in lines if getattr(line.event, "gpu", chosen[0]) in chosen)
+    if gpu is not None:
+        uuids = {chosen.uuid for chosen in choose_gpus(machine, gpu)}
+        # An event without a GPU concerns the whole machine.
+        lines = tuple(
+            line for line in lines if not hasattr(line.event, "gpu") or line.event.gpu in uuids
+        )
     if as_json:
         echo(json.dumps(history_document(lines, store.path), indent=2))
     else:

@@ -65,7 +65,9 @@ def _show_row(gpu: GpuTruth, now_seconds: float) -> tuple[str, ...]:
         f"{cap.watts} W in {max(0.0, cap.takes_effect_seconds - now_seconds):.1f} s"
         for cap in gpu.caps_pending
     )
-    faults = (*gpu.faults, *(("shut-down",) if gpu.is_lost and not gpu.faults else ()))
+    faults = gpu.faults
+    if gpu.is_lost and not faults:
+        faults = ("shut-down",)
     return (
         str(gpu.index),
         gpu.name,
@@ -118,6 +120,7 @@ def history_rows(lines: Sequence[HistoryLine], machine: Machine) -> list[str]:
 
 
 def _pairs(fields: dict[str, object]) -> str:
+    """Format fields as NAME=VALUE, with those of nested mappings on the same level."""
     flat: dict[str, object] = {}
     for name, value in fields.items():
         flat |= value if isinstance(value, dict) else {name: value}

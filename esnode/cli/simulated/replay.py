@@ -36,6 +36,7 @@ def replay_command(
 
 
 def _points(file: Path, curve: str | None) -> tuple[SweepPoint, ...]:
+    """Return the points of the sweep named `curve`, or of the file's only sweep."""
     try:
         sweeps = read_sweeps(file)
     except BadDocument as error:

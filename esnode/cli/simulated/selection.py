@@ -64,6 +64,7 @@ def choose_gpus(machine: Machine, wanted: str) -> tuple[Gpu, ...]:
     """
     if wanted == ALL:
         return machine.gpus
+    # Eight digits or more are the start of a UUID.
     if wanted.isdecimal() and len(wanted) < len("00000000"):
         matches = tuple(gpu for gpu in machine.gpus if gpu.index == int(wanted))
     else:

@@ -64,9 +64,10 @@ def _load_changes(watts: Mapping[int, float], load: Load, machine: Machine) -> l
     changes = []
     for gpu in machine.gpus:
         if gpu.index in watts:
-            idle = board(gpu)[1].idle_watts
-            full = full_demand_watts(gpu, load.kind)
-            ratio = (watts[gpu.index] - idle) / max(1.0, full - idle)
+            _, variation = board(gpu)
+            idle_watts = variation.idle_watts
+            full_watts = full_demand_watts(gpu, load.kind)
+            ratio = (watts[gpu.index] - idle_watts) / max(1.0, full_watts - idle_watts)
             wanted = replace(load, ratio=round(min(1.0, max(0.0, ratio)), 3))
             if wanted != gpu.load:
                 changes.append(LoadSet(gpu=gpu.uuid, load=wanted))

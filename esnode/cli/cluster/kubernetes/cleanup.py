@@ -66,7 +66,7 @@ async def _clean(settings: KubernetesSettings, node: Object, keys: Collection[st
     labels = [key for key in _LABELS if key in node["metadata"].get("labels", {})]
     for key in taints or labels[:1]:  # each patch also removes the labels
         await api.set_taint(key, None, labels=dict.fromkeys(labels))
-    if any(one["type"] == CONDITION for one in node["status"].get("conditions", ())):
+    if any(condition["type"] == CONDITION for condition in node["status"].get("conditions", ())):
         await api.request(
             "PATCH",
             f"/api/v1/nodes/{api.name}/status",

@@ -87,8 +87,8 @@ def secrets(
     names = tuple(dict.fromkeys(parse_rack(name) for name in expand_names(racks)))
     ttl_seconds = int(seconds_of("--ttl", ttl))
     check_invite_lifetime(ttl_seconds)
-    path, folder = load_operator_folder(keys["operator_dir"], keys["cluster_name"])
-    authority = require_authority(path, folder, "it is required to invite nodes")
+    path, credentials = load_operator_folder(keys["operator_dir"], keys["cluster_name"])
+    authority = require_authority(path, credentials, "it is required to invite nodes")
     invites = invite_files(authority, names, founder, ttl_seconds, seeds)
     session = None
     if founder is None:
@@ -107,7 +107,10 @@ def secrets(
             "metadata": {"name": namespace, "labels": labels},
         },
         _secret(namespace, "esnode-invites", first),
-        *(_secret(namespace, f"esnode-invites-{at}", part) for at, part in enumerate(more, 2)),
+        *(
+            _secret(namespace, f"esnode-invites-{number}", part)
+            for number, part in enumerate(more, 2)
+        ),
         _secret(namespace, "esnode-operator", files),
     ]
     note(
