@@ -2,10 +2,11 @@
 
 import re
 import shlex
+from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.agents import REPOSITORY, run_esnode, running_agent, wait_until
 from tests.support.harness.manual import bash_blocks, run_script
 
 pytestmark = pytest.mark.process
@@ -67,6 +68,48 @@ def with_retries(blocks, results):
         else:
             yield line
     assert not pending
+
+
+def test_first_section_protects_four_nodes_with_default_settings_and_no_restart(tmp_path):
+    page = (REPOSITORY / "docs/tutorial.md").read_text(encoding="utf-8")
+    commands = re.findall(r"(?m)^    (gpu-0\d)# esnode (.*)", page)
+    assert len(commands) == 7
+    flags = ("--hardware=simulated:h100x2", "--cluster-bind=127.0.0.1:0")
+    with ExitStack() as stack:
+        agents = {
+            name: stack.enter_context(running_agent(tmp_path, *flags, name=name))
+            for name in sorted({name for name, _ in commands})
+        }
+
+        def run(name, *words):
+            state_dir = f"--state-dir={agents[name].state_dir}"
+            done = run_esnode(tmp_path, state_dir, *words, timeout_seconds=180)
+            print(name, done.stdout, done.stderr)  # for the failure report
+            return done
+
+        def has_seen_all_gpus():
+            nodes = agents["gpu-01"].get("/v1/cluster").json()["nodes"]
+            return [node["gpus"]["total"] for node in nodes] == [2] * 4
+
+        token = ""
+        *steps, (_, status) = commands
+        for name, command in steps:
+            words = command.replace("TOKEN", token).split()
+            if words[1:2] in (["init"], ["join"]):
+                words += ["--name", name]  # on one machine, the agents share a host name
+            if words[0] == "power":
+                wait_until(has_seen_all_gpus, seconds=60, why="the time that an operator takes")
+                words += ["--yes", "--wait=120s"]
+            done = run(name, *words)
+            assert done.returncode == 0, command
+            if "invite" in words:
+                token = done.stdout.strip()
+
+        wait_until(
+            lambda: "peak 10.8 kW, enforced" in run("gpu-01", *status.split()).stdout,
+            seconds=60,
+            why="the status calls the budget enforced",
+        )
 
 
 def test_tutorial_and_migration_example_give_the_documented_results(tmp_path, capfd):
