@@ -125,7 +125,7 @@ def _check_owners_off(document: dict[str, Any], off: tuple[str, ...]) -> set[str
     alive = [other["name"] for other in others if not other["trouble"] and other["node"] in off_ids]
     if alive:
         raise Rejected(f"{', '.join(alive)} is responding, so it is not powered off")
-    silent = [one["name"] for node, one in nodes.items() if one["trouble"] and node not in off_ids]
+    silent = [row["name"] for node, row in nodes.items() if row["trouble"] and node not in off_ids]
     if silent:
         raise InvalidRequest(
             f"{', '.join(silent)} is unreachable and may still be running the job. Verify at its "
@@ -136,7 +136,7 @@ def _check_owners_off(document: dict[str, Any], off: tuple[str, ...]) -> set[str
 
 def _find_nodes(nodes: dict[str, dict[str, Any]], text: str) -> list[str]:
     """Resolve a name or ID. A replaced machine shares its name, and is the silent one."""
-    matches = [node for node, one in nodes.items() if one["name"] == text]
+    matches = [node for node, row in nodes.items() if row["name"] == text]
     if not matches and len(text) >= PREFIX_DIGITS_MIN:
         matches = [node for node in nodes if node.startswith(text.lower())]
     if not matches:

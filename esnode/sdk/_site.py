@@ -329,7 +329,7 @@ def plan_site(
     wiring = plan_site_wiring(
         session, context, site, state, prune=prune, is_unattended=not has_racks
     )
-    site = {**site, **wiring.kept}
+    site = {**site, **wiring.existing}
     with _budgets.explaining_floors(session, context):
         changes, warnings = compare_site(site, state, prune=prune)
     changes = [change for change in changes if has_racks or not is_rack_domain(change.domain_id)]

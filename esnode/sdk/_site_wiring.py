@@ -41,7 +41,7 @@ from esnode.sdk._text import sentence_list
 class SiteWiring:
     """What the wiring adds to a site plan."""
 
-    kept: dict[PowerDomainId, SiteDomain] = field(default_factory=dict)
+    existing: dict[PowerDomainId, SiteDomain] = field(default_factory=dict)
     """The circuits that keep their domain. Their budgets change like any other in the file."""
     created: dict[PowerDomainId, SiteDomain] = field(default_factory=dict)
     changes: list[SiteChange] = field(default_factory=list)
@@ -117,7 +117,7 @@ def _plan_rack(
     result.changes += (_site_change(step, is_late=needs_raise) for step in steps)
     for plan in plans:
         if plan.has_nodes:
-            domains = result.kept if plan.existing else result.created
+            domains = result.existing if plan.existing else result.created
             budget_watts, peak_watts = plan.budget
             domains[plan.domain_id] = SiteDomain(
                 name=plan.domain_id,
