@@ -61,15 +61,14 @@ def _with_lost_nodes(job: LocatedJob) -> LocatedJob:
 
 
 def _lost_nodes(history: Sequence[Mapping[str, Any]], names: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the neighbours in a job's path that have no record of it."""
+    """Return the nodes that a job moved to or from, but that have no record of it."""
     recorded = {record["node"] for record in history}
-    neighbours = {record["to_node"]: record["to_name"] for record in history if record["to_node"]}
+    visited = {record["to_node"]: record["to_name"] for record in history if record["to_node"]}
     for record in history:
         if (source := record.get("from_node")) and record["earlier_attempts"]:
-            neighbours.setdefault(source, names.get(source, source[:8]))
-    if missing := tuple(
-        name or node[:8] for node, name in neighbours.items() if node not in recorded
-    ):
+            visited.setdefault(source, names.get(source, source[:8]))
+    missing = tuple(name or node[:8] for node, name in visited.items() if node not in recorded)
+    if missing:
         return missing
     if any(record.get("is_recovered") for record in history):
         return ("the node that the job was recovered from",)
