@@ -45,7 +45,12 @@ _SCRAPED_SECONDS = 600.0
 
 
 class Insights:
-    """The components that record and explain what happens on the node."""
+    """The components that record and explain what happens on the node.
+
+    The timeline and stop notices always exist. Metric history (`recorder`), the demand record, the
+    pod watch, cluster alerts and AIOps are None unless the configuration enables them. The routes
+    of a disabled part remain, and say how to enable it.
+    """
 
     def __init__(
         self,
@@ -170,9 +175,8 @@ def _make_cluster_alerts(
 ) -> "ClusterAlerts | None":
     # A site with an Alertmanager may get the same alerts from the Prometheus rules.
     is_auto = config.cluster_alerts == "auto" and not config.alertmanager_url
-    urls = dict.fromkeys(config.alert_webhook_url, False) | dict.fromkeys(
-        config.alertmanager_url, True
-    )
+    urls = dict.fromkeys(config.alert_webhook_url, False)  # whether each is an Alertmanager
+    urls |= dict.fromkeys(config.alertmanager_url, True)
     if not (urls and (is_auto or config.cluster_alerts == "on")):
         return None
     from esnode.daemon._alerts.service import ClusterAlerts

@@ -19,7 +19,8 @@ from esnode.readings.snapshot import Snapshot
 
 log = structlog.get_logger("esnode")
 
-_BACKOFF_SECONDS_MIN, _BACKOFF_SECONDS_MAX = 1.0, 60.0
+_BACKOFF_SECONDS_MIN = 1.0
+_BACKOFF_SECONDS_MAX = 60.0
 _RECOVERY_SECONDS = 30.0
 """A controller has recovered once it has run this long after its backoff without an exception."""
 
@@ -96,6 +97,7 @@ class Supervisor:
                     task_status.started()
                     task_status = trio.TASK_STATUS_IGNORED
                 return
+            # The controller has failed. If it never started, the agent's start goes on without it.
             task_status.started()
             task_status = trio.TASK_STATUS_IGNORED
             await trio.sleep(self._failures[name].backoff_seconds)

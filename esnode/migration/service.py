@@ -57,7 +57,15 @@ def why_closed(peers: MigrationPeers) -> str:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class MigrationService:
-    """Runs a node's inbound and outbound migration components."""
+    """Runs a node's migration components, and is the API's way to them.
+
+    - `scheduler` places queued jobs on other nodes, and `evacuator` moves jobs off this one.
+    - `outbound` sends jobs, and `replacer` replaces model servers.
+    - `inbound` and `receiver` accept jobs and their checkpoints.
+    - `ownership`, `backups` and `recovery` keep a job from running twice or being lost when a node
+      dies.
+    - `listing`, `gpus` and `staying` (the blocked evacuations) answer queries.
+    """
 
     outbound: OutboundManager
     scheduler: ClusterScheduler
@@ -117,10 +125,16 @@ class MigrationService:
 
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return jobs that must not start locally now, with reasons."""
-        sought = self.scheduler.why_held_back() if self.is_sending else {}
-        unsaved = {} if self.backups is None else self.backups.why_waiting()
-        reasons = {**unsaved, **sought, **self.outbound.why_held_back()}
-        reasons = {**self.ownership.why_waiting(), **self.outbound.copies.why_waiting(), **reasons}
+        searching = self.scheduler.why_held_back() if self.is_sending else {}
+        without_backup = {} if self.backups is None else self.backups.why_waiting()
+        migrating = self.outbound.why_held_back()
+        reasons = {  # a later reason overrides an earlier one
+            **self.ownership.why_waiting(),
+            **self.outbound.copies.why_waiting(),
+            **without_backup,
+            **searching,
+            **migrating,
+        }
         closed = why_closed(self.peers)
         if closed:
             queued = [
@@ -215,11 +229,13 @@ class MigrationService:
     async def _best(self, job: Job) -> list[NodeId]:
         options = await self.rank_nodes(job)
         others = [option for option in options if not option.is_own]
-        fine = [NodeId(bytes.fromhex(option.node)) for option in others if option.score is not None]
-        if not fine:
-            lines = "; ".join(f"{option.name}: {option.reason}" for option in others[:3])
+        eligible = [
+            NodeId(bytes.fromhex(option.node)) for option in others if option.score is not None
+        ]
+        if not eligible:
+            reasons = "; ".join(f"{option.name}: {option.reason}" for option in others[:3])
             raise MigrationRefused(
                 f"job {job.id} cannot migrate: no other node can run the job"
-                + (f" ({lines})" if lines else "")
+                + (f" ({reasons})" if reasons else "")
             )
-        return fine
+        return eligible

@@ -146,8 +146,8 @@ def _memory_limit_warning(view: JobView) -> str | None:
 def _resume_warning(view: JobView) -> str | None:
     """Warn of a preemptible job that trains, and has shown no way to resume."""
     spec = view.job.spec
-    seen = view.seen
-    if spec is None or seen is None or view.training is None or not view.job.is_live:
+    status = view.seen
+    if spec is None or status is None or view.training is None or not view.job.is_live:
         return None
     if not (spec.is_preemptible and spec.may_run_again) or spec.resume_arguments:
         return None
@@ -155,8 +155,8 @@ def _resume_warning(view: JobView) -> str | None:
         return (
             "a preemption loses all work, because the job has no checkpoint; add --checkpoint DIR"
         )
-    is_hooked = seen.training is not None and not seen.training.problem
-    if is_hooked or seen.saves_on_request is not False:
+    is_hooked = status.training is not None and not status.training.problem
+    if is_hooked or status.saves_on_request is not False:
         return None
     return (
         "a preemption loses all work unless the program resumes by itself: it trains without a "

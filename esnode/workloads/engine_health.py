@@ -38,9 +38,7 @@ class EngineHealth:
     _probing: set[JobId] = field(default_factory=set)
 
     async def why_not_ready(self, view: JobView) -> str:
-        """Return why a job is not ready; empty if it is. Non-server jobs only need to be
-        running.
-        """
+        """Return why a job is not ready; empty if it is. A job that is no server need only run."""
         job = view.job
         status = view.seen
         if view.stage:
@@ -55,22 +53,26 @@ class EngineHealth:
         seconds = _GENERATING_HEALTH_SECONDS.get(job.spec.engine or "", HEALTH_SECONDS)
         # While a slow probe is in flight, other callers get the previous result.
         lifetime = seconds if job.id in self._probing else FRESH_SECONDS
-        if cached is not None and now - cached[0] < lifetime:
-            return cached[1]
-        line = f"health check of {job.spec.name} timed out after {seconds:g} s"
+        if cached is not None:
+            probed_at, reason = cached
+            if now - probed_at < lifetime:
+                return reason
+        result = f"health check of {job.spec.name} timed out after {seconds:g} s"
         self._probing.add(job.id)
         try:
             with trio.move_on_after(seconds + HEALTH_SECONDS):
-                line = await trio.to_thread.run_sync(
+                result = await trio.to_thread.run_sync(
                     partial(self._ask, job.spec.engine_url, (*status.pids, *main), seconds),
                     abandon_on_cancel=True,
                     limiter=self._limiter,
                 )
         finally:
             self._probing.discard(job.id)
-        self._answers = {job_id: it for job_id, it in self._answers.items() if now - it[0] < 60.0}
-        self._answers[job.id] = (self.clock(), line)
-        return line
+        self._answers = {
+            job_id: answer for job_id, answer in self._answers.items() if now - answer[0] < 60.0
+        }
+        self._answers[job.id] = (self.clock(), result)
+        return result
 
     def _ask(self, url: str, pids: Collection[int], seconds: float) -> str:
         scraper = Scraper(

@@ -95,7 +95,7 @@ class WorkloadManager:
         """Set once the journal is loaded and running jobs are adopted."""
         self._nursery: trio.Nursery | None = None
         self._woken = trio.Event()
-        self._passed = trio.Event()
+        self._pass_finished = trio.Event()
         self._has_new_jobs = False
         self.why_closed = ""
         """Why the node accepts no job although it is healthy; empty if it does."""
@@ -185,7 +185,7 @@ class WorkloadManager:
     async def run(self) -> None:
         """Manage jobs until cancelled; running jobs outlive the call."""
         deps = self.deps
-        await self._begin()
+        await self._load_journal()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             for job in self._live():
@@ -205,9 +205,9 @@ class WorkloadManager:
                     reason = f"internal scheduler error: {type(fault).__name__}"
                     self.waits = {job.id: (reason,) for job in self.job_table.held(Phase.QUEUED)}
                     await trio.sleep(READ_AGAIN_SECONDS)
-                passed = self._passed
-                self._passed = trio.Event()
-                passed.set()
+                finished = self._pass_finished
+                self._pass_finished = trio.Event()
+                finished.set()
                 await self._wait_for_change()
 
     def stop_starting(self, reason: str) -> None:
@@ -259,7 +259,7 @@ class WorkloadManager:
                 break
         self._has_new_jobs = False
 
-    async def _begin(self) -> None:
+    async def _load_journal(self) -> None:
         """Load the journal and kill processes of jobs that this node does not own."""
         note = await self._retry(self.deps.journal.load)
         if note:
@@ -351,7 +351,7 @@ class WorkloadManager:
         job_id = job_id or make_job_id(now, self.deps.rng)
         known = self.job_table.get(job_id)
         if known is not None:
-            return _same(known, spec, owner)
+            return _repeated_submission(known, spec, owner)
         await self._check_open()
         submitted = Submitted(
             job=job_id,
@@ -369,7 +369,9 @@ class WorkloadManager:
         except StorageError as failed:
             raise JobRefused(f"job not submitted: {failed}") from None
         except InvalidJobTransition:
-            return _same(self.find(job_id), spec, owner)  # concurrent duplicate submission
+            return _repeated_submission(
+                self.find(job_id), spec, owner
+            )  # concurrent duplicate submission
         job = self.find(job_id)
         self._notify("submitted", job, f"by {owner.user or owner.uid}")
         self._has_new_jobs = True
@@ -381,7 +383,7 @@ class WorkloadManager:
         """Wait briefly for a scheduling pass to consider a new job."""
         with trio.move_on_after(2 * DECIDE_SECONDS):
             while self.find(job_id).phase is Phase.QUEUED and job_id not in self.waits:
-                await self._passed.wait()
+                await self._pass_finished.wait()
 
     def find(self, job_id: JobId) -> Job:
         """Return a job by id. Raises `JobRefused` if it is unknown."""
@@ -403,7 +405,7 @@ class WorkloadManager:
     ) -> Job:
         """Request a stop; a queued job ends immediately. Raises `JobRefused`."""
         await self._check_usable()
-        order = StopRequest(
+        request = StopRequest(
             purpose=purpose,
             by=by,
             reason=reason,
@@ -413,11 +415,11 @@ class WorkloadManager:
         )
         now = self.deps.unix_clock()
         try:
-            await self.deps.journal.add_made(lambda: [stop_record(self.find(job_id), order, now)])
+            await self.deps.journal.add_made(lambda: [stop_record(self.find(job_id), request, now)])
         except StorageError as failed:
             runner = self.runners.get(job_id)
             job = self.find(job_id)
-            record = stop_record(job, order, now)
+            record = stop_record(job, request, now)
             if runner is None or not runner.end_unkept(record, str(failed)):
                 raise JobRefused(f"not stopped: {failed}") from None
             return job
@@ -490,11 +492,11 @@ class WorkloadManager:
         decided = self.deps.scheduler.decide(self.job_table, self.snapshot, now)
         self.waits = dict(decided.waits)
         for request in decided.preemptions:
-            await self._make_room(request)
+            await self._preempt(request)
         for chosen in decided.starts:
             await self._start(chosen)
 
-    async def _make_room(self, request: PreemptionRequest) -> None:
+    async def _preempt(self, request: PreemptionRequest) -> None:
         deps = self.deps
         waiting = self.job_table.get(request.for_job)
         if waiting is None or waiting.phase is not Phase.QUEUED:
@@ -536,9 +538,9 @@ class WorkloadManager:
         since = job.started_unix_seconds
         if job.spec.checkpoint == "app":
             runner = self.runners.get(job.id)
-            seen = None if runner is None else runner.seen
+            status = None if runner is None else runner.seen
             has_saved_before = job.checkpoint is not None and job.checkpoint.has_saved_on_request
-            if has_saved_before or (seen is not None and seen.saves_on_request is not False):
+            if has_saved_before or (status is not None and status.saves_on_request is not False):
                 return 0.0
             since = max(since, self.saved_at(job.id) or 0.0)
         return max(0.0, self.deps.unix_clock() - since)
@@ -593,9 +595,9 @@ class WorkloadManager:
         if self._shutdown_monotonic_seconds is not None:
             runner.note_shutdown(self._shutdown_monotonic_seconds)
         deps.meter.begin(job, stored_usage)
-        self._nursery.start_soon(self._run_tender, runner, allocation)
+        self._nursery.start_soon(self._run_attempt, runner, allocation)
 
-    async def _run_tender(self, runner: JobRunner, allocation: JobAllocation | None) -> None:
+    async def _run_attempt(self, runner: JobRunner, allocation: JobAllocation | None) -> None:
         await runner.run(allocation)
         job = runner.job
         if self.runners.get(job.id) is runner:
@@ -615,7 +617,7 @@ class WorkloadManager:
         self.deps.notify(kind, job, line)
 
 
-def _same(job: Job, spec: JobSpec, owner: Owner) -> Job:
+def _repeated_submission(job: Job, spec: JobSpec, owner: Owner) -> Job:
     """Return the job for a repeated submission. Raises `JobRefused` if they differ."""
     if job.spec != spec or job.owner.uid != owner.uid:
         raise JobRefused(f"job {job.id} already exists with another spec or submitter")

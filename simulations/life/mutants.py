@@ -189,7 +189,7 @@ def _stop_without_saving() -> None:
     async def saved(*_: object, **__: object) -> bool:
         return True
 
-    patch("esnode.workloads._process.runner:JobRunner._saved", saved)
+    patch("esnode.workloads._process.runner:JobRunner._request_checkpoint", saved)
 
 
 def _start_jobs_during_shutdown() -> None:

@@ -55,7 +55,12 @@ class SenderState(msgspec.Struct, kw_only=True):
 
 
 class AlertSender:
-    """Delivers alerts to one URL, or stands by to take that over."""
+    """Delivers alerts to one URL, or stands by to take that over.
+
+    Each round, the node looks for a node to follow: the nearest one with a lower ID that has the
+    same URL. After more than `_STANDBY_ROUNDS` rounds without one, it sends. `AlertTracker` decides
+    what is due, and `receiver` delivers it.
+    """
 
     def __init__(
         self,
@@ -162,20 +167,20 @@ class AlertSender:
         return False
 
     async def _send(self) -> None:
-        if (seen := await self._observe()) is None:
+        if (observation := await self._observe()) is None:
             return
         now = trio.current_time()
-        changes = self._tracker.changes(seen, now, unix_seconds())
+        changes = self._tracker.changes(observation, now, unix_seconds())
         batch = list(changes)
         is_resend_due = self.receiver.is_alertmanager and now >= self._resend_at
         if is_resend_due:  # Alertmanager forgets an alert that is not repeated
             changed = {change.alert.key for change in changes}
-            steps = {
-                (one["code"], one["node"] or "", one["rack"] or ""): one["next_step"]
-                for one in seen.alerts
+            next_steps = {
+                (active["code"], active["node"] or "", active["rack"] or ""): active["next_step"]
+                for active in observation.alerts
             }
             batch += [
-                Change(alert, next_step=steps.get(key[:3]) or "")
+                Change(alert, next_step=next_steps.get(key[:3]) or "")
                 for key, alert in self._tracker.announced.items()
                 if key not in changed
             ]
@@ -184,7 +189,8 @@ class AlertSender:
         previous_error = self.receiver.error
         if await self.receiver.deliver(list(map(self._notification, batch))):
             self._tracker.confirm(changes)
-            self._resend_at = now + RESEND_SECONDS if is_resend_due else self._resend_at
+            if is_resend_due:
+                self._resend_at = now + RESEND_SECONDS
         elif self.receiver.error != previous_error:
             log.warning("cluster_alerts_not_delivered", detail=self.receiver.error)
 

@@ -61,25 +61,30 @@ class Change(NamedTuple):
 
 def observe_cluster(status: ClusterStatus) -> Observation:
     """Reduce a cluster's alerts to one for each event."""
-    own = status["asked"]["name"]
+    own_name = status["asked"]["name"]
     alerts = list_alerts(status)
     failed = {node["name"] for node in status["nodes"] if node["state"] == "failed"}
     if status["cluster"]["state"] == "isolated":
         # This node cannot tell its own network's failure from that of all the others.
         local = [
-            one for one in alerts if one["node"] == own and one["code"] != WarningCode.UNANSWERED
+            alert
+            for alert in alerts
+            if alert["node"] == own_name and alert["code"] != WarningCode.UNANSWERED
         ]
-        return observe_node(own, [_isolation(status, failed), *local])
-    dark = {rack["id"] for rack in status["racks"] if rack["state"] == "dark"}
-    silent = {node["name"] for node in status["nodes"] if node["state"] in ("suspect", "failed")}
+        return observe_node(own_name, [_isolation(status, failed), *local])
+    dark_racks = {rack["id"] for rack in status["racks"] if rack["state"] == "dark"}
+    silent_nodes = {
+        node["name"] for node in status["nodes"] if node["state"] in ("suspect", "failed")
+    }
 
     def is_visible(key: AlertKey) -> bool:
         # A dead node reports no condition, which does not mean that its GPU was repaired.
-        return key.node not in silent and (
-            key.rack not in dark or key.code == WarningCode.RACK_DARK
+        return key.node not in silent_nodes and (
+            key.rack not in dark_racks or key.code == WarningCode.RACK_DARK
         )
 
-    events = [one for one in alerts if not (one["node"] and one["rack"] in dark)]
+    # The alert of a dark rack stands for the alerts of its nodes.
+    events = [alert for alert in alerts if not (alert["node"] and alert["rack"] in dark_racks)]
     return Observation(events, is_visible)
 
 
@@ -111,10 +116,10 @@ class AlertTracker:
         self._present_since: dict[AlertKey, float] = {}
         self._absent_since: dict[AlertKey, float] = {}
 
-    def changes(self, seen: Observation, now: float, unix_seconds: float) -> list[Change]:
+    def changes(self, observation: Observation, now: float, unix_seconds: float) -> list[Change]:
         """Return what is due. It stays due until `confirm`, so a failed delivery is repeated."""
         active: dict[AlertKey, Alert] = {}
-        for alert in seen.alerts:
+        for alert in observation.alerts:
             if alert["severity"] in HOLD_SECONDS and alert["code"] not in _NOT_SENT:
                 active.setdefault(_key_of(alert), alert)
         self._present_since = {key: self._present_since.get(key, now) for key in active}
@@ -124,11 +129,12 @@ class AlertTracker:
         self._absent_since = {
             key: self._absent_since.get(key, now)
             for key in gone
-            if seen.is_visible(key) or key.code == TOO_MANY
+            if observation.is_visible(key) or key.code == TOO_MANY
         }
         firing = [
             Change(
-                self._announcement(key, alert, now, unix_seconds), False, alert["next_step"] or ""
+                self._announcement(key, alert, now, unix_seconds),
+                next_step=alert["next_step"] or "",
             )
             for key, alert in lasting.items()
             if self._is_news(key, alert)
@@ -175,9 +181,9 @@ class AlertTracker:
         room = max(0, ANNOUNCED_MAX - len(self.announced.keys() - {overflow}))
         omitted = [key for key in lasting if key not in self.announced][room:]
         omitted_keys = set(omitted)
-        kept = {key: alert for key, alert in lasting.items() if key not in omitted_keys}
+        bounded = {key: alert for key, alert in lasting.items() if key not in omitted_keys}
         if omitted:
-            kept[overflow] = {
+            bounded[overflow] = {
                 "severity": lasting[omitted[0]]["severity"],
                 "code": TOO_MANY,
                 "node": None,
@@ -187,7 +193,7 @@ class AlertTracker:
                 "age_seconds": 0.0,
                 "next_step": "Run `esnode cluster alerts`.",
             }
-        return kept
+        return bounded
 
     def _announcement(
         self, key: AlertKey, alert: Alert, now: float, unix_seconds: float

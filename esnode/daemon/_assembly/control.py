@@ -33,20 +33,23 @@ def make_executor(
         cooldown_seconds=config.scheduler_interval,
     )
     overdraw = replace(OVERDRAW, per_hour_count=config.control_overdraw_per_hour)
-    return ActionExecutor(
-        (
-            replace(THERMAL, per_hour_count=config.control_thermal_per_hour),
-            replace(PREEMPTION, per_hour_count=config.control_preemption_per_hour),
-            replace(SHARING, per_hour_count=config.control_sharing_per_hour),
-            replace(MIGRATION, per_hour_count=config.control_migration_per_hour),
-            replace(
-                POLICY,
-                per_hour_count=config.control_policy_per_hour,
-                cooldown_seconds=config.dampening_interval,
-            ),
-            *(() if config.scheduler == "none" else (scheduler,)),
-            *(() if config.control_overdraw == "off" else (overdraw,)),
+    features = [
+        replace(THERMAL, per_hour_count=config.control_thermal_per_hour),
+        replace(PREEMPTION, per_hour_count=config.control_preemption_per_hour),
+        replace(SHARING, per_hour_count=config.control_sharing_per_hour),
+        replace(MIGRATION, per_hour_count=config.control_migration_per_hour),
+        replace(
+            POLICY,
+            per_hour_count=config.control_policy_per_hour,
+            cooldown_seconds=config.dampening_interval,
         ),
+    ]
+    if config.scheduler != "none":
+        features.append(scheduler)
+    if config.control_overdraw != "off":
+        features.append(overdraw)
+    return ActionExecutor(
+        tuple(features),
         {
             THERMAL.name: Mode(config.control_thermal),
             PREEMPTION.name: Mode(config.control_preemption),

@@ -31,7 +31,8 @@ def make_kubernetes_controllers(
         raise ConfigError(
             [f"kubernetes_{name}: needs kubernetes_api_url, or a pod with a service account"]
         )
-    client, controllers = KubernetesClient(settings), {}
+    client = KubernetesClient(settings)
+    controllers = {}
     if config.kubernetes_invites_path:
         joiner = Joiner(config, client, cluster, state_folder)
         controllers["join"] = Controller(

@@ -70,17 +70,23 @@ def make_migration_service(
     emit: Callable[[str, JobId, str], None],
     monitor: ConditionMonitor | None = None,
 ) -> MigrationService:
-    """Build the migration service, without I/O."""
+    """Build the migration service, without I/O.
+
+    The parts are built in this order: checkpoint transfer, the receiving side, ownership and
+    backups, the sending side, the controllers that decide to move jobs, and the listings. Then the
+    local scheduler gets its view of the cluster, and the peer RPCs are registered.
+    """
     local_scheduler = work.deps.scheduler
     assert isinstance(local_scheduler, LocalScheduler)
     peers = ClusterPeers(cluster, state_folder)
     monitor = monitor or ConditionMonitor(
         peers=peers, heat=heat, power=power, work=work, clock=boottime_seconds
     )
-    checkpoints, offers, serving = _checkpoint_transfer(
+    checkpoint_receiver, checkpoint_sender, checkpoint_server = _checkpoint_transfer(
         config, work, local_scheduler, peers, state_folder
     )
-    inbound = _inbound(config, work, local_scheduler, peers, checkpoints, emit)
+    inbound = _inbound(config, work, local_scheduler, peers, checkpoint_receiver, emit)
+    # The ownership monitor and the recovery planner need each other, hence the late binding.
     recovery: RecoveryPlanner
     ownership = OwnershipMonitor(
         backup_of=lambda job: recovery.store.latest(job),
@@ -93,17 +99,17 @@ def make_migration_service(
     )
     backups, recovery = _backups(ownership, inbound.admission, peers, cluster)
 
-    def emit_outbound(kind: str, job: JobId, line: str) -> None:
+    def emit_outbound(kind: str, job: JobId, message: str) -> None:
         if kind in ("moved", "placed"):
             recovery.store.keep_migrated(job)
-        emit(kind, job, line)
+        emit(kind, job, message)
 
     outbound = OutboundManager(
         work=work,
         peers=peers,
         clock=boottime_seconds,
         unix_clock=unix_seconds,
-        checkpoint_of=offers,
+        checkpoint_of=checkpoint_sender,
         notify=emit_outbound,
     )
     checker = FeasibilityChecker(inbound.admission, peers, is_sending=config.jobs_to_peers)
@@ -129,7 +135,7 @@ def make_migration_service(
         unix_clock=unix_seconds,
         notify=emit,
     )
-    rules = EvictionAuthorizer(
+    authorizer = EvictionAuthorizer(
         executor, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
     )
     evacuator = Evacuator(
@@ -137,8 +143,8 @@ def make_migration_service(
         outbound=outbound,
         scheduler=scheduler,
         condition=monitor.poll,
-        rules=rules,
-        restarts=LocalRestarts(work, local_scheduler, rules),
+        rules=authorizer,
+        restarts=LocalRestarts(work, local_scheduler, authorizer),
         is_enforcing=lambda: not executor.why_cannot_act("migration"),
         clock=boottime_seconds,
         unix_clock=unix_seconds,
@@ -169,7 +175,7 @@ def make_migration_service(
         scheduler=scheduler,
         evacuator=evacuator,
         inbound=inbound,
-        receiver=checkpoints,
+        receiver=checkpoint_receiver,
         ownership=ownership,
         replacer=replacer,
         staying=blocked_jobs,
@@ -186,14 +192,14 @@ def make_migration_service(
         speed_elsewhere=scheduler.pace_elsewhere,
         power_shortfall=monitor.power_shortfall,
         wait_reason=scheduler.wait_reason,
-        restore_checkpoint=checkpoints.lay_out,
+        restore_checkpoint=checkpoint_receiver.lay_out,
         wait_for_backup=backups.wait,
         backup_of=backups.status,
     )
     local_scheduler.attach(hooks)
     work.deps.attach(hooks)
     cluster.rpc_handlers |= _rpc_handlers(inbound, ownership, replacer, blocked_jobs, listing)
-    cluster.rpc_handlers |= {CHECKPOINT_RPC: serving.answer, GPU_LIST_RPC: gpus.answer}
+    cluster.rpc_handlers |= {CHECKPOINT_RPC: checkpoint_server.answer, GPU_LIST_RPC: gpus.answer}
     cluster.rpc_handlers[drain_plan.REQUEST] = lambda requester, body: drain_plan.answer_peer(
         scheduler, requester, body, migration.plan_scheduler_drain
     )
@@ -233,7 +239,7 @@ def _inbound(
     receiver: CheckpointReceiver,
     emit_event: Callable[[str, JobId, str], None],
 ) -> InboundMigrations:
-    def closed() -> str:
+    def why_not_accepting() -> str:
         local_node = peers.own()
         if local_node and local_node.has_expired:
             return EXPIRED
@@ -245,7 +251,7 @@ def _inbound(
         account=LocalAccounts(own_uid=system.user_id(), name_of=_name_of),
         takes=config.jobs_from_peers,
         unix_clock=unix_seconds,
-        why_closed=closed,
+        why_closed=why_not_accepting,
         check_room=receiver.staging.check_room,
     )
     return InboundMigrations(
@@ -255,7 +261,7 @@ def _inbound(
         arrivals=_destination(workloads, admission, peers, receiver),
         clock=boottime_seconds,
         unix_clock=unix_seconds,
-        why_closed=closed,
+        why_closed=why_not_accepting,
         admission=admission,
         notify=emit_event,
         fetch=receiver.fetch,
@@ -277,7 +283,7 @@ def _checkpoint_transfer(
     rate_mib = config.checkpoint_rate_mib_per_second
     rate = max(RATE_BYTES_PER_SECOND_MIN, rate_mib * 1024**2) if rate_mib else None
 
-    checkpoints = CheckpointReceiver(
+    receiver = CheckpointReceiver(
         work=workloads,
         peers=peers,
         staging=StagingArea(state_folder, limits),
@@ -288,8 +294,8 @@ def _checkpoint_transfer(
         kept_job=lambda job: local_scheduler.kept.get(job),
         settings=FetchSettings(rate_bytes_per_second_max=rate),
     )
-    serving = CheckpointServer(secret=secrets.token_bytes(SECRET_BYTES), threads=threads)
-    return checkpoints, CheckpointSender(workloads, serving, threads, checkpoints), serving
+    server = CheckpointServer(secret=secrets.token_bytes(SECRET_BYTES), threads=threads)
+    return receiver, CheckpointSender(workloads, server, threads, receiver), server
 
 
 def _destination(
@@ -298,12 +304,12 @@ def _destination(
     peers: ClusterPeers,
     receiver: CheckpointReceiver,
 ) -> MigrationDestination:
-    def own() -> NodeId | None:
+    def own_id() -> NodeId | None:
         peer = peers.own()
         return None if peer is None else peer.node_id
 
     return MigrationDestination(
-        own_id=own,
+        own_id=own_id,
         ownership=JournalOwnership(lambda: workloads.job_table, peers),
         admission=admission,
         progress_of=receiver.progress_of,

@@ -169,14 +169,14 @@ def _make_setter(config: Config, hardware: Hardware, state_folder: Path) -> Sett
 def _boot_id_reader(hardware: Hardware) -> Callable[[], str]:
     """Return a function that reads the boot id of the real or simulated machine."""
     driver = hardware.simulated() if hardware.is_simulated else None
-    last = ""
+    boot_id = ""
 
     def read() -> str:
-        nonlocal last
-        if driver is None and last:
-            return last  # a real boot id cannot change while the process runs
+        nonlocal boot_id
+        if driver is None and boot_id:
+            return boot_id  # a real boot id cannot change while the process runs
         with contextlib.suppress(DriverUnavailable, OSError):  # keep the last known id
-            last = BOOT_ID.read_text("ascii").strip() if driver is None else driver.boot_id()
-        return last
+            boot_id = BOOT_ID.read_text("ascii").strip() if driver is None else driver.boot_id()
+        return boot_id
 
     return read

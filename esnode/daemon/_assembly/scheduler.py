@@ -40,7 +40,8 @@ def make_scheduler(
     is_own_limit_binding: Callable[[str], bool] = lambda gpu: False,
 ) -> SchedulerService:
     """Build the service and connect it to power, job listings and drains, without I/O."""
-    folder, peers = state_folder / "scheduler", migration.peers
+    folder = state_folder / "scheduler"
+    peers = migration.peers
     if config.scheduler == "slurm":
         from esnode.schedulers.slurm.backend import SlurmBackend
         from esnode.schedulers.slurm.client import SlurmClient
@@ -54,20 +55,16 @@ def make_scheduler(
         )
     else:
         backend = _kubernetes_backend(pods)
+    monitor = monitor or ConditionMonitor(
+        peers=peers, heat=heat, power=power, work=migration.outbound.work, clock=boottime_seconds
+    )
     service = SchedulerService(
         SchedulerDependencies(
             config=config,
             folder=folder,
             backend=backend,
             executor=executor,
-            monitor=monitor
-            or ConditionMonitor(
-                peers=peers,
-                heat=heat,
-                power=power,
-                work=migration.outbound.work,
-                clock=boottime_seconds,
-            ),
+            monitor=monitor,
             peers=peers,
             emit=emit,
             evictions=migration.evacuator.evictions,

@@ -73,8 +73,8 @@ class BlockedJobs:
             raise PeerRequestFailed(f"invalid response: {malformed}") from None
 
 
-def _read(data: bytes) -> tuple[BlockedJob, ...]:
-    match decode_document(data):
+def _read(response: bytes) -> tuple[BlockedJob, ...]:
+    match decode_document(response):
         case (1, tuple(rows)) if len(rows) <= RESPONSE_JOBS_MAX:
             return tuple(map(_read_row, rows))
         case _:

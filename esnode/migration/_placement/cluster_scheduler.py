@@ -81,11 +81,11 @@ STALE_SECONDS = 1.0
 class _SearchState:
     tries: int = 0
     next_at: float = 0.0
-    is_looked_for: bool = False
+    is_first_search_done: bool = False
     """Whether the first search has finished."""
     pace: NodeSpeed = field(default_factory=NodeSpeed)
     """Best speed on another node, for a job with patience."""
-    made_no_room: set[str] = field(default_factory=set)
+    refused_preemption: set[str] = field(default_factory=set)
     """Nodes that refused to preempt for the job."""
     feasibility: Feasibility | None = None
     """Known once the job has had to wait."""
@@ -141,7 +141,16 @@ def _brief_reason(node: str, reason: str) -> str:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class ClusterScheduler:
-    """Offers this node's queued jobs to better nodes."""
+    """Offers this node's queued jobs to better nodes.
+
+    `run` starts a search (`_search`) for each queued job that is due. A search asks a few peers for
+    their capacity, ranks them together with this node, and offers the job to the best of them
+    through `outbound`. If no node has room, a later search offers the job to a node where it can
+    preempt. Searches repeat with backoff, and sooner when gossip shows newly free GPUs.
+
+    The local scheduler keeps starting jobs meanwhile. It consults `why_held_back`, so that a new
+    job waits for its first search, and `wait_reason` to explain a wait.
+    """
 
     work: WorkloadManager
     local_scheduler: LocalScheduler
@@ -155,14 +164,18 @@ class ClusterScheduler:
     """Why this node accepts no new jobs; empty if it does."""
     checker: FeasibilityChecker | None = None
     _offering: trio.Lock = field(default_factory=trio.Lock)
+    """Lets one job at a time choose between equivalent jobs; see `_send_in_order`."""
     _sought: dict[JobId, _SearchState] = field(default_factory=dict)
+    """The retry state of each queued job whose search has begun."""
     _looked: dict[JobId, PlacementSearch] = field(default_factory=dict)
-    """Oldest first."""
+    """The result of each job's last search, oldest first."""
     _free: FreeGpus = field(default_factory=FreeGpus)
     _asking: dict[JobId, str] = field(default_factory=dict)
+    """The jobs that must not start here during their first search, with the reason."""
     _busy: set[JobId] = field(default_factory=set)
+    """The jobs whose search is in progress."""
     _machines: dict[tuple[NodeId, bytes], tuple[float, NodeCapacity]] = field(default_factory=dict)
-    """Capacity reports, by node and job owner."""
+    """Capacity reports with their time of arrival, by node and job owner."""
     _woken: trio.Event = field(default_factory=trio.Event)
     _ready_at: float | None = None
     """When outbound migration became available; None until then."""
@@ -205,7 +218,7 @@ class ClusterScheduler:
         if job.spec is not None and not is_selected(job.spec, own.id, own.name, own.rack):
             del reasons[own.name]
         reasons |= dict.fromkeys(search.silent, "no answer") | search_state.feasibility.unable
-        full = _describe_full_nodes(reasons)
+        all_full = _describe_full_nodes(reasons)
         reasons = {name: _brief_reason(name, reason) for name, reason in reasons.items()}
         skipped = {
             peer.name: reason
@@ -217,10 +230,10 @@ class ClusterScheduler:
         }
         reasons |= skipped
         is_restricted = job.spec is not None and (job.spec.nodes or job.spec.racks)
-        rest = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
-        more = f"{rest} more full or not queried" if rest else ""
-        known = full if full and not skipped else by_reason(reasons)
-        details = "; ".join(filter(None, (known, more))) or "the nodes are full"
+        unasked_count = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
+        unasked = f"{unasked_count} more full or not queried" if unasked_count else ""
+        summary = all_full if all_full and not skipped else by_reason(reasons)
+        details = "; ".join(filter(None, (summary, unasked))) or "the nodes are full"
         return f"no node can start the job now: {details}"
 
     def wake(self) -> None:
@@ -242,8 +255,8 @@ class ClusterScheduler:
                     for job in self._due():
                         self._hold_back(job)
                         self._busy.add(job.id)
-                        nursery.start_soon(self._seek, job.id, limiter)
-                self._forget()
+                        nursery.start_soon(self._search, job.id, limiter)
+                self._drop_stale_state()
                 with trio.move_on_at(next_aligned_time(POLL_SECONDS)):
                     await self._woken.wait()
 
@@ -253,7 +266,7 @@ class ClusterScheduler:
         """Query candidate nodes for a job and rank them, best first."""
         if job.spec is None:  # declined jobs have no spec
             return []
-        reports = await self._ask_about(job, are_full_asked=with_full, known=include)
+        reports = await self._collect_reports(job, are_full_asked=with_full, known=include)
         return rank(self.curves.request_of(job), reports.own, reports.others, self.unix_clock())
 
     async def preflight(self, job: Job, options: Sequence[NodeOption]) -> list[NodeOption]:
@@ -275,9 +288,9 @@ class ClusterScheduler:
 
     async def destinations(self, job: Job) -> tuple[NodeCapacity, ...]:
         """The current capacity of the other nodes that are candidates for a job."""
-        return (await self._ask_about(job)).others
+        return (await self._collect_reports(job)).others
 
-    async def _ask_about(
+    async def _collect_reports(
         self, job: Job, *, are_full_asked: bool = False, known: str = ""
     ) -> _CapacityReports:
         """Collect capacity reports from candidate peers and, unless draining, this node."""
@@ -368,7 +381,7 @@ class ClusterScheduler:
             return False
         is_ready = self.outbound.is_ready
         has_joined = self.peers.own() is not None  # until then, no job can migrate
-        if (search_state is not None and search_state.is_looked_for) or (
+        if (search_state is not None and search_state.is_first_search_done) or (
             is_ready and has_joined and self.outbound.refusal_reason(job)
         ):
             return False
@@ -378,22 +391,22 @@ class ClusterScheduler:
         since = min(ready_seconds, now - job.waits_since_unix_seconds)
         return since < FIRST_LOOK_SECONDS and self.peers.has_others()
 
-    async def _seek(self, job_id: JobId, limiter: trio.CapacityLimiter) -> None:
+    async def _search(self, job_id: JobId, limiter: trio.CapacityLimiter) -> None:
         search_state = self._sought.setdefault(job_id, _SearchState())
-        wait = RETRY_SECONDS[min(search_state.tries, len(RETRY_SECONDS) - 1)]
+        retry_seconds = RETRY_SECONDS[min(search_state.tries, len(RETRY_SECONDS) - 1)]
         search_state.tries += 1
-        search_state.next_at = self.clock() + wait * self.rng.uniform(0.8, 1.2)
+        search_state.next_at = self.clock() + retry_seconds * self.rng.uniform(0.8, 1.2)
         try:
             async with limiter:
                 job = self.work.job_table.get(job_id)
                 if job is None or job.phase is not Phase.QUEUED:
                     return
                 # On retries, include full nodes: the job may be able to preempt there.
-                reports = await self._ask_about(
+                reports = await self._collect_reports(
                     job, are_full_asked=search_state.tries > 1, known=search_state.pace.node
                 )
                 now = self.unix_clock()
-                search_state.pace = self._pace(
+                search_state.pace = self._best_remote_speed(
                     search_state.pace, self.curves.request_of(job), reports.others, now
                 )
                 request = replace(
@@ -417,12 +430,12 @@ class ClusterScheduler:
                 too_slow, _ = why_patient(request, reports.own, reports.others, now)
                 if too_slow:
                     search_state.next_at = min(search_state.next_at, self.clock() + PATIENT_SECONDS)
-                search_state.is_looked_for = True
-                fast = [option for option in options if option.node not in too_slow]
+                search_state.is_first_search_done = True
+                fast_enough = [option for option in options if option.node not in too_slow]
                 if must_wait:
-                    await self._send_in_order(job, search_state, better_nodes(fast))
+                    await self._send_in_order(job, search_state, better_nodes(fast_enough))
                 else:
-                    await self._send(job_id, better_nodes(fast))
+                    await self._send(job_id, better_nodes(fast_enough))
                 if search_state.tries > 1 and all(option.score is None for option in options):
                     await self._send_to_preempt(job_id, search_state, reports)
         except Exception:  # one bad job or response must not stop scheduling
@@ -473,9 +486,9 @@ class ClusterScheduler:
         job = self.work.job_table.get(job_id)
         return job is None or bool(self.outbound.refusal_reason(job))
 
-    def _pace(
+    def _best_remote_speed(
         self,
-        before: NodeSpeed,
+        previous: NodeSpeed,
         request: ResourceRequest,
         others: Sequence[NodeCapacity],
         now: float,
@@ -484,9 +497,11 @@ class ClusterScheduler:
         if not is_patient(request, now):
             return NodeSpeed()
         speed = fastest_of(request, others, now)
-        here = [peer.node_id.hex() for peer in self.peers.others() if peer.is_live]
-        is_silent = before.node in here and before.node not in [node.node for node in others]
-        return before if is_silent and before.work > speed.work else speed
+        live_nodes = [peer.node_id.hex() for peer in self.peers.others() if peer.is_live]
+        is_silent = previous.node in live_nodes and previous.node not in [
+            node.node for node in others
+        ]
+        return previous if is_silent and previous.work > speed.work else speed
 
     async def _send_to_preempt(
         self, job_id: JobId, search_state: _SearchState, reports: _CapacityReports
@@ -499,13 +514,15 @@ class ClusterScheduler:
         if reports.own is not None and can_preempt_on(request, reports.own):
             return
         unable = search_state.feasibility.unable if search_state.feasibility else {}
-        preempting = preemption_nodes(request, [n for n in reports.others if n.name not in unable])
-        preempting.sort(key=lambda node: node.node in search_state.made_no_room)
+        preempting = preemption_nodes(
+            request, [node for node in reports.others if node.name not in unable]
+        )
+        preempting.sort(key=lambda node: node.node in search_state.refused_preemption)
         for machine in preempting[:OFFERS_MAX]:
             reason = f"can preempt lower-priority jobs on {machine.shown}"
             if await self._offer(job_id, machine.node, reason, is_room_wanted=True):
                 return
-            search_state.made_no_room.add(machine.node)
+            search_state.refused_preemption.add(machine.node)
 
     async def _send(self, job_id: JobId, options: Sequence[NodeOption]) -> None:
         """Send the job to the best node that grants a reservation, if any."""
@@ -536,33 +553,37 @@ class ClusterScheduler:
         return not migration.departure.is_over
 
     async def _ask_all(self, peers: Sequence[PeerNode], owner: Owner) -> list[NodeCapacity]:
-        question = encode_owner(owner)
+        request = encode_owner(owner)
         oldest = self.clock() - STALE_SECONDS
-        found = {
+        capacities = {
             peer.node_id: cached[1]
             for peer in peers
-            if (cached := self._machines.get((peer.node_id, question))) and cached[0] > oldest
+            if (cached := self._machines.get((peer.node_id, request))) and cached[0] > oldest
         }
-        due = [peer for peer in peers if peer.node_id not in found]
+        due = [peer for peer in peers if peer.node_id not in capacities]
         results = await ask_peers(
             self.peers,
             due,
             CAPACITY_RPC,
-            question,
+            request,
             lambda reply: (self.clock(), decode_machine(reply)),
             all_seconds=ASK_SECONDS,
             concurrency=len(due),
         )
         for peer in due:
-            if isinstance(result := results[peer.node_id], PeerRequestFailed):
+            result = results[peer.node_id]
+            if isinstance(result, PeerRequestFailed):
                 log.debug("machine_unknown", node=peer.name, detail=str(result))
-            else:  # use the roster's identity, not the self-reported one
-                found[peer.node_id] = _named(result[1], peer)
-                self.curves.learn_from_peer(result[1].speeds)
-                self._machines[peer.node_id, question] = result[0], found[peer.node_id]
-        return [found[node_id] for node_id in sorted(found)]
+                continue
+            received_at, reported = result
+            capacities[peer.node_id] = _with_roster_identity(
+                reported, peer
+            )  # no node speaks for another
+            self.curves.learn_from_peer(reported.speeds)
+            self._machines[peer.node_id, request] = received_at, capacities[peer.node_id]
+        return [capacities[node_id] for node_id in sorted(capacities)]
 
-    def _forget(self) -> None:
+    def _drop_stale_state(self) -> None:
         """Drop state of dequeued jobs and stale capacity reports."""
         waiting = {job.id for job in self.work.job_table.held(Phase.QUEUED)}
         self._sought = {job: state for job, state in self._sought.items() if job in waiting}
@@ -584,5 +605,5 @@ def _needs(job: Job) -> object:
     return request, job.owner, where, newest_field(spec)
 
 
-def _named(machine: NodeCapacity, peer: PeerNode) -> NodeCapacity:
+def _with_roster_identity(machine: NodeCapacity, peer: PeerNode) -> NodeCapacity:
     return replace(machine, node=peer.node_id.hex(), name=peer.name, rack=peer.rack)

@@ -77,7 +77,13 @@ class EvacuationGuardrails(Protocol):
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Evacuator:
-    """Evaluates node conditions and starts evacuations."""
+    """Moves esnode's own jobs off this node when its conditions call for that.
+
+    `run` turns the node's conditions into proposals, and passes them to `evictions`, which applies
+    the node-wide limits. For each proposal that may proceed, `evictions` calls back `start`. That
+    migrates the job to the best peer or, after heat or a fault, restarts it on other local GPUs.
+    `load`, `candidate`, `retry_seconds` and `start` implement `MigrationBackend`.
+    """
 
     work: WorkloadManager
     outbound: OutboundManager
@@ -196,10 +202,10 @@ class Evacuator:
         permit = JobActionPermit()
         if authorize:
             await authorize()
-        elif (
-            permit := await self.rules.ask(proposal.as_proposal(), job, destination.name)
-        ).refusal:
-            raise EvictionRefused(permit.refusal)
+        else:
+            permit = await self.rules.ask(proposal.as_proposal(), job, destination.name)
+            if permit.refusal:
+                raise EvictionRefused(permit.refusal)
         try:
             move = await self.outbound.begin(
                 job,
@@ -305,13 +311,16 @@ class Evacuator:
 
     def _move_seconds(self) -> float:
         """Estimate migration duration, including the stop, from recent migrations."""
-        took = [
+        durations = [
             sum(migration.step_seconds.values())
             for migration in self.outbound.past
             if migration.departure.outcome == "released"
             and migration.down_since_unix_seconds is not None
         ]
-        return max(MOVE_SECONDS / 3, sum(took[-5:]) / len(took[-5:])) if took else MOVE_SECONDS
+        if not durations:
+            return MOVE_SECONDS
+        recent = durations[-5:]
+        return max(MOVE_SECONDS / 3, sum(recent) / len(recent))
 
 
 async def _outcome(move: OutboundMigration, success: str) -> tuple[bool, str]:

@@ -32,7 +32,7 @@ Outcome = Callable[[], Awaitable[tuple[bool, str]]]
 
 
 class EvictionRefused(Exception):
-    """A migration did not start, with the reason. The message says why."""
+    """A migration did not start. The message says why."""
 
 
 class BackendLoad(NamedTuple):
@@ -121,8 +121,8 @@ class Evictions:
             if not reason and attempts >= _ATTEMPTS_MAX:
                 reason = "searching for a destination"
             elif not reason:
-                attempts = attempts + 1
-                check = None
+                attempts += 1
+                check = None  # the request waits, so the node's state must be read again
                 try:
                     await self.request(backend, proposal)
                     continue

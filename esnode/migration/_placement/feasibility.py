@@ -119,19 +119,21 @@ class FeasibilityChecker:
             return result
         if self._peers.own() is None and self._peers.has_others():
             result.unknown["other nodes"] = self._peers.why_not_now()
-        waiting = [p for p in members if is_selected(spec, p.node_id.hex(), p.name, p.rack)]
-        batch = [peer for peer in waiting if peer.name in include]
-        waiting = [peer for peer in waiting if peer.name not in include]
-        if not batch and (result.able or not waiting):
+        unasked = [
+            peer for peer in members if is_selected(spec, peer.node_id.hex(), peer.name, peer.rack)
+        ]
+        batch = [peer for peer in unasked if peer.name in include]
+        unasked = [peer for peer in unasked if peer.name not in include]
+        if not batch and (result.able or not unasked):
             return result
         with trio.move_on_after(_ALL_SECONDS):
             request = await encode_for_check(spec, owner)
-            while request and (batch or (waiting and not result.able)):
+            while request and (batch or (unasked and not result.able)):
                 await self._query(result, batch, request, spec, is_fresh=is_fresh)
-                batch = [] if result.able else waiting[:CONCURRENT_REQUESTS_MAX]
-                waiting = waiting[CONCURRENT_REQUESTS_MAX:]
+                batch = [] if result.able else unasked[:CONCURRENT_REQUESTS_MAX]
+                unasked = unasked[CONCURRENT_REQUESTS_MAX:]
         if not result.able:
-            result.unknown |= {peer.name: "not queried" for peer in (*batch, *waiting)}
+            result.unknown |= {peer.name: "not queried" for peer in (*batch, *unasked)}
         return result
 
     def _members(self) -> list[PeerNode]:
@@ -139,11 +141,19 @@ class FeasibilityChecker:
         seen = self._peers.members()
         workers = self._peers.others()
         skipped = {peer.node_id for peer in seen} - {peer.node_id for peer in workers}
-        return [p for p in self._peers.roster() if p.node_id not in skipped and not p.is_replaced]
+        return [
+            peer
+            for peer in self._peers.roster()
+            if peer.node_id not in skipped and not peer.is_replaced
+        ]
 
     def _placement_error(self, spec: JobSpec, members: Sequence[PeerNode]) -> str:
         own = self._admission.scheduler.node()
-        names = {own.name, own.id, *(n for p in members for n in (p.name, p.node_id.hex()))}
+        names = {
+            own.name,
+            own.id,
+            *(name for peer in members for name in (peer.name, peer.node_id.hex())),
+        }
         racks = {own.rack, *(peer.rack for peer in members)}
         errors = [f"unknown node {name}" for name in spec.nodes if name not in names]
         errors += [f"unknown rack {name}" for name in spec.racks if name not in racks]
@@ -161,20 +171,24 @@ class FeasibilityChecker:
         now = trio.current_time()
         self._cache = {key: entry for key, entry in self._cache.items() if entry[0] > now}
         cached = {} if is_fresh else self._cache
-        known = {p.node_id: hit[1] for p in peers if (hit := cached.get((p.node_id, request)))}
+        verdicts = {
+            peer.node_id: hit[1] for peer in peers if (hit := cached.get((peer.node_id, request)))
+        }
         replies = await ask_peers(
             self._peers,
-            [peer for peer in peers if peer.node_id not in known],
+            [peer for peer in peers if peer.node_id not in verdicts],
             FEASIBILITY_RPC,
             request,
             msgspec.json.Decoder(_Verdict).decode,
             node_seconds=_NODE_SECONDS,
         )
         for node_id, reply in replies.items():
-            known[node_id] = _failed(reply, spec) if isinstance(reply, PeerRequestFailed) else reply
-            self._cache[node_id, request] = now + _CACHE_SECONDS, known[node_id]
+            verdicts[node_id] = (
+                _failed(reply, spec) if isinstance(reply, PeerRequestFailed) else reply
+            )
+            self._cache[node_id, request] = now + _CACHE_SECONDS, verdicts[node_id]
         for peer in peers:
-            _record(result, peer.name, known[peer.node_id])
+            _record(result, peer.name, verdicts[peer.node_id])
 
     async def _own_verdict(self, spec: JobSpec, paths: tuple[str, ...]) -> _Verdict:
         work = self._admission.work
@@ -212,5 +226,7 @@ def _record(result: Feasibility, name: str, verdict: _Verdict) -> None:
         result.answered.append(name)
     if not verdict.reason:
         result.able.append(name)
+    elif verdict.is_certain:
+        result.unable[name] = verdict.reason[:300]
     else:
-        (result.unable if verdict.is_certain else result.unknown)[name] = verdict.reason[:300]
+        result.unknown[name] = verdict.reason[:300]

@@ -63,18 +63,18 @@ def candidates(
     rack_peers.sort(
         key=lambda peer: (-(free_gpus(peer) or 0), (peer.node_id[0] + turn) % 256, peer.node_id)
     )
-    free: dict[str, list[PeerNode]] = {}
-    full: dict[str, list[PeerNode]] = {}
+    free_racks: dict[str, list[PeerNode]] = {}
+    full_racks: dict[str, list[PeerNode]] = {}
     for peer in sorted(queryable, key=lambda peer: ((peer.node_id[0] + turn) % 256, peer.node_id)):
         if peer.rack != own.rack:
-            racks = free if _rack_may_have_free(need, peer) else full
+            racks = free_racks if _rack_may_have_free(need, peer) else full_racks
             racks.setdefault(peer.rack, []).append(peer)
     near = rack_peers[:QUERIED_NODES_MAX]
-    far = _round_robin(free, turn)
+    far = _round_robin(free_racks, turn)
     if are_full_asked:
         # Always include one full rack, while preferring racks with free GPUs.
-        others_far = _round_robin(full, turn)
-        far = [*far[: FAR_MIN - 1], *others_far[:1], *far[FAR_MIN - 1 :], *others_far[1:]]
+        far_full = _round_robin(full_racks, turn)
+        far = [*far[: FAR_MIN - 1], *far_full[:1], *far[FAR_MIN - 1 :], *far_full[1:]]
     near = near[: max(QUERIED_NODES_MAX - len(far), QUERIED_NODES_MAX - FAR_MIN)]
     asked = [*(peer for peer in queryable if peer.node_id.hex() == known), *near, *far]
     return list({peer.node_id: peer for peer in asked}.values())[:QUERIED_NODES_MAX]
@@ -131,11 +131,11 @@ def can_preempt_on(need: ResourceRequest, machine: NodeCapacity) -> bool:
 def preemption_nodes(need: ResourceRequest, machines: Sequence[NodeCapacity]) -> list[NodeCapacity]:
     """Return nodes where the job could preempt, lowest victim priority first."""
 
-    def harm(machine: NodeCapacity) -> tuple[list[int], str]:
-        known = [gpu.yields_above for gpu in machine.gpus if gpu.yields_above is not None]
-        return sorted(known)[: need.gpu_count], machine.node
+    def victim_priorities(machine: NodeCapacity) -> tuple[list[int], str]:
+        priorities = [gpu.yields_above for gpu in machine.gpus if gpu.yields_above is not None]
+        return sorted(priorities)[: need.gpu_count], machine.node
 
-    return sorted((node for node in machines if can_preempt_on(need, node)), key=harm)
+    return sorted((node for node in machines if can_preempt_on(need, node)), key=victim_priorities)
 
 
 def why_patient(
@@ -164,13 +164,13 @@ def fastest_of(
 def better_nodes(options: Sequence[NodeOption]) -> list[NodeOption]:
     """Return the peers that beat the local node by `BETTER_BY`, best first."""
     own = next((option for option in options if option.is_own), None)
-    least = None if own is None or own.score is None else own.score + BETTER_BY
+    score_to_beat = None if own is None or own.score is None else own.score + BETTER_BY
     return [
         option
         for option in options
         if not option.is_own
         and option.score is not None
-        and (least is None or option.score > least)
+        and (score_to_beat is None or option.score > score_to_beat)
     ]
 
 
@@ -215,12 +215,15 @@ class FreeGpus:
 
     def are_more(self, others: Sequence[PeerNode], now: float) -> bool:
         """Return whether any count rose above its minimum since the last True result."""
-        free = {
-            peer.rack if peer.state is None else peer.name: count
-            for peer in others
-            if (count := peer.free_gpus_of_rack if peer.state is None else free_gpus(peer))
-            is not None
-        }
+        free = {}
+        for peer in others:
+            # Of a peer in another rack, only its rack's total is known.
+            if peer.state is None:
+                where, count = peer.rack, peer.free_gpus_of_rack
+            else:
+                where, count = peer.name, free_gpus(peer)
+            if count is not None:
+                free[where] = count
         before = self._known
         is_more = any(count > before.get(where, 0) for where, count in free.items())
         if is_more and now >= self._announced_at + TRIGGER_INTERVAL_SECONDS:

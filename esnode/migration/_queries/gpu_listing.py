@@ -100,7 +100,8 @@ class GpuLister:
 
     def _add_holders(self, row: GpuRow, workloads: Iterable[Workload]) -> None:
         """Add the IDs and users of a GPU's jobs, and its unused time."""
-        work, gpu = self._jobs.work, row["uuid"]
+        work = self._jobs.work
+        gpu = row["uuid"]
         holders = [
             workload
             for workload in workloads
@@ -110,7 +111,7 @@ class GpuLister:
             printable(workload.id) for workload in holders if workload.job or workload.is_scheduled
         ]
         unused = [work.inventory.unused.of(workload, [gpu]) for workload in holders]
-        seconds = [int(one.seconds) for one in unused if one is not None]
+        seconds = [int(period.seconds) for period in unused if period is not None]
         row["unused_seconds"] = max(seconds, default=None)
         row["users"] = [user for workload in holders for user in _users(workload, gpu)]
 
@@ -164,13 +165,15 @@ def _users(workload: Workload, gpu: str) -> list[str]:
 def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
     reading = gpu.reading
     identity = reading.identity if reading else gpu.last_identity
-    down = "down" if gpu.is_up is False else "unknown"
+    unread_state = "down" if gpu.is_up is False else "unknown"
     return {
         "node_name": node_name,
         "index": gpu.index,
         "uuid": gpu.uuid,
         "name": identity.name if identity else None,
-        "state": _state(reading, has_jobs=bool(jobs), is_used=is_in_use(gpu)) if reading else down,
+        "state": _state(reading, has_jobs=bool(jobs), is_used=is_in_use(gpu))
+        if reading
+        else unread_state,
         "power_watts": reading.power_watts if reading else None,
         "cap_watts": reading.power_limit_enforced_watts if reading else None,
         "utilization_ratio": reading.utilization_ratio if reading else None,

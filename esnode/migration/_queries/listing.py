@@ -71,7 +71,13 @@ class ClusterJobs:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class JobLister:
-    """Queries and serves job listings."""
+    """Lists the jobs of this node and of the cluster.
+
+    `own_jobs` combines esnode's jobs, those of the scheduler integration, and those that only
+    telemetry shows, and adds their power and speed. `answer` serves that list to a peer.
+    `list_jobs` merges the lists of all nodes. The jobs of a node that is down come from the backups
+    that other nodes hold.
+    """
 
     work: WorkloadManager
     peers: MigrationPeers
@@ -230,8 +236,9 @@ class JobLister:
             if isinstance(result := results[peer.node_id], PeerRequestFailed):
                 jobs_by_node[peer.node_id] = NodeJobs(node=peer, error=str(result))
             else:
+                peer_jobs, omitted_count = result
                 jobs_by_node[peer.node_id] = NodeJobs(
-                    node=peer, jobs=tuple(result[0]), more_count=result[1]
+                    node=peer, jobs=tuple(peer_jobs), more_count=omitted_count
                 )
         down = [node_id for node_id, node in jobs_by_node.items() if node.error]
         backups = await self.held_jobs(down) if self.held_jobs else ()
@@ -275,11 +282,15 @@ class JobLister:
             decode_job_list,
             all_seconds=_FAILED_SECONDS,
         )
-        return {
-            peer.node_id: NodeJobs(node=peer, jobs=tuple(result[0]), more_count=result[1])
-            for peer in failed
-            if not isinstance(result := results[peer.node_id], PeerRequestFailed)
-        }
+        listings = {}
+        for peer in failed:
+            result = results[peer.node_id]
+            if not isinstance(result, PeerRequestFailed):
+                jobs, more_count = result
+                listings[peer.node_id] = NodeJobs(
+                    node=peer, jobs=tuple(jobs), more_count=more_count
+                )
+        return listings
 
 
 def _is_row_of(row: ListedJob, workload: Workload) -> bool:

@@ -232,17 +232,22 @@ def _row(job: ListedJob) -> tuple[str | int | None, ...]:
 
 
 def _short_row(job: ListedJob) -> tuple[str | int | None, ...]:
-    """Encode the fields before `_CAUSES_FIELD`, without trailing defaults."""
-    newer = (job.power_watts, job.speed_percent, job.is_cancelled or None)
-    last: tuple[str | int | None, ...] = job.slowest_gpu or ()
+    """Encode the fields before `_CAUSES_FIELD`, without trailing defaults.
+
+    Groups of fields follow the common ones: the scheduler's, the usage, the job's own limit, the
+    slowest GPU, the assumed demand, and the measurements. A group is sent if it or any later group
+    has a value, so the row is built from its end.
+    """
+    usage = (job.power_watts, job.speed_percent, job.is_cancelled or None)
+    tail: tuple[str | int | None, ...] = job.slowest_gpu or ()
     measured: tuple[int | None, ...] = ()
     if job.is_speed_measured or job.training:
         measured = (job.is_speed_measured, *_training_fields(job.training))
     if job.is_demand_assumed or measured:
-        last = (*(last or (None, None, None)), job.is_demand_assumed, *measured)
-    newest = (job.has_own_limit, *last) if job.has_own_limit is not None or last else ()
-    has_newer = any(value is not None for value in (*newer, *newest))
-    is_long = job.scheduler or has_newer
+        tail = (*(tail or (None, None, None)), job.is_demand_assumed, *measured)
+    from_own_limit = (job.has_own_limit, *tail) if job.has_own_limit is not None or tail else ()
+    needs_usage = any(value is not None for value in (*usage, *from_own_limit))
+    needs_scheduler = job.scheduler or needs_usage
     return (
         job.job,
         job.epoch,
@@ -256,9 +261,9 @@ def _short_row(job: ListedJob) -> tuple[str | int | None, ...]:
         job.submitted_unix_seconds,
         job.started_unix_seconds,
         job.ended_unix_seconds,
-        *((job.scheduler, job.energy_joules, job.capped_seconds) if is_long else ()),
-        *(newer if has_newer else ()),
-        *newest,
+        *((job.scheduler, job.energy_joules, job.capped_seconds) if needs_scheduler else ()),
+        *(usage if needs_usage else ()),
+        *from_own_limit,
     )
 
 
@@ -321,7 +326,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
             str() as user, str() as reason, priority, gpu_count, submitted, started, ended, *_,
         ):  # fmt: skip
             padded = (*row[_USAGE_FIELD:], None, None, None)  # older agents send fewer fields
-            watts, speed, is_cancelled, *newest = padded
+            watts, speed, is_cancelled, *later = padded
             source, unused_count, unused_seconds, *_ = (*row[_CAUSES_FIELD:], None, None, None)
             return ListedJob(
                 job=read_id(job),
@@ -339,11 +344,11 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 power_watts=_read_number(watts),
                 speed_percent=_read_number(speed, 101),
                 is_cancelled=is_cancelled is True,
-                has_own_limit=_read_flag(*newest),
-                slowest_gpu=_read_slowest_gpu(newest[1:]),
-                is_demand_assumed=bool(_read_flag(*newest[4:])),
-                is_speed_measured=bool(_read_flag(*newest[5:])),
-                training=_read_training(newest[6:]),
+                has_own_limit=_read_flag(*later),
+                slowest_gpu=_read_slowest_gpu(later[1:]),
+                is_demand_assumed=bool(_read_flag(*later[4:])),
+                is_speed_measured=bool(_read_flag(*later[5:])),
+                training=_read_training(later[6:]),
                 limited_by=_text(source, _NAME_CHARACTERS_MAX) if isinstance(source, str) else "",
                 unused_gpu_count=_read_number(unused_count),
                 unused_seconds=_read_number(unused_seconds),

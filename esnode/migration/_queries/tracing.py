@@ -39,9 +39,8 @@ async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
     destination = job.to_node
     name = job.to_name
     while found.phase == Phase.GONE and destination:
-        node = others.pop(
-            destination, None
-        )  # query each node once, since responses may form a cycle
+        # Query each node once, since responses may form a cycle.
+        node = others.pop(destination, None)
         if node is None:
             return Trace(
                 node=destination,

@@ -63,7 +63,9 @@ class _Sent:
     informed: frozenset[NodeId] = frozenset()
     """The peers that must be told when the job ends."""
     present: frozenset[NodeId] = frozenset()
+    """The peers that were live during the search."""
     failures: int = 0
+    """Consecutive searches that found no holder."""
     searches: int = 0
     due_at: float = 0.0
 
@@ -81,7 +83,13 @@ class _Closing:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class BackupSender:
-    """Sends, refreshes and closes the backups of this node's jobs."""
+    """Sends, refreshes and closes the backups of this node's jobs.
+
+    A *holder* is a peer that stores a job's spec. A *witness* is a peer that stores only the job's
+    name, or only the record of its end. Each pass of `run` (`_send_batch`) closes the backups of
+    jobs that are over, and backs up the jobs that are due. The local scheduler starts no job that
+    `why_waiting` lists.
+    """
 
     work: WorkloadManager
     peers: MigrationPeers
@@ -139,15 +147,21 @@ class BackupSender:
                 await self._finished.wait()
 
     def _current(self, job: Job) -> _Sent | None:
+        """Return the last search's result, unless it is for another epoch or run, or closed."""
         sent = self._sent.get(job.id)
-        if sent is None or sent.backup.version[:3] != (job.epoch, job.resumes_count, False):
+        if sent is None:
+            return None
+        epoch, resumes, is_closed, _ = sent.backup.version
+        if (epoch, resumes) != (job.epoch, job.resumes_count) or is_closed:
             return None
         return sent
 
     def _remember_earlier_jobs(self) -> None:
         """Prepare to close the backups from before a restart, whose holders are not known."""
         since = self.work.unix_now() - _RECENT_SECONDS
-        for job in self.work.job_table.held(*HELD, Phase.ENDED) if self.peers.has_others() else ():
+        if not self.peers.has_others():
+            return
+        for job in self.work.job_table.held(*HELD, Phase.ENDED):
             if job.is_held or (job.ended_unix_seconds or 0.0) > since:
                 record = JobBackup(
                     job=job.id, node="", epoch=job.epoch, resumes=job.resumes_count, is_closed=True
@@ -193,9 +207,9 @@ class BackupSender:
             refusal = await self._request(node, body)
             if refusal in ("", _UNSUPPORTED):
                 closing.holders.discard(node)
-            if node == witness and (
-                not refusal or (refusal == _UNSUPPORTED and len(peers) <= closing.attempts)
-            ):
+            has_tried_every_peer = len(peers) <= closing.attempts
+            is_settled = not refusal or (refusal == _UNSUPPORTED and has_tried_every_peer)
+            if node == witness and is_settled:
                 closing.needs_witness = False
 
         async with trio.open_nursery() as nursery:
@@ -207,7 +221,7 @@ class BackupSender:
         """Send the most urgent backups; return whether there were any."""
         held = self.work.job_table.held(*HELD) if self.peers.has_others() else ()
         if not (held or self._sent or self._closing):
-            self._finish()
+            self._wake_waiters()
             return False
         peers = self._ranked_peers()
         present = frozenset(peer.node_id for peer in peers)
@@ -220,26 +234,26 @@ class BackupSender:
                 job.id,
             )
         )
-        finished = self._due_closings(present)
+        closings = self._due_closings(present)
         results: dict[JobId, _Sent] = {}
 
         async def back_up(job: Job) -> None:
             results[job.id] = await self._back_up(job, peers)
 
         async with trio.open_nursery() as nursery:
-            for closing in finished:
+            for closing in closings:
                 nursery.start_soon(self._close, closing, peers)
             for job in due[:_BATCH]:
                 nursery.start_soon(back_up, job)
         # Released together, so that response times do not reorder the queue.
         is_any_new = not all(sent and sent.present for sent in map(self._current, due[:_BATCH]))
         self._sent |= results
-        self._finish()
+        self._wake_waiters()
         if is_any_new:
             self.work.wake()
-        return bool(due or finished)
+        return bool(due or closings)
 
-    def _finish(self) -> None:
+    def _wake_waiters(self) -> None:
         finished = self._finished
         self._finished = trio.Event()
         finished.set()
@@ -250,7 +264,8 @@ class BackupSender:
             return False  # another peer would accept the backup, and let the job start
         if sent is None or sent.backup.attempts != job.history.attempts:
             return True
-        is_changed = sent.holder not in present if sent.holder else bool(present - sent.present)
+        has_new_peers = bool(present - sent.present)
+        is_changed = sent.holder not in present if sent.holder else has_new_peers
         may_leave_rack = sent.holder not in remote and bool(remote - sent.present)
         return is_changed or may_leave_rack or trio.current_time() >= sent.due_at
 
@@ -273,18 +288,19 @@ class BackupSender:
         )
 
     async def _back_up(self, job: Job, peers: Sequence[PeerNode]) -> _Sent:
+        """Search for a holder, and inform a witness if no other rack holds the spec."""
         own = self.peers.own()
-        before = self._sent.get(job.id)
-        work, reason = await self._encode(job)
+        previous = self._sent.get(job.id)
+        encoded_job, reason = await self._encode(job)
         node, name = ("", "") if own is None else (own.node_id.hex(), own.name)
-        backup = backup_of(job, node, name, work)
-        informed = set(before.informed if before else ())
+        backup = backup_of(job, node, name, encoded_job)
+        informed = set(previous.informed if previous else ())
         if job.from_node:
             informed.add(NodeId.parse(job.from_node))
-        failures = before.failures if before else 0
+        failures = previous.failures if previous else 0
         holder = None
-        searches = before.searches if before else 0
-        if work:
+        searches = previous.searches if previous else 0
+        if encoded_job:
             groups = [
                 _candidates(
                     job,
@@ -295,7 +311,7 @@ class BackupSender:
                 for is_remote in (True, False)
             ]
             holder, reason = await self._find_holder(
-                backup, groups, before.holder if before else None
+                backup, groups, previous.holder if previous else None
             )
             if peers and not any(groups):
                 reason = "the job's placement.nodes or placement.racks allows no reachable peer"
@@ -305,14 +321,21 @@ class BackupSender:
         if (peers and holder is None) or (remote and holder not in remote):
             witnesses = remote or [peer.node_id for peer in peers]
             witness = next((node for node in witnesses if node in informed), witnesses[0])
-            lost = f"it has no backup; the last attempt ended with: {reason}" if work else reason
+            unprotected_reason = (
+                f"it has no backup; the last attempt ended with: {reason}"
+                if encoded_job
+                else reason
+            )
             if holder:
-                lost = f"its only backup was on {self.peers.name_of(holder)}"
-            if await self._request(witness, encode_backup(backup.public(lost))) == ALREADY_ENDED:
+                unprotected_reason = f"its only backup was on {self.peers.name_of(holder)}"
+            if (
+                await self._request(witness, encode_backup(backup.public(unprotected_reason)))
+                == ALREADY_ENDED
+            ):
                 reason = OUTDATED_JOURNAL
             informed.add(witness)
         interval = _RUNNING_SECONDS if job.is_live else _QUEUED_SECONDS
-        if holder is None and work:
+        if holder is None and encoded_job:
             interval = min(_QUEUED_SECONDS, _POLL_SECONDS * 2.0 ** min(failures, 10))
         return _Sent(
             backup=backup.public(),

@@ -47,7 +47,12 @@ _CLOSED_MAX = 2000
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class BackupStore:
-    """The backups that this node holds. A node can write only the backups of its own jobs."""
+    """The backups that this node holds. A node can write only the backups of its own jobs.
+
+    `answer` persists what a peer sends, one file for each job and owner. An owner's closing record
+    can be lost, so `run` also compares the open backups with the nodes' own records (`_reconcile`).
+    A backup that no node knows is an *orphan*, and is closed after `_ORPHAN_SECONDS`.
+    """
 
     ownership: OwnershipMonitor
     admission: JobAdmission
@@ -188,17 +193,19 @@ class BackupStore:
         for node, backups in by_node.items():
             # The job of an absent node may have moved to any other.
             asked = [peers[node]] if node else present
-            found = await self.ownership.records_of(asked, [backup.job for backup in backups])
+            replies = await self.ownership.records_of(asked, [backup.job for backup in backups])
             answers = {
                 peer.hex(): records
-                for peer, records in found.items()
+                for peer, records in replies.items()
                 if not isinstance(records, PeerRequestFailed)
             }
             for backup in backups:
                 records = {
-                    at: rows[backup.job] for at, rows in answers.items() if backup.job in rows
+                    node_id: rows[backup.job]
+                    for node_id, rows in answers.items()
+                    if backup.job in rows
                 }
-                if any(_closes(backup, at, record) for at, record in records.items()):
+                if any(_closes(backup, node_id, record) for node_id, record in records.items()):
                     await self._put(backup.closed())
                 elif backup.node not in peers or backup.node in answers.keys() - records.keys():
                     orphans.add((backup.job, backup.node))

@@ -1,8 +1,13 @@
 """Queries job ownership across the cluster and applies operator reclaims.
 
-After a reboot, a node starts none of its earlier jobs until a peer confirms that they were not
-reclaimed. A node takes a reclaimed job only once every peer knows of the reclaim and none has the
-job. Otherwise a job could run twice.
+A *reclaim* is an operator's signed command that gives the job of a powered-off node to a *target*
+node, at a higher *epoch*. The record of a job with the highest epoch names its owner.
+
+Invariant: a job never runs twice. Two rules keep it:
+
+- After a reboot, a node starts none of its earlier jobs until a peer confirms that they were not
+  reclaimed.
+- A target takes a reclaimed job only once every peer knows of the reclaim and none has the job.
 """
 
 import math
@@ -103,7 +108,13 @@ def may_take(command: Reclaim, records: Iterable[PeerJobRecord | None]) -> bool:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class OwnershipMonitor:
-    """Confirms job ownership after a reboot and applies reclaims."""
+    """Confirms job ownership after a reboot and applies reclaims.
+
+    Each pass of `run` gives up the jobs that were reclaimed from this node, confirms ownership if
+    that is still open, and takes the jobs that were reclaimed for this node. The local scheduler
+    starts no job that `why_waiting` lists. `answer` serves this node's records to peers, and
+    `records_of`, `ask` and `whereabouts` fetch theirs.
+    """
 
     work: WorkloadManager
     peers: MigrationPeers
@@ -124,6 +135,7 @@ class OwnershipMonitor:
     waiting: dict[str, str] = field(default_factory=dict)
     """Why this node has not yet taken each job that was reclaimed for it."""
     _busy: set[str] = field(default_factory=set)
+    """The jobs whose takeover is being written to the journal."""
     _superseded: set[tuple[str, int]] = field(default_factory=set)
     """The jobs and epochs of reclaims that another node has overtaken."""
     _retry: tuple[object, float, float] = (None, 0.0, 0.0)
@@ -135,7 +147,7 @@ class OwnershipMonitor:
         self._before = {job.id: None for job in self.work.job_table}
         while True:
             await self._give_up_reclaimed()
-            if not self.cleared.is_set() and await self._is_clear():
+            if not self.cleared.is_set() and await self._confirm_ownership():
                 self.cleared.set()
                 self.work.wake()
             await self._take_reclaimed()
@@ -151,12 +163,12 @@ class OwnershipMonitor:
         is_outdated = self.is_state_outdated()
         if self.cleared.is_set() and not is_outdated:
             return reclaimed
-        line = (
+        unconfirmed = (
             "the job's node rebooted and is waiting for a peer to confirm that its jobs were not "
             "reclaimed; remove permanently offline nodes with `esnode cluster recover`"
         )
         return {
-            job.id: OUTDATED_JOURNAL if is_outdated else line
+            job.id: OUTDATED_JOURNAL if is_outdated else unconfirmed
             for job in self.work.job_table.held(Phase.QUEUED)
             if self._before is None or job.id in self._before
         } | reclaimed
@@ -176,10 +188,12 @@ class OwnershipMonitor:
             if job is not None or command is not None:
                 epoch = 0 if job is None else job.epoch
                 phase = "" if job is None else str(job.phase)
-                by_operator = 0 if command is None else command.epoch
+                reclaimed_epoch = 0 if command is None else command.epoch
                 outcome = _outcome(job, len(names) == 1)
-                more = () if command is None else (command.to_node.hex(), self._is_busy(name, job))
-                rows.append((name, epoch, phase, by_operator, *outcome, *more))
+                reclaim_fields = (
+                    () if command is None else (command.to_node.hex(), self._is_busy(name, job))
+                )
+                rows.append((name, epoch, phase, reclaimed_epoch, *outcome, *reclaim_fields))
         return encode_document((_FORMAT, tuple(rows)))
 
     def _is_busy(self, name: str, job: Job | None) -> bool:
@@ -234,7 +248,7 @@ class OwnershipMonitor:
             for node, result in sorted(results.items())
         }
 
-    async def _is_clear(self) -> bool:
+    async def _confirm_ownership(self) -> bool:
         """Return whether the ownership recorded in the journal can be trusted."""
         boot_id = self.work.read_boot_id()
         path = self.work.journal.folder / BOOT
@@ -243,8 +257,8 @@ class OwnershipMonitor:
             for job in self.work.job_table
             if job.phase in (*HELD, Phase.HANDED) or job.is_resumable
         ]
-        is_new_boot = await trio.to_thread.run_sync(_kept_boot, path) != boot_id
-        if jobs and is_new_boot and not await self._have_asked(jobs):
+        is_new_boot = await trio.to_thread.run_sync(_read_stored_boot_id, path) != boot_id
+        if jobs and is_new_boot and not await self._is_confirmed_by_peer(jobs):
             return False
         try:
             await trio.to_thread.run_sync(replace_file, path, f"{boot_id}\n".encode())
@@ -252,13 +266,13 @@ class OwnershipMonitor:
             log.warning("boot_not_kept", detail=str(unusable))
         return True
 
-    async def _have_asked(self, jobs: Sequence[Job]) -> bool:
+    async def _is_confirmed_by_peer(self, jobs: Sequence[Job]) -> bool:
         """Return whether a peer confirmed ownership; always True in a single-node cluster."""
         if not self.peers.has_others():
             return True
-        here = [peer for peer in self.peers.others() if peer.is_live]
+        live_peers = [peer for peer in self.peers.others() if peer.is_live]
         has_answer = False
-        for peer in here:
+        for peer in live_peers:
             try:
                 rows = await self.ask(peer, [job.id for job in jobs])
             except PeerRequestFailed:
@@ -266,12 +280,16 @@ class OwnershipMonitor:
             has_answer = True
             for row in rows:
                 job = self.work.job_table.get(JobId(row.job))
-                if job is not None and row.reclaimed_epoch > job.epoch and self._believes(peer):
+                if (
+                    job is not None
+                    and row.reclaimed_epoch > job.epoch
+                    and self._honors_reclaim_report(peer)
+                ):
                     log.warning("job_reclaimed", job=row.job, by=peer.name)
                     return False  # wait for the signed record and apply it first
         return has_answer
 
-    def _believes(self, member: PeerNode) -> bool:
+    def _honors_reclaim_report(self, member: PeerNode) -> bool:
         """Honor an unsigned reclaim report for a limited time, so it cannot block forever."""
         now = trio.current_time()
         if now - self._claimed.setdefault(member.node_id, now) < RECORD_SECONDS:
@@ -297,7 +315,9 @@ class OwnershipMonitor:
         commands = [
             command
             for command in operator_commands.reclaimed.values()
-            if local_node and command.to_node == local_node.node_id and self._records(command)
+            if local_node
+            and command.to_node == local_node.node_id
+            and self._takeover_records(command)
         ]
         if local_node is None or not commands:
             self.waiting = {}
@@ -309,23 +329,25 @@ class OwnershipMonitor:
         del found[local_node.node_id]
         waiting = {}
         for command in commands:
-            off = operator_commands.powered_off.get(command.job, frozenset()) | {command.from_node}
-            if reason := await self._take(command, found, off):
+            powered_off = operator_commands.powered_off.get(command.job, frozenset()) | {
+                command.from_node
+            }
+            if reason := await self._take(command, found, powered_off):
                 waiting[command.job] = reason
         self.waiting = waiting
 
     def _is_due(self, reclaims: object) -> bool:
         """Check unchanged reclaims less and less often, because each check asks every peer."""
         now = trio.current_time()
-        before, first, last = self._retry
-        if reclaims != before:
-            first = now
-        elif now - last < min(_RETRY_SECONDS_MAX, (now - first) / 10):
+        previous, first_checked_at, last_checked_at = self._retry
+        if reclaims != previous:
+            first_checked_at = now
+        elif now - last_checked_at < min(_RETRY_SECONDS_MAX, (now - first_checked_at) / 10):
             return False
-        self._retry = reclaims, first, now
+        self._retry = reclaims, first_checked_at, now
         return True
 
-    def _records(self, command: Reclaim) -> list[AnyRecord]:
+    def _takeover_records(self, command: Reclaim) -> list[AnyRecord]:
         """Return the journal records that take a reclaimed job; none if it cannot be taken."""
         job = self.work.job_table.get(JobId(command.job))
         if (command.job, command.epoch) in self._superseded:
@@ -341,15 +363,16 @@ class OwnershipMonitor:
     async def _take(
         self,
         command: Reclaim,
-        found: Mapping[NodeId, Mapping[str, PeerJobRecord] | PeerRequestFailed],
-        off: frozenset[NodeId],
+        records_by_node: Mapping[NodeId, Mapping[str, PeerJobRecord] | PeerRequestFailed],
+        powered_off: frozenset[NodeId],
     ) -> str:
         """Take a reclaimed job if the peers' records allow it; return why it must wait."""
         job_id = JobId(command.job)
         blocking = []
-        for node, records in found.items():
+        for node, records in records_by_node.items():
             if isinstance(records, PeerRequestFailed):
-                blocking += [] if node in off else [node]
+                if node not in powered_off:  # a silent node may be running the job
+                    blocking.append(node)
                 continue
             record = records.get(job_id)
             if record is not None and has_superseded(record, command):
@@ -357,7 +380,8 @@ class OwnershipMonitor:
                 if (job := self.work.job_table.get(job_id)) and job.phase is Phase.HANDED:
                     await self._give_up(job, replace(command, to_node=node))
                 return ""
-            blocking += [] if may_take(command, [record]) else [node]
+            if not may_take(command, [record]):
+                blocking.append(node)
         if blocking:
             names = ", ".join(map(self.peers.name_of, blocking))
             return f"waiting for {names} to confirm the reclaim"
@@ -365,7 +389,7 @@ class OwnershipMonitor:
             return ""  # a concurrent reclaim arrived during the requests
         self._busy.add(job_id)
         try:
-            is_taken = await self._persist(*self._records(command))
+            is_taken = await self._persist(*self._takeover_records(command))
         finally:
             self._busy.discard(job_id)
         if not is_taken:
@@ -412,7 +436,7 @@ def _outcome(job: Job | None, include_reason: bool) -> tuple[str, str, str]:
     return job.to_node, "" if job.result is None else str(job.result), reason
 
 
-def _kept_boot(path: Path) -> str:
+def _read_stored_boot_id(path: Path) -> str:
     try:
         return path.read_text().strip()
     except (OSError, ValueError):

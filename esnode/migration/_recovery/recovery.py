@@ -107,10 +107,12 @@ def plan_recovery(
         if holders:
             reason = f"the node that holds its spec cannot run it: {holders[0][1].refusal}"
         return JobRecovery(backup=backup, reason=reason)
-    node, copy = max(
-        able,
-        key=lambda pair: (pair[1].resumes_from == "checkpoint", pair[1].backup.version, pair[0]),
-    )
+
+    def preference(pair: tuple[NodeId, HeldBackup]) -> tuple[object, ...]:
+        holder, copy = pair
+        return copy.resumes_from == "checkpoint", copy.backup.version, holder
+
+    node, copy = max(able, key=preference)
     epochs = [max(record.epoch, record.reclaimed_epoch) for record in records.values()]
     epoch = max(backup.epoch, reclaim.epoch if reclaim else 0, *epochs) + _EPOCHS_AHEAD
     return JobRecovery(backup=backup, to_node=node, epoch=epoch, resumes_from=copy.resumes_from)
@@ -134,7 +136,12 @@ def _has_job(record: PeerJobRecord, backup: JobBackup, powered_off: Collection[s
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class RecoveryPlanner:
-    """Queries and serves the backups of nodes that are down."""
+    """Queries and serves the backups of nodes that are down.
+
+    `plan` collects backups and job records from every member, and applies `plan_recovery` to each
+    job. It changes nothing: a job moves only once an operator has signed its reclaim. `held_jobs`
+    feeds the job list, and `answer` serves a peer's query.
+    """
 
     store: BackupStore
     admission: JobAdmission
@@ -259,9 +266,10 @@ class RecoveryPlanner:
             elif not result.is_refused:  # an older agent holds no backups
                 errors[node] = str(result)
         reclaims = cluster.decrees().reclaimed
-        return {
+        uncancelled = {
             job: held for job, held in by_job.items() if not is_cancellation(reclaims.get(job))
-        }, errors
+        }
+        return uncancelled, errors
 
     async def _held(self, query: _Query) -> list[HeldBackup]:
         with trio.move_on_after(FILES_SECONDS):

@@ -39,7 +39,12 @@ class LocalAccounts:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class JobAdmission:
-    """Decides whether this node accepts a remote job, and reserves capacity for it."""
+    """Decides whether this node accepts a remote job, and reserves capacity for it.
+
+    A check has two halves. `resolve_user`, `check_files` and `check_disk_space` may block, so they
+    run first, in threads, and cache their results. `why_never` and `why_no_place` then decide from
+    those caches without waiting.
+    """
 
     work: WorkloadManager
     scheduler: LocalScheduler
@@ -200,11 +205,11 @@ class JobAdmission:
         return ""
 
 
-def _remember(known: dict[bytes, str], work: bytes, reason: str) -> None:
-    known.pop(digest_of(work), None)
-    known[digest_of(work)] = reason
-    while len(known) > CACHE_ENTRIES_MAX:
-        del known[next(iter(known))]
+def _remember(cache: dict[bytes, str], work: bytes, reason: str) -> None:
+    cache.pop(digest_of(work), None)
+    cache[digest_of(work)] = reason
+    while len(cache) > CACHE_ENTRIES_MAX:
+        del cache[next(iter(cache))]
 
 
 def with_healthy_gpus(machine: NodeCapacity, need: ResourceRequest) -> NodeCapacity:

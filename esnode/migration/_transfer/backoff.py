@@ -10,5 +10,5 @@ def backoff_remaining_seconds(
 ) -> float:
     """Return the remaining backoff after `vain_count` failures; a clock step never extends it."""
     pause = min(BACKOFF_SECONDS_MAX, BACKOFF_SECONDS * BACKOFF_FACTOR ** min(vain_count - 1, 10))
-    left = last_unix_seconds + pause - now_unix_seconds
-    return left if 0.0 < left <= pause else 0.0
+    remaining = last_unix_seconds + pause - now_unix_seconds
+    return remaining if 0.0 < remaining <= pause else 0.0

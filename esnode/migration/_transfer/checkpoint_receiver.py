@@ -120,12 +120,19 @@ class _PeerTransport:
         try:
             return (await self.peers.ask(self.source, CHECKPOINT_RPC, question),)
         except PeerRequestFailed as failed:
-            raise (TransferRefused if failed.is_refused else TransferFailed)(str(failed)) from None
+            error_type = TransferRefused if failed.is_refused else TransferFailed
+            raise error_type(str(failed)) from None
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class CheckpointReceiver:
-    """Fetches, restores and expires the checkpoints of inbound jobs."""
+    """Fetches, restores and expires the checkpoints of inbound jobs.
+
+    `fetch` downloads a checkpoint into the staging area, while the source polls `progress_of`.
+    Before the job starts, `lay_out` restores the checkpoint into its workdir. `run` deletes a
+    staged checkpoint once no transfer and no unrestored job has needed it for `RETENTION_SECONDS`.
+    A checkpoint is identified by the digest of its manifest.
+    """
 
     work: WorkloadManager
     peers: MigrationPeers
@@ -172,8 +179,8 @@ class CheckpointReceiver:
             log.warning("checkpoints_not_read", detail=str(refused))
             await trio.sleep(COLLECT_SECONDS)
             return
-        here = (*(checkpoint.claim.digest for checkpoint in staged), *verified)
-        self._last_used_at |= dict.fromkeys(here, self.clock())
+        digests = (*(checkpoint.claim.digest for checkpoint in staged), *verified)
+        self._last_used_at |= dict.fromkeys(digests, self.clock())
         self._whole = {
             checkpoint.claim.digest for checkpoint in staged if checkpoint.is_whole
         } | verified

@@ -33,7 +33,11 @@ _SCAN_ATTEMPTS = 3
 
 
 class CheckpointSender(CheckpointProvider):
-    """Offers the checkpoints of this node's jobs for transfer."""
+    """Offers the checkpoints of this node's jobs for transfer.
+
+    A migration uses it in this order: `refusal_reason` and `expected_bytes` while the job runs,
+    `prepare` just before the stop, a call of the object after the stop, and `forget` at the end.
+    """
 
     def __init__(
         self,

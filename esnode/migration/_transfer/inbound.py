@@ -1,6 +1,9 @@
 """Serves migration requests on the destination node.
 
-Requests are serialized, and a reply is sent only after its record is persisted.
+`MigrationDestination` (`arrivals`) decides each reply, and this module does its I/O.
+
+Invariant: the source never hears of a decision that a crash of this node could undo. Requests are
+therefore serialized, and a reply is sent only after its record is persisted.
 """
 
 from collections.abc import Callable
@@ -65,29 +68,29 @@ class InboundMigrations:
             await trio.sleep(EXPIRE_SECONDS)
             self.arrivals.advance(self.clock())
             if self.arrivals.reservations:
-                gone = [peer.node_id for peer in self.peers.others() if not peer.is_live]
-                self.arrivals.release_reservations_of(gone)
+                dead_peers = [peer.node_id for peer in self.peers.others() if not peer.is_live]
+                self.arrivals.release_reservations_of(dead_peers)
 
     async def answer_job(self, asker: NodeId, body: bytes) -> bytes:
         """Serve one migration request from a source node. Raises `PeerFault` to refuse it."""
-        question = decode_message(body)
-        if not isinstance(question, Reserve | Cancel | Stage | Commit | Settle):
+        request = decode_message(body)
+        if not isinstance(request, Reserve | Cancel | Stage | Commit | Settle):
             raise Malformed("expected a request, got a reply")
         try:
-            parse_job_id(question.job)
+            parse_job_id(request.job)
         except BadJobId:
             raise Malformed("invalid job id") from None
         if self.work.error:
             raise PeerFault(f"the destination is not accepting jobs: {self.work.error}")
-        if isinstance(question, Commit) and not self.peers.is_signed(question.signed_token):
+        if isinstance(request, Commit) and not self.peers.is_signed(request.signed_token):
             raise PeerFault("the ownership token is not signed by its source node")
-        if isinstance(question, Reserve | Commit):
-            await self.admission.check_files(question.work)
-        if isinstance(question, Reserve):
-            await self.admission.check_disk_space(question.work)
+        if isinstance(request, Reserve | Commit):
+            await self.admission.check_files(request.work)
+        if isinstance(request, Reserve):
+            await self.admission.check_disk_space(request.work)
         async with self._turn:
             self.arrivals.advance(self.clock())
-            answer = self.arrivals.receive(question, asker, self.clock())
+            answer = self.arrivals.receive(request, asker, self.clock())
             if answer.record is not None:
                 await self._persist(answer.record)
         if answer.fetch is not None:

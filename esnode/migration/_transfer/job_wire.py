@@ -72,6 +72,9 @@ def encode_job(
     """Encode a job for migration; `paths` are its required files. Raises `JobTooLarge`."""
     assert job.spec is not None
     owner = job.owner
+    moved = list(job.moved_unix_seconds)
+    if job.attempt:  # placing a job that never started here does not count as a move
+        moved.append(now_unix_seconds)
     document = {
         "format": _FORMAT,
         "spec": _spec_document(job.spec),
@@ -80,9 +83,7 @@ def encode_job(
         "groups": list(owner.groups),
         "user": owner.user,
         "waits_since": job.waits_since_unix_seconds,
-        "moved": [*job.moved_unix_seconds, *([now_unix_seconds] if job.attempt else [])][
-            -MOVES_MAX:
-        ],
+        "moved": moved[-MOVES_MAX:],
         "paths": list(paths),
         "saved_bytes": saved_bytes,
         **({"history": asdict(job.history)} if job.history.attempts else {}),
@@ -127,7 +128,9 @@ def why_newer_agent_is_needed(spec: JobSpec) -> str:
 
 def explain_refusal(reason: str, spec: JobSpec) -> str:
     """Replace an older agent's complaint about an unknown field with the remedy."""
-    return (why_newer_agent_is_needed(spec) if _is_spec_rejection(reason) else "") or reason
+    if not _is_spec_rejection(reason):
+        return reason
+    return why_newer_agent_is_needed(spec) or reason
 
 
 def _spec_document(spec: JobSpec) -> dict[str, Any]:
@@ -198,9 +201,9 @@ def decode_owner(data: bytes) -> Owner:
 def _history(value: object) -> JobHistory:
     history = convert(value, JobHistory, ValueError)
     amounts = (history.energy_joules or 0.0, history.tokens or 0.0, history.limit_used_seconds)
-    if not all(0 <= count <= _ID_MAX for count in (history.attempts, history.requeues)) or not all(
-        math.isfinite(amount) for amount in amounts
-    ):
+    counts = (history.attempts, history.requeues)
+    are_counts_valid = all(0 <= count <= _ID_MAX for count in counts)
+    if not are_counts_valid or not all(map(math.isfinite, amounts)):
         raise Malformed("invalid job history")
     _time(history.progress_lost_unix_seconds or 0.0)
     if evidence := history.checkpoint:

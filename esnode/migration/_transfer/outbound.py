@@ -1,6 +1,10 @@
 """Drives one outbound migration by executing the effects of its `MigrationSource`.
 
-After an agent restart, the migration resumes from the journal.
+The *ownership token* is this node's signed grant of the job's next epoch to the destination.
+
+Invariant: a job never runs twice and is never lost. The token is signed only once the journal
+confirms that the job has stopped, and is sent only once it is persisted. A failure before that
+leaves the job on this node. After an agent restart, the migration resumes from the journal.
 """
 
 from collections.abc import Callable
@@ -101,7 +105,13 @@ class CheckpointProvider:
 
 @dataclass(slots=True, eq=False)
 class OutboundMigration:
-    """One migration, on its source node."""
+    """One migration, on its source node.
+
+    `departure` is the protocol's state machine, and does no I/O. `run` carries out its effects:
+    requests to the destination, the stop of the job, and journal writes. Each result is queued as
+    an input, and the state machine answers the input with the next effects. The other fields record
+    progress for the status and the metrics.
+    """
 
     deps: MigrationDependencies
     departure: MigrationSource
@@ -129,8 +139,10 @@ class OutboundMigration:
     _inputs: list[Input] = field(default_factory=list)
     _woken: trio.Event = field(default_factory=trio.Event)
     _asking: set[type[Question]] = field(default_factory=set)
+    """The kinds of request that are in flight; a retry is skipped meanwhile."""
     _nursery: trio.Nursery | None = None
     _stopping: bool = False
+    """The stop was requested, and the journal has not confirmed the exit yet."""
     has_stopped: bool = False
     """The job was running and was stopped for this migration."""
     is_unsaved: bool = False
@@ -156,9 +168,8 @@ class OutboundMigration:
     @property
     def is_unanswered(self) -> bool:
         """Whether the commit is unacknowledged, so only the destination may run the job."""
-        return self.departure.step in (MigrationStep.COMMITTING, MigrationStep.HANDING) and bool(
-            self.last_error
-        )
+        is_committing = self.departure.step in (MigrationStep.COMMITTING, MigrationStep.HANDING)
+        return is_committing and bool(self.last_error)
 
     @property
     def line(self) -> str:
@@ -182,7 +193,7 @@ class OutboundMigration:
             while True:
                 self._note_step()
                 for effect in effects:
-                    await self._carry_out(effect, nursery)
+                    await self._execute(effect, nursery)
                 if self.departure.is_over:
                     break
                 effects = await self._next_effects()
@@ -208,11 +219,11 @@ class OutboundMigration:
             with trio.move_on_after(min(wait, POLL_SECONDS)):
                 await self._woken.wait()
 
-    def _come(self, reply: Input) -> None:
+    def _queue_input(self, reply: Input) -> None:
         self._inputs.append(reply)
         self._woken.set()
 
-    async def _carry_out(self, effect: Effect, nursery: trio.Nursery) -> None:
+    async def _execute(self, effect: Effect, nursery: trio.Nursery) -> None:
         match effect:
             case SendRequest(message=Cancel()):
                 with trio.move_on_after(CANCEL_SECONDS):  # final message, best effort
@@ -225,15 +236,15 @@ class OutboundMigration:
             case Stop(reason=reason):
                 nursery.start_soon(self._stop, reason)
             case TransferOwnership(data_digest=data_digest):
-                await self._give(data_digest)
-            case PersistOutcome(kind=what, reason=reason):
-                await self._persist(what, reason)
+                await self._transfer_ownership(data_digest)
+            case PersistOutcome(kind=record_kind, reason=reason):
+                await self._persist(record_kind, reason)
             case MigrationEnded(step=step, reason=reason):
                 self.deps.notify(self, reason or str(step))
 
-    async def _ask(self, say: SendRequest) -> None:
+    async def _ask(self, request: SendRequest) -> None:
         try:
-            answer = await self.deps.peers.ask(say.to, JOB, encode_message(say.message))
+            answer = await self.deps.peers.ask(request.to, JOB, encode_message(request.message))
             message = decode_message(answer)
         except PeerRequestFailed as failed:
             self.last_error = str(failed)
@@ -242,22 +253,22 @@ class OutboundMigration:
             self.last_error = f"invalid response: {malformed}"
             return
         finally:
-            self._asking.discard(type(say.message))
+            self._asking.discard(type(request.message))
         self.last_error = ""
         if isinstance(message, Reply):
-            self._come(message)
+            self._queue_input(message)
 
     async def _stop(self, reason: str) -> None:
         """Checkpoint and stop the job; runs concurrently so the reservation is renewed."""
         plan = self.departure.plan
         refusal = self._why_obsolete() or await self._prepare() or self._why_obsolete()
         if refusal:
-            self._come(MigrationCancelled(reason=refusal))
+            self._queue_input(MigrationCancelled(reason=refusal))
             return
         before = self.deps.work.job_table.get(self.job)
         if not await save_before_move(self.deps.work, self.job):
             self.is_unsaved = True
-            self._come(MigrationCancelled(reason=why_unsaved(self.deps.work, self.job)))
+            self._queue_input(MigrationCancelled(reason=why_unsaved(self.deps.work, self.job)))
             return
         try:
             await self.deps.work.stop(
@@ -274,7 +285,7 @@ class OutboundMigration:
             is_queued = job is not None and job.phase is Phase.QUEUED
             is_stopping = job is not None and job.stop and job.stop.purpose is StopPurpose.MOVE
             if not is_queued and not is_stopping:
-                self._come(MigrationCancelled(reason=str(refused)))
+                self._queue_input(MigrationCancelled(reason=str(refused)))
                 return
             self.has_stopped = before is not None and before.is_live  # it saved and exited
         self._stopping = True
@@ -301,7 +312,7 @@ class OutboundMigration:
         plan = self.departure.plan
         job = self.deps.work.job_table.get(self.job)
         if self.departure.step is MigrationStep.COMMITTING and job and job.epoch > plan.epoch + 1:
-            self._come(Superseded(job=plan.job, epoch=plan.epoch, later_epoch=job.epoch))
+            self._queue_input(Superseded(job=plan.job, epoch=plan.epoch, later_epoch=job.epoch))
 
     def _check_stopped(self) -> None:
         """Advance once the journal confirms that the job has stopped."""
@@ -311,37 +322,39 @@ class OutboundMigration:
         if job is not None and job.is_live:
             if job.stop is None or job.stop.purpose is not StopPurpose.MOVE:
                 self._stopping = False
-                self._come(MigrationCancelled(reason="the job was stopped for another reason"))
+                self._queue_input(
+                    MigrationCancelled(reason="the job was stopped for another reason")
+                )
             return
         self._stopping = False
         if job is None or job.phase is not Phase.QUEUED:
-            self._come(MigrationCancelled(reason="the job has ended"))
+            self._queue_input(MigrationCancelled(reason="the job has ended"))
             return
         self.down_since_unix_seconds = job.ended_unix_seconds if self.has_stopped else None
         if self.has_stopped and job.progress_lost_unix_seconds == job.ended_unix_seconds:
             self.loss = job.progress_lost
         assert self._nursery is not None
-        self._nursery.start_soon(self._describe)
+        self._nursery.start_soon(self._hash_checkpoint)
 
-    async def _describe(self) -> None:
+    async def _hash_checkpoint(self) -> None:
         """Hash the checkpoint; runs concurrently so the reservation is renewed."""
         try:
             checkpoint = await self.deps.checkpoint_of(self)
         except NoCheckpoint as missing:
-            self._come(MigrationCancelled(reason=str(missing)))
+            self._queue_input(MigrationCancelled(reason=str(missing)))
             return
         if (stopped := self.deps.work.job_table.get(self.job)) is not None:
             plan = self.departure.plan
             self.departure.plan = replace(plan, work=with_history(plan.work, stopped))
-        self._come(JobStopped(checkpoint=checkpoint))
+        self._queue_input(JobStopped(checkpoint=checkpoint))
 
-    async def _give(self, data_digest: bytes) -> None:
+    async def _transfer_ownership(self, data_digest: bytes) -> None:
         """Persist the ownership transfer before sending it. This is the point of no return."""
         deps = self.deps
         plan = self.departure.plan
         local_node = deps.peers.own()
         if local_node is None:
-            self._come(PersistFailed(reason="the source node is no longer in a cluster"))
+            self._queue_input(PersistFailed(reason="the source node is no longer in a cluster"))
             return
         try:
             signed = deps.peers.sign(ownership_token_for(plan, local_node.node_id, data_digest))
@@ -354,25 +367,25 @@ class OutboundMigration:
                 )
             )
         except (StorageError, InvalidJobTransition, PeerRequestFailed) as failed:
-            self._come(PersistFailed(reason=str(failed)))
+            self._queue_input(PersistFailed(reason=str(failed)))
             return
-        self._come(WritePersisted(signed_token=signed))
+        self._queue_input(WritePersisted(signed_token=signed))
 
-    async def _persist(self, what: OutboundRecordKind, reason: str) -> None:
+    async def _persist(self, kind: OutboundRecordKind, reason: str) -> None:
         plan = self.departure.plan
         record = end_record(
-            what, self.job, plan.epoch, reason, now_unix_seconds=self.deps.unix_clock()
+            kind, self.job, plan.epoch, reason, now_unix_seconds=self.deps.unix_clock()
         )
         try:
             await self.deps.work.journal.add(record)
         except StorageError as failed:
             self.last_error = str(failed)
-            self._come(PersistFailed(reason=str(failed)))
+            self._queue_input(PersistFailed(reason=str(failed)))
             return
         except InvalidJobTransition:
             pass  # already persisted
         self.deps.work.wake()
-        self._come(WritePersisted())
+        self._queue_input(WritePersisted())
 
     def _note_step(self) -> None:
         step = self.departure.step
@@ -404,8 +417,8 @@ async def save_before_move(workloads: WorkloadManager, job_id: JobId) -> bool:
         return True
     if await runner.save(before_stop=True):
         return True
-    now = workloads.job_table.get(job_id)
-    return now is None or now.phase is not Phase.RUNNING
+    current = workloads.job_table.get(job_id)
+    return current is None or current.phase is not Phase.RUNNING
 
 
 def why_unsaved(workloads: WorkloadManager, job_id: JobId) -> str:

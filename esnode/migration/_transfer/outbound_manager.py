@@ -70,7 +70,13 @@ def why_immovable(job: Job) -> str:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class OutboundManager:
-    """Manages this node's outbound migrations."""
+    """Manages this node's outbound migrations.
+
+    `begin` checks that a job may move, and runs an `OutboundMigration` for it. A job has at most
+    one migration whose outcome is open. `run` first resumes the migrations that the journal shows
+    as unfinished. Finished ones are kept in `past`, from which the backoff after failures is
+    derived.
+    """
 
     work: WorkloadManager
     peers: MigrationPeers
@@ -188,9 +194,8 @@ class OutboundManager:
         assert job.spec is not None
         paths = await self._paths_of(job)
         saved_bytes = await self.checkpoint_of.expected_bytes(job)
-        if refusal := self.refusal_reason(
-            self.work.job_table.get(job.id) or job
-        ):  # recheck after I/O
+        current = self.work.job_table.get(job.id) or job  # it may have changed during the I/O
+        if refusal := self.refusal_reason(current):
             raise JobRefused(f"job {job.id} cannot migrate: {refusal}")
         try:
             now = self.unix_clock()
@@ -304,11 +309,10 @@ class OutboundManager:
             return
         migration.is_reported = outcome is not None
         name = self.peers.name_of(migration.departure.plan.to)
-        is_first = migration.cause == "placement"
+        is_placement = migration.cause == "placement"
+        released = ("placed", f"on {name}") if is_placement else ("moved", f"to {name}")
         words = {
-            MigrationStep.RELEASED: ("placed", f"on {name}")
-            if is_first
-            else ("moved", f"to {name}"),
+            MigrationStep.RELEASED: released,
             MigrationStep.REOWNED: ("came back", f"{name} declined it: {line}"),
             MigrationStep.ABORTED: ("not moved", f"to {name}: {line}"),
         }

@@ -1,4 +1,9 @@
-"""Maps between the migration protocol and job journal records."""
+"""Maps between the migration protocol and job journal records.
+
+The *epoch* of a job counts its changes of owner. A migration from epoch N gives the destination N +
+1. If the destination declines the job, the source takes it back at N + 2. The journal stores the
+ownership token in the field `right`.
+"""
 
 from collections.abc import Callable
 
@@ -37,7 +42,7 @@ from esnode.workloads._model.state import JobTable, encode_stored_spec
 STOP_SECONDS = 3600.0
 """Stop timeout for a migration resumed after an agent restart."""
 
-_STANDINGS = {
+_STATUS_OF_PHASE = {
     Phase.QUEUED: OwnershipStatus.HELD,
     Phase.RUNNING: OwnershipStatus.HELD,
     Phase.STOPPING: OwnershipStatus.HELD,
@@ -53,7 +58,7 @@ def ownership_of(job: Job | None) -> JobOwnership | None:
     if job is None:
         return None
     return JobOwnership(
-        status=_STANDINGS[job.phase],
+        status=_STATUS_OF_PHASE[job.phase],
         epoch=job.epoch,
         arrival_epoch=job.came_epoch,
         source=NodeId(bytes.fromhex(job.from_node)) if job.from_node else None,

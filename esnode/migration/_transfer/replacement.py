@@ -108,7 +108,12 @@ class ServerStatus:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Replacer:
-    """Monitors the replacements started by this node and retires their originals."""
+    """Monitors the replacements started by this node and retires their originals.
+
+    `run` finds the replacements in the journal, and starts a `_follow` task for each. That task
+    advances through the `ReplacementStage`s by polling the replacement's node, where `answer`
+    reports whether the server is ready.
+    """
 
     work: WorkloadManager
     peers: MigrationPeers
@@ -127,11 +132,10 @@ class Replacer:
         async with trio.open_nursery() as nursery:
             while True:
                 for copy in self.work.job_table:
-                    is_left = copy.phase is Phase.QUEUED and is_superfluous(
-                        copy, self.work.job_table
-                    )
-                    is_second = is_left or original_of(copy, self.work.job_table) is not None
-                    if is_second and copy.id not in self.known:
+                    jobs = self.work.job_table
+                    is_leftover = copy.phase is Phase.QUEUED and is_superfluous(copy, jobs)
+                    is_replacement = is_leftover or original_of(copy, jobs) is not None
+                    if is_replacement and copy.id not in self.known:
                         self.known[copy.id] = Replacement(
                             original=JobId(copy.replaces),
                             copy=copy.id,
@@ -140,7 +144,7 @@ class Replacer:
                             began_unix_seconds=copy.submitted_unix_seconds,
                         )
                         nursery.start_soon(self._follow, self.known[copy.id])
-                self._forget()
+                self._drop_old_records()
                 await sleep_aligned(POLL_SECONDS)
 
     async def answer(self, body: bytes) -> bytes:
@@ -162,8 +166,8 @@ class Replacer:
         return encode_document((_FORMAT, str(job.phase), line, to_node, name))
 
     async def _follow(self, replacement: Replacement) -> None:
-        lost_count = 0
-        asked: NodeId | None = None
+        unplaced_count = 0
+        node_to_poll: NodeId | None = None
         while replacement.stage not in OVER:
             copy = self.work.job_table.get(replacement.copy)
             original = self.work.job_table.get(replacement.original)
@@ -173,13 +177,13 @@ class Replacer:
                 continue
             replacement.to_name = copy.to_name or replacement.to_name
             if copy.phase is Phase.QUEUED:
-                is_lost = not self.is_leaving(copy.id) and copy.id not in self.copies.placing
-                lost_count = lost_count + 1 if is_lost else 0
-                if lost_count >= UNPLACED_POLLS_MAX:
+                is_unplaced = not self.is_leaving(copy.id) and copy.id not in self.copies.placing
+                unplaced_count = unplaced_count + 1 if is_unplaced else 0
+                if unplaced_count >= UNPLACED_POLLS_MAX:
                     await self._give_up(replacement, "no other node accepted the replacement")
             elif copy.phase is Phase.GONE:
-                at = asked or NodeId(bytes.fromhex(copy.to_node))
-                asked = await self._poll_replacement(replacement, original, at)
+                node = node_to_poll or NodeId(bytes.fromhex(copy.to_node))
+                node_to_poll = await self._poll_replacement(replacement, original, node)
             elif copy.phase is Phase.HANDED:
                 await self._note_silence(
                     replacement, f"{copy.to_name} has not confirmed receipt of the replacement"
@@ -189,31 +193,31 @@ class Replacer:
             await trio.sleep(POLL_SECONDS)
 
     async def _poll_replacement(
-        self, replacement: Replacement, original: Job, at: NodeId
+        self, replacement: Replacement, original: Job, node: NodeId
     ) -> NodeId:
         """Poll the replacement once; return the node to poll next."""
         try:
-            serving = await self._ask(at, replacement)
+            status = await self._ask(node, replacement)
         except PeerRequestFailed as failed:
             replacement.stage = ReplacementStage.STARTING
-            await self._note_silence(replacement, f"{self.peers.name_of(at)}: {failed}")
-            return at
+            await self._note_silence(replacement, f"{self.peers.name_of(node)}: {failed}")
+            return node
         replacement.silent_since_seconds = None
-        if serving.to_node is not None:
-            replacement.heir = serving.heir or replacement.heir
-            replacement.to_name = self.peers.name_of(serving.to_node)
-            return serving.to_node
-        if serving.is_over:
+        if status.to_node is not None:
+            replacement.heir = status.heir or replacement.heir
+            replacement.to_name = self.peers.name_of(status.to_node)
+            return status.to_node
+        if status.is_over:
             await self._give_up(
                 replacement,
-                serving.why_silent or f"{replacement.to_name} has no record of the replacement",
+                status.why_silent or f"{replacement.to_name} has no record of the replacement",
             )
-        elif not serving.is_serving:
+        elif not status.is_serving:
             replacement.stage = ReplacementStage.STARTING
-            replacement.detail = serving.why_silent
+            replacement.detail = status.why_silent
         elif original.phase is not Phase.STOPPING:
-            await self._relieve(replacement, original, at)
-        return at
+            await self._retire_original(replacement, original, node)
+        return node
 
     async def _note_silence(self, replacement: Replacement, reason: str) -> None:
         """Abandon an unresponsive replacement after a timeout; safe as replicas may overlap."""
@@ -229,7 +233,7 @@ class Replacer:
             )
             await self._give_up(replacement, f"{reason}: {line}")
 
-    async def _relieve(self, replacement: Replacement, original: Job, at: NodeId) -> None:
+    async def _retire_original(self, replacement: Replacement, original: Job, node: NodeId) -> None:
         """Drain the original, then stop it if the replacement is still ready."""
         self._enter(
             replacement,
@@ -239,8 +243,8 @@ class Replacer:
         runner = self.work.runners.get(original.id)
         if runner is not None:
             runner.stage = "draining"
-            is_drained = await self._drained(replacement, original, at)
-            if not is_drained or not await self._answers(replacement, at):
+            is_drained = await self._drain_original(replacement, original, node)
+            if not is_drained or not await self._is_serving(replacement, node):
                 if self.work.runners.get(original.id) is runner and runner.job.stop is None:
                     runner.stage = ""
                 self._enter(
@@ -265,7 +269,7 @@ class Replacer:
             return
         self._enter(replacement, ReplacementStage.STOPPING, "")
 
-    async def _drained(self, replacement: Replacement, original: Job, at: NodeId) -> bool:
+    async def _drain_original(self, replacement: Replacement, original: Job, node: NodeId) -> bool:
         """Drain until idle or timed out; return False if the replacement stops being ready."""
         assert original.spec is not None
         is_drained = False
@@ -274,7 +278,7 @@ class Replacer:
             async def watch() -> None:
                 while not nursery.cancel_scope.cancel_called:
                     await trio.sleep(POLL_SECONDS)
-                    if not await self._answers(replacement, at):
+                    if not await self._is_serving(replacement, node):
                         nursery.cancel_scope.cancel()
 
             nursery.start_soon(watch)
@@ -284,15 +288,15 @@ class Replacer:
             nursery.cancel_scope.cancel()
         return is_drained
 
-    async def _answers(self, replacement: Replacement, at: NodeId) -> bool:
+    async def _is_serving(self, replacement: Replacement, node: NodeId) -> bool:
         try:
-            return (await self._ask(at, replacement)).is_serving
+            return (await self._ask(node, replacement)).is_serving
         except PeerRequestFailed:
             return False
 
-    async def _ask(self, at: NodeId, replacement: Replacement) -> ServerStatus:
-        question = encode_document((_FORMAT, replacement.heir or replacement.copy))
-        answer = await self.peers.ask(at, READINESS_RPC, question)
+    async def _ask(self, node: NodeId, replacement: Replacement) -> ServerStatus:
+        request = encode_document((_FORMAT, replacement.heir or replacement.copy))
+        answer = await self.peers.ask(node, READINESS_RPC, request)
         try:
             return _read(answer)
         except Malformed as malformed:
@@ -356,7 +360,7 @@ class Replacer:
         replacement.stage = stage
         replacement.detail = detail
 
-    def _forget(self) -> None:
+    def _drop_old_records(self) -> None:
         over = [
             replacement.copy for replacement in self.known.values() if replacement.stage in OVER
         ]
@@ -367,11 +371,11 @@ class Replacer:
 
 
 def _read(data: bytes) -> ServerStatus:
+    phases = ("", *map(str, Phase))
     match decode_document(data):
-        case (1, str() as phase, str() as reason, bytes() as to_node, *more) if phase in (
-            "",
-            *map(str, Phase),
-        ) and len(to_node) in (0, KEY_ID_BYTES):
+        case (1, str() as phase, str() as reason, bytes() as to_node, *more) if (
+            phase in phases and len(to_node) in (0, KEY_ID_BYTES)
+        ):
             name = more[0] if more else ""  # older agents omit this field
             heir = JobId(read_job(name)) if isinstance(name, str) and name else None
             reason = printable(reason[:LINE_CHARACTERS_MAX])

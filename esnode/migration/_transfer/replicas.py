@@ -34,13 +34,12 @@ def original_of(copy: Job, job_table: JobTable) -> Job | None:
 
 def replacement_of(job: Job, job_table: JobTable) -> Job | None:
     """Return the remote replacement for which this job was stopped, if any."""
-    replacement = (
-        job_table.get(JobId(job.stop.decision)) if job.stop and job.stop.decision else None
-    )
-    is_away = (
-        replacement is not None and replacement.replaces == job.id and bool(replacement.to_node)
-    )
-    return replacement if is_away and job.phase is Phase.ENDED else None
+    if job.phase is not Phase.ENDED or not (job.stop and job.stop.decision):
+        return None
+    replacement = job_table.get(JobId(job.stop.decision))
+    if replacement is None or replacement.replaces != job.id or not replacement.to_node:
+        return None
+    return replacement
 
 
 def is_superfluous(copy: Job, job_table: JobTable) -> bool:

@@ -42,8 +42,8 @@ class VerifiedCheckpoints:
         """Add a digest and persist the set. Raises `CheckpointRefused`."""
         async with self._turn:
             self.digests |= {digest}
-            keep = partial(_write, self.folder / FILE, self.digests)
-            await self.threads.run(self.folder, keep)
+            write = partial(_write, self.folder / FILE, self.digests)
+            await self.threads.run(self.folder, write)
 
     def let_go(self, needed: Collection[bytes]) -> None:
         """Retain only `needed`; the file is updated by the next `add`."""

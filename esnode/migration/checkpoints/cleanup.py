@@ -38,7 +38,7 @@ def remove_folders(
     Raises:
         CheckpointRefused: an entry could not be removed; the others were.
     """
-    gone = []
+    removed = []
     with translate_os_errors(folder):
         for name in sorted(os.listdir(folder)):
             if not is_forgotten(name):
@@ -47,24 +47,24 @@ def remove_folders(
             is_old = status.st_mtime < unchanged_since_unix_seconds
             if stat.S_ISDIR(status.st_mode) and is_old:
                 _move_to_trash(folder / name)
-                gone.append(name)
+                removed.append(name)
         _empty(folder / TRASH)
-    return tuple(gone)
+    return tuple(removed)
 
 
 def _move_to_trash(path: Path) -> None:
     if os.path.lexists(path):
-        heap = path.with_name(TRASH)
-        heap.mkdir(mode=FOLDER_MODE, exist_ok=True)
+        trash = path.with_name(TRASH)
+        trash.mkdir(mode=FOLDER_MODE, exist_ok=True)
         if os.geteuid() != 0 and path.is_dir() and not path.is_symlink():
             path.chmod(FOLDER_MODE)  # without root, moving a directory needs write access
-        path.rename(heap / secrets.token_hex(8))
+        path.rename(trash / secrets.token_hex(8))
 
 
-def _empty(heap: Path) -> None:
-    refused: OSError | None = None
+def _empty(trash: Path) -> None:
+    first_error: OSError | None = None
     try:
-        with opened_folder(TreeLocation(base=heap.parent), heap.name) as top:
+        with opened_folder(TreeLocation(base=trash.parent), trash.name) as top:
             waiting = os.listdir(top)
             while waiting:
                 try:
@@ -72,24 +72,24 @@ def _empty(heap: Path) -> None:
                 except FileNotFoundError:
                     continue  # already removed by an abandoned thread
                 except OSError as error:
-                    refused = refused or error
-        heap.rmdir()
+                    first_error = first_error or error
+        trash.rmdir()
     except FileNotFoundError:
         return
     except OSError as error:
-        raise refused or error from None
+        raise first_error or error from None
 
 
-def _remove_entry(name: str, heap: int) -> list[str]:
+def _remove_entry(name: str, trash: int) -> list[str]:
     """Remove one entry, moving its subdirectories into the trash; return their new names."""
-    if not stat.S_ISDIR(os.stat(name, dir_fd=heap, follow_symlinks=False).st_mode):
-        os.unlink(name, dir_fd=heap)
+    if not stat.S_ISDIR(os.stat(name, dir_fd=trash, follow_symlinks=False).st_mode):
+        os.unlink(name, dir_fd=trash)
         return []
-    os.chmod(name, FOLDER_MODE, dir_fd=heap)
-    found = []
+    os.chmod(name, FOLDER_MODE, dir_fd=trash)
+    new_names = []
     with contextlib.ExitStack() as stack:
         flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-        folder = os.open(name, flags, dir_fd=heap)
+        folder = os.open(name, flags, dir_fd=trash)
         stack.callback(os.close, folder)
         for inner in os.listdir(folder):
             try:
@@ -97,7 +97,7 @@ def _remove_entry(name: str, heap: int) -> list[str]:
             except IsADirectoryError:
                 if os.geteuid() != 0:
                     os.chmod(inner, FOLDER_MODE, dir_fd=folder)
-                found.append(secrets.token_hex(8))
-                os.rename(inner, found[-1], src_dir_fd=folder, dst_dir_fd=heap)
-    os.rmdir(name, dir_fd=heap)
-    return found
+                new_names.append(secrets.token_hex(8))
+                os.rename(inner, new_names[-1], src_dir_fd=folder, dst_dir_fd=trash)
+    os.rmdir(name, dir_fd=trash)
+    return new_names

@@ -62,7 +62,12 @@ class DownloadTicket:
 
 
 class CheckpointDownload:
-    """One checkpoint download."""
+    """One checkpoint download.
+
+    `run` reserves disk space, fetches the manifest, and verifies the chunks that an earlier attempt
+    left. Then a few workers send the requests that `FetchState` chooses, and `CheckpointWriter`
+    writes and verifies the responses.
+    """
 
     def __init__(
         self,
@@ -112,19 +117,19 @@ class CheckpointDownload:
         staged = await self._threads.run(folder, partial(self._staging.claim, claim))
         if staged.is_whole:
             return staged
-        filling = CheckpointWriter(staged, await self._fetch_manifest())
-        await self._in_thread(filling.prepare)
-        verified = await self._verify_written(filling)
+        writer = CheckpointWriter(staged, await self._fetch_manifest())
+        await self._in_thread(writer.prepare)
+        verified = await self._verify_written(writer)
         self._fetch_state = FetchState(
-            filling.manifest,
+            writer.manifest,
             verified,
             settings=self._settings,
             rng=self._rng,
             now=self._clock(),
         )
-        fetch = partial(self._fetch, self._fetch_state, filling)
+        fetch = partial(self._fetch, self._fetch_state, writer)
         await run_workers(fetch, count=self._settings.window_count)
-        await self._in_thread(filling.finish)
+        await self._in_thread(writer.finish)
         return await self._threads.run(folder, partial(self._staging.settle, staged))
 
     async def _in_thread(self, work: Callable[[], None]) -> None:
@@ -133,7 +138,7 @@ class CheckpointDownload:
     async def _fetch_manifest(self) -> Manifest:
         claim = self._ticket.claim
         gathered = bytearray()
-        failures_count, line = 0, ""
+        failures_count = 0
         deadline = self._clock() + self._settings.stall_seconds
         while len(gathered) < claim.manifest_bytes:
             size = min(MANIFEST_RANGE_BYTES, claim.manifest_bytes - len(gathered))
@@ -141,16 +146,16 @@ class CheckpointDownload:
             try:
                 parts = await self._ask(request, size)
             except TransferFailed as error:
-                line, failures_count = str(error), failures_count + 1
-                is_over = isinstance(error, TransferRefused) and (
-                    failures_count >= self._settings.refusals_max
-                )
+                failures_count += 1
+                is_refused = isinstance(error, TransferRefused)
+                is_over = is_refused and failures_count >= self._settings.refusals_max
                 if is_over or self._clock() >= deadline:
-                    raise DownloadFailed(f"cannot fetch the manifest: {line}") from None
+                    raise DownloadFailed(f"cannot fetch the manifest: {error}") from None
                 await trio.sleep(self._wait_seconds(failures_count))
                 continue
             gathered += b"".join(parts)
-            failures_count, deadline = 0, self._clock() + self._settings.stall_seconds
+            failures_count = 0
+            deadline = self._clock() + self._settings.stall_seconds
         if digest_of(bytes(gathered)) != claim.digest:
             raise DownloadFailed(
                 "the received manifest does not match the checkpoint digest; retry the migration"
@@ -172,21 +177,23 @@ class CheckpointDownload:
             raise TransferFailed(f"received {sum(map(len, parts))} bytes, expected {size_bytes}")
         return parts
 
-    async def _verify_written(self, filling: CheckpointWriter) -> list[Chunk]:
+    async def _verify_written(self, writer: CheckpointWriter) -> list[Chunk]:
         """Return the valid chunks left by an earlier attempt."""
-        folder = filling.staged.folder
+        folder = writer.staged.folder
         written = await self._threads.run(
-            folder, lambda: dict(filling.written()), seconds=WHOLE_TREE_SECONDS
+            folder, lambda: dict(writer.written()), seconds=WHOLE_TREE_SECONDS
         )
-        chunk_of = {of: chunk for chunk, of in written.items()}
-        hashes = await hash_all(filling.staged.tree, chunk_of, {}, self._threads)
+        chunk_of = {file_chunk: chunk for chunk, file_chunk in written.items()}
+        hashes = await hash_all(writer.staged.tree, chunk_of, {}, self._threads)
         return [
-            chunk_of[of] for of, found in hashes.items() if filling.hash_of(chunk_of[of]) == found
+            chunk_of[file_chunk]
+            for file_chunk, actual_hash in hashes.items()
+            if writer.hash_of(chunk_of[file_chunk]) == actual_hash
         ]
 
-    async def _fetch(self, fetching: FetchState, filling: CheckpointWriter) -> None:
+    async def _fetch(self, state: FetchState, writer: CheckpointWriter) -> None:
         while True:
-            match fetching.next(self._clock()):
+            match state.next(self._clock()):
                 case Finished():
                     return
                 case FetchAborted(line=line):
@@ -194,25 +201,25 @@ class CheckpointDownload:
                 case Wait(until_seconds=until):
                     with trio.move_on_after(max(until - self._clock(), 0.0)):
                         await self._changed.wait()
-                case FetchRequest() as ask:
-                    await self._carry_out(ask, fetching, filling)
+                case FetchRequest() as request:
+                    await self._carry_out(request, state, writer)
                     self._changed.set()
                     self._changed = trio.Event()
 
     async def _carry_out(
-        self, ask: FetchRequest, fetching: FetchState, filling: CheckpointWriter
+        self, request: FetchRequest, state: FetchState, writer: CheckpointWriter
     ) -> None:
         started_at = self._clock()
         try:
-            parts = await self._ask(Pieces(pieces=ask.pieces), ask.size_bytes)
+            parts = await self._ask(Pieces(pieces=request.pieces), request.size_bytes)
         except TransferFailed as error:
             is_refused = isinstance(error, TransferRefused)
-            fetching.failed(ask.number, str(error), self._clock(), is_refused=is_refused)
+            state.failed(request.number, str(error), self._clock(), is_refused=is_refused)
             return
-        fetching.arrived(self._clock() - started_at)
-        folder = filling.staged.folder
-        await self._threads.run(folder, partial(filling.store, ask.pieces, parts))
-        complete = fetching.stored(ask.number)
+        state.arrived(self._clock() - started_at)
+        folder = writer.staged.folder
+        await self._threads.run(folder, partial(writer.store, request.pieces, parts))
+        complete = state.stored(request.number)
         if complete:
-            wrong = await self._threads.run(folder, partial(filling.check, complete))
-            fetching.checked(complete, wrong, self._clock())
+            wrong = await self._threads.run(folder, partial(writer.check, complete))
+            state.checked(complete, wrong, self._clock())

@@ -90,20 +90,20 @@ class _PartialChunk:
     size_bytes: int
     asked_bytes: int = 0
     stored_bytes: int = 0
-    again: list[tuple[int, int]] = field(default_factory=list)
+    retry_ranges: list[tuple[int, int]] = field(default_factory=list)
     """Failed (offset, size) ranges to retry."""
 
     @property
     def is_all_asked(self) -> bool:
-        return not self.again and self.asked_bytes == self.size_bytes
+        return not self.retry_ranges and self.asked_bytes == self.size_bytes
 
     def take(self, bytes_max: int) -> tuple[int, int]:
         """Return the next range to request, retries first."""
-        if self.again:
-            offset_bytes, left_bytes = self.again.pop(0)
+        if self.retry_ranges:
+            offset_bytes, left_bytes = self.retry_ranges.pop(0)
             size_bytes = min(left_bytes, bytes_max)
             if size_bytes < left_bytes:
-                self.again.insert(0, (offset_bytes + size_bytes, left_bytes - size_bytes))
+                self.retry_ranges.insert(0, (offset_bytes + size_bytes, left_bytes - size_bytes))
             return offset_bytes, size_bytes
         offset_bytes = self.asked_bytes
         size_bytes = min(self.size_bytes - offset_bytes, bytes_max)
@@ -113,16 +113,25 @@ class _PartialChunk:
 
 @dataclass(slots=True, kw_only=True)
 class _Failures:
+    """The recent failures of a download."""
+
     failures_count: int = 0
     refusals_count: int = 0
     line: str = ""
+    """The last request's error."""
     not_before_seconds: float = 0.0
     end: str | None = None
-    spoils: Counter[Chunk] = field(default_factory=Counter)
+    """Why the download has failed for good."""
+    mismatches: Counter[Chunk] = field(default_factory=Counter)
 
 
 class FetchState:
-    """The state of one download."""
+    """The state of one download.
+
+    The driver calls `next` for a request, and reports its result: `failed`, or else `arrived`,
+    `stored` and `checked` in turn. A chunk is *fresh* until it is first requested, and then
+    *partial* until its hash has been verified.
+    """
 
     def __init__(
         self,
@@ -137,60 +146,61 @@ class FetchState:
         self._manifest = manifest
         self._settings = settings
         self._rng = rng
-        have = frozenset(verified)
+        present = frozenset(verified)
         self._fresh: Iterator[Chunk] = (
             (entry, chunk)
             for entry, file in manifest.files()
             for chunk in range(file.chunk_count)
-            if (entry, chunk) not in have
+            if (entry, chunk) not in present
         )
         self._next_fresh = next(self._fresh, None)
         self._partial_chunks: dict[Chunk, _PartialChunk] = {}
         """Chunks started but not yet verified."""
         self._open: dict[Chunk, None] = {}
         """Started chunks with ranges left to request."""
-        self._under_way: dict[int, FetchRequest] = {}
+        self._in_flight: dict[int, FetchRequest] = {}
         self._number = 0
         self._range_bytes = RANGE_BYTES_FIRST
         self._paced_until_seconds = now
         self._verified_at_seconds = now
-        self._faults = _Failures()
+        self._failures = _Failures()
         self._meter = TransferMeter(
             total_bytes=manifest.content_bytes,
-            verified_bytes=sum(self._size_of(chunk) for chunk in have),
+            verified_bytes=sum(self._size_of(chunk) for chunk in present),
             now=now,
         )
 
     def next(self, now: float) -> FetchAction:
         """Return the next action. A returned request counts as in flight."""
-        problems = self._faults
-        if problems.end is not None:
-            return FetchAborted(line=problems.end)
+        failures = self._failures
+        if failures.end is not None:
+            return FetchAborted(line=failures.end)
         if self._next_fresh is None and not self._partial_chunks:
             return Finished()
         stalled_at = self._verified_at_seconds + self._settings.stall_seconds
         if now >= stalled_at:
-            because = f": {problems.line}" if problems.line else "; the source is too slow"
+            because = f": {failures.line}" if failures.line else "; the source is too slow"
             line = f"no byte was verified for {self._settings.stall_seconds:g} s{because}"
             return self._give_up(line)
-        if len(self._under_way) >= self._settings.window_count:
+        if len(self._in_flight) >= self._settings.window_count:
             return Wait(until_seconds=stalled_at)
         soonest = max(
-            problems.not_before_seconds, self._paced_until_seconds - self._settings.burst_seconds
+            failures.not_before_seconds, self._paced_until_seconds - self._settings.burst_seconds
         )
         if now < soonest:
             return Wait(until_seconds=min(soonest, stalled_at))
-        pieces = tuple(self._take())
+        pieces = tuple(self._take_pieces())
         if not pieces:
             return Wait(until_seconds=stalled_at)
         self._number += 1
-        ask = FetchRequest(number=self._number, pieces=pieces)
-        self._under_way[ask.number] = ask
-        self._pay(ask.size_bytes, now)
-        return ask
+        request = FetchRequest(number=self._number, pieces=pieces)
+        self._in_flight[request.number] = request
+        self._charge_rate_limit(request.size_bytes, now)
+        return request
 
-    def _take(self) -> Iterator[Piece]:
-        left_bytes, count = self._range_now(), 0
+    def _take_pieces(self) -> Iterator[Piece]:
+        left_bytes = self._request_bytes_max()
+        count = 0
         while left_bytes > 0 and count < PIECES_MAX:
             chunk = self._choose(left_bytes, is_first=not count)
             if chunk is None:
@@ -217,14 +227,14 @@ class FetchState:
         self._open[fresh] = None
         return fresh
 
-    def _range_now(self) -> int:
+    def _request_bytes_max(self) -> int:
         rate = self._settings.rate_bytes_per_second_max
         if rate is None:
             return self._range_bytes
         burst_bytes = int(rate * self._settings.burst_seconds)
         return max(RANGE_BYTES_MIN, min(self._range_bytes, burst_bytes))
 
-    def _pay(self, size_bytes: int, now: float) -> None:
+    def _charge_rate_limit(self, size_bytes: int, now: float) -> None:
         rate = self._settings.rate_bytes_per_second_max
         if rate is not None:
             self._paced_until_seconds = max(self._paced_until_seconds, now) + size_bytes / rate
@@ -235,9 +245,9 @@ class FetchState:
 
     def arrived(self, took_seconds: float) -> None:
         """Record a complete response and adapt the request size to its latency."""
-        self._faults.failures_count = 0
-        self._faults.refusals_count = 0
-        self._faults.line = ""
+        self._failures.failures_count = 0
+        self._failures.refusals_count = 0
+        self._failures.line = ""
         if took_seconds < self._settings.quick_seconds:
             self._range_bytes = min(self._range_bytes * 2, RANGE_BYTES_MAX)
         elif took_seconds > 4 * self._settings.quick_seconds:
@@ -246,7 +256,7 @@ class FetchState:
     def stored(self, number: int) -> tuple[Chunk, ...]:
         """Record that a response was written; return the chunks now ready for verification."""
         complete = []
-        for piece in self._under_way.pop(number).pieces:
+        for piece in self._in_flight.pop(number).pieces:
             chunk = (piece.entry, piece.chunk)
             partial_chunk = self._partial_chunks[chunk]
             partial_chunk.stored_bytes += piece.size_bytes
@@ -259,34 +269,34 @@ class FetchState:
         for chunk in complete:
             partial_chunk = self._partial_chunks.pop(chunk)
             if chunk in wrong:
-                self._spoil(chunk)
+                self._record_mismatch(chunk)
             else:
                 self._meter.add(partial_chunk.size_bytes, now)
                 self._verified_at_seconds = now
 
     def failed(self, number: int, line: str, now: float, *, is_refused: bool = False) -> None:
         """Record a failed request and schedule its retry."""
-        for piece in self._under_way.pop(number).pieces:
+        for piece in self._in_flight.pop(number).pieces:
             chunk = (piece.entry, piece.chunk)
-            self._partial_chunks[chunk].again.append((piece.offset_bytes, piece.size_bytes))
+            self._partial_chunks[chunk].retry_ranges.append((piece.offset_bytes, piece.size_bytes))
             self._open[chunk] = None
         self._range_bytes = max(self._range_bytes // 2, RANGE_BYTES_MIN)
-        problems = self._faults
-        problems.line = line
-        problems.refusals_count = problems.refusals_count + 1 if is_refused else 0
-        if problems.refusals_count >= self._settings.refusals_max:
+        failures = self._failures
+        failures.line = line
+        failures.refusals_count = failures.refusals_count + 1 if is_refused else 0
+        if failures.refusals_count >= self._settings.refusals_max:
             self._give_up(line)
             return
-        seconds = self._settings.retry_seconds_min * 2.0 ** min(problems.failures_count, 16)
+        seconds = self._settings.retry_seconds_min * 2.0 ** min(failures.failures_count, 16)
         seconds = min(seconds, self._settings.retry_seconds_max) * self._rng.uniform(0.5, 1.0)
-        problems.failures_count += 1
-        problems.not_before_seconds = max(problems.not_before_seconds, now + seconds)
+        failures.failures_count += 1
+        failures.not_before_seconds = max(failures.not_before_seconds, now + seconds)
 
-    def _spoil(self, chunk: Chunk) -> None:
-        self._faults.spoils[chunk] += 1
+    def _record_mismatch(self, chunk: Chunk) -> None:
+        self._failures.mismatches[chunk] += 1
         self._partial_chunks[chunk] = _PartialChunk(size_bytes=self._size_of(chunk))
         self._open[chunk] = None
-        if self._faults.spoils[chunk] >= self._settings.spoils_max:
+        if self._failures.mismatches[chunk] >= self._settings.spoils_max:
             file = self._manifest.file(chunk[0])
             path = "" if file is None else escape_name(file.path)
             times = self._settings.spoils_max
@@ -296,8 +306,8 @@ class FetchState:
             )
 
     def _give_up(self, line: str) -> FetchAborted:
-        self._faults.end = self._faults.end or line
-        return FetchAborted(line=self._faults.end)
+        self._failures.end = self._failures.end or line
+        return FetchAborted(line=self._failures.end)
 
     def progress(self, now: float) -> TransferProgress:
         """Return the current progress."""

@@ -132,7 +132,7 @@ def decode_manifest(data: bytes) -> Manifest:
     """Decode and validate a manifest. Raises `Malformed`."""
     if len(data) > MANIFEST_BYTES_MAX:
         raise Malformed(f"manifest has {len(data)} bytes; the limit is {MANIFEST_BYTES_MAX}")
-    documents = _cut(data)
+    documents = _split_documents(data)
     head = next(documents, ())
     if len(head) != 5 or head[:3] != (FORMAT, "checkpoint", CHUNK_BYTES):
         raise Malformed("manifest has an unknown format")
@@ -151,7 +151,7 @@ def check_entries(entries: Sequence[Entry]) -> None:
     if len(entries) > ENTRIES_MAX:
         raise Malformed(f"{len(entries)} files and folders; the limit is {ENTRIES_MAX}")
     folders = {""}
-    before = b""
+    previous_path = b""
     total_bytes = 0
     for entry in entries:
         fault = _fault_of(entry)
@@ -160,9 +160,9 @@ def check_entries(entries: Sequence[Entry]) -> None:
         if parent_of(entry.path) not in folders:
             raise Malformed(f"{escape_name(entry.path)}: parent directory is not in the manifest")
         encoded = entry.path.encode()
-        if encoded <= before:
+        if encoded <= previous_path:
             raise Malformed(f"{escape_name(entry.path)}: duplicate or out of order")
-        before = encoded
+        previous_path = encoded
         if isinstance(entry, FolderEntry):
             folders.add(entry.path)
         elif isinstance(entry, FileEntry):
@@ -201,8 +201,9 @@ def _documents(entries: Iterable[Entry]) -> Iterator[Document]:
                     yield ("more", hashes[begin : begin + _HASHES_AT_ONCE])
 
 
-def _cut(data: bytes) -> Iterator[Document]:
-    view, begin = memoryview(data), 0
+def _split_documents(data: bytes) -> Iterator[Document]:
+    view = memoryview(data)
+    begin = 0
     while begin < len(data):
         if len(data) - begin < _LENGTH.size:
             raise Malformed("manifest ends within a length prefix")
@@ -216,13 +217,13 @@ def _cut(data: bytes) -> Iterator[Document]:
 
 def _read_entries(documents: Iterator[Document]) -> Iterator[Entry]:
     count = 0
-    held: Document | None = next(documents, None)
-    while held is not None:
+    upcoming: Document | None = next(documents, None)
+    while upcoming is not None:
         count += 1
         if count > ENTRIES_MAX:
             raise Malformed(f"manifest has more than {ENTRIES_MAX} entries")
-        kind, *fields = held if held else (None,)
-        held = next(documents, None)
+        kind, *fields = upcoming if upcoming else (None,)
+        upcoming = next(documents, None)
         match kind, fields:
             case "folder", [path, mode]:
                 yield FolderEntry(path=read_text(path), mode=read_number(mode))
@@ -230,9 +231,9 @@ def _read_entries(documents: Iterator[Document]) -> Iterator[Entry]:
                 yield LinkEntry(path=read_text(path), target=read_text(target))
             case "file", [path, mode, size, hashes]:
                 gathered = bytearray(read_bytes(hashes))
-                while held is not None and len(held) == 2 and held[0] == "more":
-                    gathered += read_bytes(held[1])
-                    held = next(documents, None)
+                while upcoming is not None and len(upcoming) == 2 and upcoming[0] == "more":
+                    gathered += read_bytes(upcoming[1])
+                    upcoming = next(documents, None)
                 yield FileEntry(
                     path=read_text(path),
                     mode=read_number(mode),

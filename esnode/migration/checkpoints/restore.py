@@ -83,62 +83,65 @@ async def restore_checkpoint(
         ManifestMismatch: the staged files are corrupt.
     """
     manifest = await threads.run(staged.folder, partial(manifest_of, staged))
-    aside = TreeLocation(base=folder.with_name(f".{folder.name}.new"), within=within)
+    temporary = TreeLocation(base=folder.with_name(f".{folder.name}.new"), within=within)
     run_tree = partial(threads.run, folder, seconds=WHOLE_TREE_SECONDS)
-    await run_tree(partial(_begin, folder, aside, manifest))
-    every = (chunk for _, file in manifest.files() for chunk in chunks(file.path, file.size_bytes))
+    await run_tree(partial(_create_empty_tree, folder, temporary, manifest))
+    all_chunks = (
+        chunk for _, file in manifest.files() for chunk in chunks(file.path, file.size_bytes)
+    )
     files = {file.path: file for _, file in manifest.files()}
-    for batch in batches(every):
-        await threads.run(folder, partial(_copy, staged.tree, aside, batch, files))
-    await run_tree(partial(_end, folder, aside, manifest, owner))
+    for batch in batches(all_chunks):
+        await threads.run(folder, partial(_copy, staged.tree, temporary, batch, files))
+    await run_tree(partial(_finish_and_rename, folder, temporary, manifest, owner))
 
 
-def _begin(folder: Path, aside: TreeLocation, manifest: Manifest) -> None:
+def _create_empty_tree(folder: Path, temporary: TreeLocation, manifest: Manifest) -> None:
     with translate_os_errors(folder):
         if os.path.lexists(folder):
             raise CheckpointRefused(f"{folder}: already exists; move it away first")
-        remove_tree(aside.base)  # left by an interrupted restore
-        os.mkdir(aside.base, FOLDER_MODE)
-        for parent, name in _parent_directories(aside):
+        remove_tree(temporary.base)  # left by an interrupted restore
+        os.mkdir(temporary.base, FOLDER_MODE)
+        for parent, name in _parent_directories(temporary):
             with opened_folder(parent) as into:
                 os.mkdir(name, FOLDER_MODE, dir_fd=into)
         for entry in manifest.entries:
-            above, _, name = entry.path.rpartition("/")
-            with opened_folder(aside, above) as into:
+            parent_path, _, name = entry.path.rpartition("/")
+            with opened_folder(temporary, parent_path) as into:
                 if isinstance(entry, FolderEntry):
                     os.mkdir(name, FOLDER_MODE, dir_fd=into)
                 elif isinstance(entry, LinkEntry):
                     os.symlink(entry.target, name, dir_fd=into)
             if isinstance(entry, FileEntry):
-                with opened_file(aside, entry.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL):
+                with opened_file(temporary, entry.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL):
                     pass
 
 
-def _parent_directories(aside: TreeLocation) -> list[tuple[TreeLocation, str]]:
-    """Return (parent, name) for each directory in `aside.within`, top down."""
-    names = aside.within.split("/") if aside.within else []
+def _parent_directories(temporary: TreeLocation) -> list[tuple[TreeLocation, str]]:
+    """Return (parent, name) for each directory in `temporary.within`, top down."""
+    names = temporary.within.split("/") if temporary.within else []
     return [
-        (TreeLocation(base=aside.base, within="/".join(names[:depth])), name)
+        (TreeLocation(base=temporary.base, within="/".join(names[:depth])), name)
         for depth, name in enumerate(names)
     ]
 
 
 def _copy(
     source: TreeLocation,
-    aside: TreeLocation,
+    temporary: TreeLocation,
     batch: tuple[FileChunk, ...],
     files: dict[str, FileEntry],
 ) -> None:
     for chunk in batch:
-        sha, offset_bytes = hashlib.sha256(), chunk.chunk * CHUNK_BYTES
+        sha = hashlib.sha256()
+        offset_bytes = chunk.chunk * CHUNK_BYTES
         with (
-            translate_os_errors(f"{aside}/{chunk.path}"),
-            opened_file(source, chunk.path) as give,
-            opened_file(aside, chunk.path, os.O_WRONLY) as take,
+            translate_os_errors(f"{temporary}/{chunk.path}"),
+            opened_file(source, chunk.path) as source_file,
+            opened_file(temporary, chunk.path, os.O_WRONLY) as target_file,
         ):
-            for data in read_range(give, offset_bytes, chunk.size_bytes):
+            for data in read_range(source_file, offset_bytes, chunk.size_bytes):
                 sha.update(data)
-                write_range(take, offset_bytes, data)
+                write_range(target_file, offset_bytes, data)
                 offset_bytes += len(data)
         if sha.digest() != files[chunk.path].chunk_hash(chunk.chunk):
             where = escape_name(f"{source}/{chunk.path}")
@@ -147,11 +150,13 @@ def _copy(
             )
 
 
-def _end(folder: Path, aside: TreeLocation, manifest: Manifest, owner: FileOwner | None) -> None:
+def _finish_and_rename(
+    folder: Path, temporary: TreeLocation, manifest: Manifest, owner: FileOwner | None
+) -> None:
     with translate_os_errors(folder):
         for entry in reversed(manifest.entries):  # children before parents
-            above, _, name = entry.path.rpartition("/")
-            with opened_folder(aside, above) as into:
+            parent_path, _, name = entry.path.rpartition("/")
+            with opened_folder(temporary, parent_path) as into:
                 if owner is not None:
                     ids = (owner.user_id, owner.group_id)
                     os.chown(name, *ids, dir_fd=into, follow_symlinks=False)
@@ -159,10 +164,10 @@ def _end(folder: Path, aside: TreeLocation, manifest: Manifest, owner: FileOwner
                     os.chmod(name, entry.mode, dir_fd=into)
         if owner is not None:
             ids = (owner.user_id, owner.group_id)
-            for parent, name in reversed(_parent_directories(aside)):
+            for parent, name in reversed(_parent_directories(temporary)):
                 with opened_folder(parent) as into:
                     os.chown(name, *ids, dir_fd=into, follow_symlinks=False)
-            os.chown(aside.base, *ids)  # last, so the user has no access until now
-        sync_file_system(aside)
-        aside.base.rename(folder)
+            os.chown(temporary.base, *ids)  # last, so the user has no access until now
+        sync_file_system(temporary)
+        temporary.base.rename(folder)
         sync_folder(folder.parent)

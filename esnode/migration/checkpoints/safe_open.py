@@ -17,8 +17,8 @@ from esnode.migration.checkpoints.errors import CheckpointRefused, escape_name
 FOLDER_MODE = 0o700
 FILE_MODE = 0o600
 _FOLDER = os.O_RDONLY | system.DIRECTORY
-_ONCE_BYTES = 1024 * 1024
-_PARTS_ONCE_MAX = 512
+_READ_BYTES_MAX = 1024 * 1024
+_WRITE_PARTS_MAX = 512
 """Below IOV_MAX (1024)."""
 
 
@@ -73,8 +73,8 @@ def opened_folder(place: TreeLocation, path: str = "") -> Iterator[int]:
 @contextlib.contextmanager
 def opened_file(place: TreeLocation, path: str, flags: int = os.O_RDONLY) -> Iterator[int]:
     """Open a regular file below `place`. Raises `CheckpointRefused` for other file types."""
-    above, _, name = path.rpartition("/")
-    with opened_folder(place, above) as folder:
+    parent, _, name = path.rpartition("/")
+    with opened_folder(place, parent) as folder:
         # O_NONBLOCK: a FIFO must not block the thread.
         open_flags = flags | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
         descriptor = os.open(name, open_flags, FILE_MODE, dir_fd=folder)
@@ -90,7 +90,7 @@ def read_range(descriptor: int, offset_bytes: int, size_bytes: int) -> Iterator[
     """Yield a byte range in blocks, stopping early at end of file."""
     end_bytes = offset_bytes + size_bytes
     while offset_bytes < end_bytes:
-        data = os.pread(descriptor, min(_ONCE_BYTES, end_bytes - offset_bytes), offset_bytes)
+        data = os.pread(descriptor, min(_READ_BYTES_MAX, end_bytes - offset_bytes), offset_bytes)
         if not data:
             return
         yield data
@@ -108,10 +108,10 @@ def write_range(descriptor: int, offset_bytes: int, data: bytes | memoryview) ->
 
 def write_parts(descriptor: int, offset_bytes: int, parts: Sequence[memoryview]) -> None:
     """Write buffers consecutively at an offset, without joining them."""
-    for first in range(0, len(parts), _PARTS_ONCE_MAX):
-        some = parts[first : first + _PARTS_ONCE_MAX]
-        size_bytes = sum(map(len, some))
-        written = os.pwritev(descriptor, some, offset_bytes)
+    for first in range(0, len(parts), _WRITE_PARTS_MAX):
+        batch = parts[first : first + _WRITE_PARTS_MAX]
+        size_bytes = sum(map(len, batch))
+        written = os.pwritev(descriptor, batch, offset_bytes)
         if written < size_bytes:  # disk nearly full; writing the rest raises the error
-            write_range(descriptor, offset_bytes + written, b"".join(some)[written:])
+            write_range(descriptor, offset_bytes + written, b"".join(batch)[written:])
         offset_bytes += size_bytes

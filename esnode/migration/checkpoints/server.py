@@ -109,9 +109,9 @@ class CheckpointServer:
         return parts
 
     async def _answer(self, caller: Caller, body: bytes) -> Iterable[bytes]:
-        question = decode_checkpoint_request(body)
-        is_allowed = is_token(question.token, self._secret, question.passage, caller.node_id)
-        offer = self._offers.get(question.passage)
+        request = decode_checkpoint_request(body)
+        is_allowed = is_token(request.token, self._secret, request.passage, caller.node_id)
+        offer = self._offers.get(request.passage)
         if not is_allowed or offer is None or offer.destination_id != caller.node_id:
             raise PeerFault(NO_SUCH_OFFER)
         if self._held[offer.destination_id] >= ANSWERS_MAX:
@@ -120,7 +120,7 @@ class CheckpointServer:
         self._held[offer.destination_id] += 1
         parts: _Parts | None = None
         try:
-            match question.wanted:
+            match request.wanted:
                 case ManifestRange(offset_bytes=begin, size_bytes=size):
                     parts = _Parts(offer.encoded[begin : begin + size])
                     self.sent_bytes_total += len(offer.encoded[begin : begin + size])

@@ -84,15 +84,15 @@ def sample(
     count: int = SAMPLE_COUNT,
 ) -> tuple[FileChunk, ...]:
     """Return the chunks to verify: all, or a sample seeded by the digest."""
-    every = _every_chunk(manifest)
+    all_chunks = _every_chunk(manifest)
     if manifest.content_bytes <= above_bytes:
-        return tuple(every)
+        return tuple(all_chunks)
 
     def rank(chunk: FileChunk) -> bytes:
         where = chunk.chunk.to_bytes(8, "big") + chunk.path.encode()
         return hashlib.sha256(digest + where).digest()
 
-    return tuple(heapq.nsmallest(count, every, key=rank))
+    return tuple(heapq.nsmallest(count, all_chunks, key=rank))
 
 
 def _every_chunk(manifest: Manifest) -> Iterator[FileChunk]:

@@ -79,7 +79,11 @@ class StagedCheckpoint:
 
 
 class StagingArea:
-    """Manages the checkpoint staging directory."""
+    """Manages the checkpoint staging directory.
+
+    A *claim* is a checkpoint's declared size, stored in its directory. `claim` reserves the space,
+    `settle` marks the checkpoint as complete, and `collect` deletes it.
+    """
 
     def __init__(
         self,
@@ -198,7 +202,7 @@ class StagingArea:
         Raises:
             CheckpointRefused: an entry could not be removed; the others were.
         """
-        gone: list[str] = []
+        removed: list[str] = []
         refused: CheckpointRefused | None = None
         for name in self._names():
             match = _NAME.fullmatch(name)
@@ -206,12 +210,12 @@ class StagingArea:
                 try:
                     with translate_os_errors(self.folder / name):
                         self._remove(name)
-                    gone.append(name)
+                    removed.append(name)
                 except CheckpointRefused as error:
                     refused = error
         if refused is not None:
             raise refused
-        return tuple(gone)
+        return tuple(removed)
 
     def _remove(self, name: str) -> None:
         """Rename before deleting, so a half-deleted tree is never mistaken for a checkpoint."""
@@ -228,21 +232,21 @@ class StagingArea:
 
 def check_claim(claim: DeclaredSize) -> None:
     """Validate declared sizes before downloading. Raises `CheckpointRefused`."""
-    for number, what, most in (
+    for number, what, limit in (
         (claim.manifest_bytes, "bytes", MANIFEST_BYTES_MAX),
         (claim.content_bytes, "bytes", CONTENT_BYTES_MAX),
         (claim.entries_count, "files and folders", ENTRIES_MAX),
     ):
-        if not 0 <= number <= most:
-            raise CheckpointRefused(f"checkpoint has {number} {what}; the limit is {most}")
+        if not 0 <= number <= limit:
+            raise CheckpointRefused(f"checkpoint has {number} {what}; the limit is {limit}")
 
 
 def _written_bytes(folder: Path) -> int:
     def sizes() -> Iterator[int]:
-        for above, _, names in os.walk(folder):
+        for parent, _, names in os.walk(folder):
             for name in names:
                 with contextlib.suppress(FileNotFoundError):
-                    yield os.stat(os.path.join(above, name), follow_symlinks=False).st_blocks * 512
+                    yield os.stat(os.path.join(parent, name), follow_symlinks=False).st_blocks * 512
 
     return sum(sizes())
 

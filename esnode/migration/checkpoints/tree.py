@@ -91,6 +91,7 @@ def scan_tree(place: TreeLocation, owner_id: int | None = None) -> TreeScan:
         CheckpointRefused: an entry is not allowed in a checkpoint.
     """
     entries: list[FoundFile | FolderEntry | LinkEntry] = []
+    # For each inode with several names: a path, the names found, and the names that exist.
     names_seen: dict[tuple[int, int], tuple[str, int, int]] = {}
     with translate_os_errors(place), opened_folder(place) as top:
         device = os.fstat(top).st_dev
@@ -102,8 +103,8 @@ def scan_tree(place: TreeLocation, owner_id: int | None = None) -> TreeScan:
                 line = f"{place}: holds more than {ENTRIES_MAX} files and folders; pack them first"
                 raise CheckpointRefused(line)
             if isinstance(entry, FoundFile) and status.st_nlink > 1:
-                _, count, _ = names_seen.get((status.st_dev, status.st_ino), ("", 0, 0))
                 key = (status.st_dev, status.st_ino)
+                _, count, _ = names_seen.get(key, ("", 0, 0))
                 names_seen[key] = (entry.path, count + 1, status.st_nlink)
     for path, count, link_count in names_seen.values():
         if count < link_count:
@@ -124,10 +125,10 @@ def _check_owner(
 
 
 def _walk(
-    location: TreeLocation, folder: int, above: str, device: int
+    location: TreeLocation, folder: int, prefix: str, device: int
 ) -> Iterator[tuple[FoundFile | FolderEntry | LinkEntry, os.stat_result]]:
     for name in sorted(os.listdir(folder)):
-        path = f"{above}{name}"
+        path = f"{prefix}{name}"
         if (fault := fault_of_path(path)) is not None:
             raise _refused(location, path, fault)
         status = os.stat(name, dir_fd=folder, follow_symlinks=False)
@@ -191,7 +192,8 @@ def batches(of: Iterable[FileChunk]) -> Iterator[tuple[FileChunk, ...]]:
     for chunk in of:
         if batch and (held_bytes + chunk.size_bytes > CHUNK_BYTES or len(batch) == PIECES_AT_ONCE):
             yield tuple(batch)
-            batch, held_bytes = [], 0
+            batch = []
+            held_bytes = 0
         batch.append(chunk)
         held_bytes += chunk.size_bytes
     if batch:
@@ -215,12 +217,12 @@ async def hash_all(
     def hash_batch(batch: tuple[FileChunk, ...]) -> list[bytes]:
         return [hash_chunk(place, chunk, marks.get(chunk.path)) for chunk in batch]
 
-    async def hash_on() -> None:
+    async def worker() -> None:
         for batch in waiting:
             actual = await threads.run(place, partial(hash_batch, batch))
             hashes.update(zip(batch, actual, strict=True))
 
-    await blocking.run_workers(hash_on, count=HASHERS_COUNT)
+    await blocking.run_workers(worker, count=HASHERS_COUNT)
     return hashes
 
 
@@ -233,14 +235,14 @@ async def hash_tree(
         CheckpointRefused: the tree is invalid or changed during hashing.
     """
     scan = partial(scan_tree, place, owner_id)
-    seen = await threads.run(place, scan, seconds=SURVEY_SECONDS)
-    marks = {file.path: file.mark for file in seen.files()}
+    scanned = await threads.run(place, scan, seconds=SURVEY_SECONDS)
+    marks = {file.path: file.mark for file in scanned.files()}
     to_hash = (chunk for path, mark in marks.items() for chunk in chunks(path, mark.size_bytes))
     hashes = await hash_all(place, to_hash, marks, threads)
     by_path: dict[str, bytearray] = {path: bytearray() for path in marks}
     for chunk in sorted(hashes, key=lambda chunk: chunk.chunk):
         by_path[chunk.path] += hashes[chunk]
-    entries = tuple(_entry(entry, by_path) for entry in seen.found)
+    entries = tuple(_entry(entry, by_path) for entry in scanned.found)
     finish = partial(_finish, place, entries, marks, scan)
     return await threads.run(place, finish, seconds=SURVEY_SECONDS)
 
@@ -267,10 +269,9 @@ def _finish(
         encoded = encode_manifest(manifest)
     except Malformed as error:
         raise CheckpointRefused(f"{location}: {error}") from None
-    again = {file.path: file.mark for file in scan().files()}
-    if again != marks:
-        paths = sorted(set(again) ^ set(marks)) or sorted(
-            path for path in marks if again[path] != marks[path]
-        )
-        raise changed(location, paths[0])
+    rescanned = {file.path: file.mark for file in scan().files()}
+    if rescanned != marks:
+        paths = set(rescanned) ^ set(marks)  # added or removed
+        paths = paths or {path for path in marks if rescanned[path] != marks[path]}
+        raise changed(location, min(paths))
     return HashedTree(manifest=manifest, encoded=encoded, digest=digest_of(encoded), marks=marks)

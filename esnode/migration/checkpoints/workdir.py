@@ -112,7 +112,7 @@ class WorkdirSwap:
 def restore_times(homes: Mapping[Key, WorkdirSwap]) -> dict[Key, float | None]:
     """Return when each checkpoint was installed; None if not installed or unknown."""
     found: dict[Key, float | None] = dict.fromkeys(homes)
-    for key, home in homes.items():
+    for key, swap in homes.items():
         with contextlib.suppress(CheckpointRefused):
-            found[key] = home.laid_unix_seconds()
+            found[key] = swap.laid_unix_seconds()
     return found

@@ -74,10 +74,10 @@ class CheckpointWriter:
                 self._make_file(entry)
 
     def _make_folder(self, location: TreeLocation, path: str) -> None:
-        above, _, name = path.rpartition("/")
+        parent, _, name = path.rpartition("/")
         with (
             translate_os_errors(f"{location}/{path}"),
-            opened_folder(location, above) as folder,
+            opened_folder(location, parent) as folder,
             contextlib.suppress(FileExistsError),
         ):
             os.mkdir(name, FOLDER_MODE, dir_fd=folder)
@@ -124,8 +124,11 @@ class CheckpointWriter:
         """Read chunks back and return those with a hash mismatch."""
         wrong = []
         for chunk in complete:
-            path, size_bytes = self._file(chunk[0]).path, self._file(chunk[0]).chunk_bytes(chunk[1])
-            file_chunk = FileChunk(path=path, chunk=chunk[1], size_bytes=size_bytes)
+            entry, index = chunk
+            file = self._file(entry)
+            path = file.path
+            size_bytes = file.chunk_bytes(index)
+            file_chunk = FileChunk(path=path, chunk=index, size_bytes=size_bytes)
             if hash_chunk(self._tree, file_chunk) != self.hash_of(chunk):
                 wrong.append(chunk)
             elif size_bytes == CHUNK_BYTES:
@@ -146,10 +149,10 @@ class CheckpointWriter:
         """Create symlinks, check the tree and sync it. Raises `ManifestMismatch`."""
         for entry in self.manifest.entries:
             if isinstance(entry, LinkEntry):
-                above, _, name = entry.path.rpartition("/")
+                parent, _, name = entry.path.rpartition("/")
                 with (
                     translate_os_errors(f"{self._tree}/{entry.path}"),
-                    opened_folder(self._tree, above) as folder,
+                    opened_folder(self._tree, parent) as folder,
                     contextlib.suppress(FileExistsError),
                 ):
                     os.symlink(entry.target, name, dir_fd=folder)

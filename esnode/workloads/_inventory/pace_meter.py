@@ -38,7 +38,12 @@ class _Mark(NamedTuple):
 
 
 class PaceMeter:
-    """Turns step reports and GPU readings into a `Pace`."""
+    """Turns step reports and GPU readings into a `Pace`.
+
+    Each snapshot with progress becomes a `_Mark`. The latest marks (`_recent`) give the current
+    rate. Marks at an unchanged power limit also fill `_window`, and each full window adds one
+    measurement to the table of speeds by limit.
+    """
 
     def __init__(self, unit: str, *, is_timed: bool) -> None:
         self.unit = unit

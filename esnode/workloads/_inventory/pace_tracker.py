@@ -16,10 +16,14 @@ _COUNTER_MAX = 1e15
 
 def work_total(app: AppReading | None) -> float | None:
     """Return the progress counter, else generated tokens, else prompt tokens."""
-    if app is None or app.progress_total is not None:
-        return None if app is None else app.progress_total
+    if app is None:
+        return None
+    if app.progress_total is not None:
+        return app.progress_total
     generated = sum(count.tokens_total for count in app.tokens if count.kind != "prompt")
-    return generated or (sum(count.tokens_total for count in app.tokens) if app.tokens else None)
+    if generated:
+        return generated
+    return sum(count.tokens_total for count in app.tokens) if app.tokens else None
 
 
 def scraped_at_seconds(app: AppReading, snapshot: Snapshot) -> float | None:
@@ -55,6 +59,8 @@ class PaceTracker:
 
 
 class _Run:
+    """The sources and the meter of one workload on one set of GPUs."""
+
     def __init__(self) -> None:
         self._hook = HookSource()
         self._counter = CounterSource()

@@ -137,7 +137,8 @@ def _options_in(word: str, switches: Collection[str]) -> Iterator[Option]:
         yield Option(name, value if has_value else None)
         return
     for index, letter in enumerate(word[1:], start=2):
-        name, rest = f"-{letter}", word[index:]
+        name = f"-{letter}"
+        rest = word[index:]
         if name in switches and not rest.startswith("="):
             yield Option(name)
         else:

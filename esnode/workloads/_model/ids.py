@@ -19,7 +19,8 @@ class BadJobId(Exception):
 
 def make_job_id(unix_seconds: float, rng: random.Random) -> JobId:
     """Generate a job id."""
-    number = (int(unix_seconds * 1000) & (1 << 48) - 1) << 80 | rng.getrandbits(80)
+    milliseconds = int(unix_seconds * 1000) % 2**48
+    number = milliseconds << 80 | rng.getrandbits(80)
     letters = [_ALPHABET[number >> shift & 31] for shift in range(125, -1, -5)]
     return JobId("".join(letters))
 

@@ -140,7 +140,9 @@ class Job:
     def shown_end_unix_seconds(self) -> float | None:
         """When the job ended or left the node; an outage does not delay that."""
         has_exit = self.ended_unix_seconds is not None and self.phase is not Phase.GONE
-        return (has_exit and self.exited_unix_seconds) or self.ended_unix_seconds
+        if has_exit and self.exited_unix_seconds:
+            return self.exited_unix_seconds
+        return self.ended_unix_seconds
 
     @property
     def first_submitted_unix_seconds(self) -> float | None:

@@ -1,7 +1,8 @@
 """The write-ahead journal of jobs.
 
-Writes are serialized; `add` either persists its records or has no effect. A torn tail is truncated
-and reported. An inconsistent or newer-format journal is left untouched, and no job starts.
+Invariant: `table` shows only what a restarted agent would read back. Writes are serialized, and
+`add` either persists its records or has no effect. A torn tail is truncated and reported. An
+inconsistent or newer-format journal is left untouched, and no job starts.
 """
 
 import contextlib
@@ -95,8 +96,8 @@ class JobJournal:
 
     async def _compact(self) -> None:
         """Rewrite the journal with one record per job; a failed write leaves it unchanged."""
-        summed = self.table.sum_up(self._unix_clock())
-        data = list(map(encode_record, summed))
+        snapshots = self.table.sum_up(self._unix_clock())
+        data = list(map(encode_record, snapshots))
         with contextlib.suppress(StorageError), trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(self._file.replace, data)
-            self._records_count = len(summed)
+            self._records_count = len(snapshots)

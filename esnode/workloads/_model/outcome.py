@@ -1,4 +1,11 @@
-"""Decides whether a job whose exit is confirmed has ended or is requeued."""
+"""Decides whether a job whose exit is confirmed has ended or is requeued. No I/O.
+
+An *attempt* is one run of a job on one node. An exit is the job's *own* if no stop signal,
+checkpoint signal or reboot caused it.
+
+Invariant: only the job's own exit with code 0 is a success. An attempt that has run is repeated
+only after a stop that asked for that, or if the spec allows a restart after an interruption.
+"""
 
 from cluster.base.structs import dataclass, replace
 from esnode.workloads._model.checkpoint_evidence import (
@@ -76,16 +83,17 @@ class AttemptEnd:
 
 def is_requeued(job: Job, end: AttemptEnd) -> bool:
     """Whether the job may run again, here or on another node, without a user's request."""
-    return _result(*_apart_from_shutdown(job, end)) is None
+    return _result(*_adjust_for_shutdown(job, end)) is None
 
 
 def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) -> AnyRecord:
     """Build the journal record for an ended attempt."""
-    job, end = _apart_from_shutdown(job, end)
+    job, end = _adjust_for_shutdown(job, end)
     result = _result(job, end)
     loss = _progress_lost(job, end, result)
     evidence = _evidence(job, end)
     if result is None:
+        delay_seconds = 0.0 if end.has_run else START_RETRY_SECONDS
         return Stopped(
             job=job.id,
             epoch=job.epoch,
@@ -93,8 +101,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
             reason=_joined(end.reason if job.stop is None else job.stop.reason, loss),
             progress_lost=loss,
             checkpoint=evidence,
-            not_before_unix_seconds=now_unix_seconds
-            + (0.0 if end.has_run else START_RETRY_SECONDS),
+            not_before_unix_seconds=now_unix_seconds + delay_seconds,
             promised_by_unix_seconds=0.0 if job.stop is None else job.stop.promised_by_unix_seconds,
             energy_joules=end.energy_joules,
             tokens=end.tokens,
@@ -107,7 +114,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
         epoch=job.epoch,
         at_unix_seconds=now_unix_seconds,
         result=result,
-        reason=_joined(_joined(_why_over(job, end), loss), end.warning),
+        reason=_joined(_joined(_end_reason(job, end), loss), end.warning),
         progress_lost=loss,
         checkpoint=evidence,
         is_final=end.is_fenced,
@@ -135,7 +142,7 @@ def shutdown_record(job: Job, now_unix_seconds: float, monotonic_seconds: float)
     return replace(stop, shutdown_monotonic_seconds=monotonic_seconds)
 
 
-def _apart_from_shutdown(job: Job, end: AttemptEnd) -> tuple[Job, AttemptEnd]:
+def _adjust_for_shutdown(job: Job, end: AttemptEnd) -> tuple[Job, AttemptEnd]:
     """A shutdown interrupts the attempts that outlast its start, and changes no earlier exit."""
     stop = job.stop
     if stop is None or stop.shutdown_monotonic_seconds is None:
@@ -147,7 +154,10 @@ def _apart_from_shutdown(job: Job, end: AttemptEnd) -> tuple[Job, AttemptEnd]:
     if stop.by != BY_SHUTDOWN:
         return job, end
     keeps_reason = end.is_own or end.is_time_up or end.is_fenced or end.reason in _KILLED
-    return replace(job, stop=None), end if keeps_reason else replace(end, reason=SHUT_DOWN)
+    if not keeps_reason:
+        end = replace(end, reason=SHUT_DOWN)
+    # Nobody asked for this stop, so the attempt is judged as an interruption.
+    return replace(job, stop=None), end
 
 
 def _result(job: Job, end: AttemptEnd) -> Result | None:
@@ -165,6 +175,7 @@ def _result(job: Job, end: AttemptEnd) -> Result | None:
         return Result.STOPPED
     if end.is_own:
         return Result.FAILED
+    # The start failed for a temporary reason, so a retry repeats no work.
     if not end.has_run:
         return None
     return None if may_restart_after_interruption(job) else Result.INTERRUPTED
@@ -182,7 +193,7 @@ def may_restart_after_interruption(job: Job) -> bool:
     return job.spec.may_move or job.spec.restart_policy != "never"
 
 
-def _why_over(job: Job, end: AttemptEnd) -> str:
+def _end_reason(job: Job, end: AttemptEnd) -> str:
     if job.stop is None or (end.is_own and end.exit_code == 0):
         return end.reason
     by = f" ({job.stop.by})" if job.stop.by else ""

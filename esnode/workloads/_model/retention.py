@@ -70,11 +70,13 @@ class RetentionClock:
 
 def expiry_records(job_table: JobTable, seen: RetentionClock) -> tuple[JobExpired, ...]:
     """Return expiry records for jobs past retention, oldest first."""
-    over = sorted((job for job in job_table if _is_over(job)), key=lambda job: _order(job, seen))
-    excess = len(over) - ENDED_KEPT_MAX
+    finished = sorted(
+        (job for job in job_table if _is_over(job)), key=lambda job: _order(job, seen)
+    )
+    excess = len(finished) - ENDED_KEPT_MAX
     return tuple(
         JobExpired(job=job.id, epoch=job.epoch, at_unix_seconds=seen.last_unix_seconds)
-        for number, job in enumerate(over)
+        for number, job in enumerate(finished)
         if (age_seconds := seen.age_seconds(job)) > ENDED_KEPT_SECONDS
         or (number < excess and not _is_kept_in_full(job) and age_seconds > RECENT_SECONDS)
     )
@@ -98,8 +100,8 @@ async def run_retention(
     while True:
         await trio.sleep(POLL_SECONDS)
         now = unix_clock()
-        over = [job.id for job in journal.table if _is_over(job)]
-        clock = clock.at(now, over, expiry.advance(trio.current_time(), now))
+        finished = [job.id for job in journal.table if _is_over(job)]
+        clock = clock.at(now, finished, expiry.advance(trio.current_time(), now))
         if clock.total_seconds - stored.total_seconds > KEEP_SECONDS:
             stored = clock
             await trio.to_thread.run_sync(_write, path, clock, abandon_on_cancel=True)

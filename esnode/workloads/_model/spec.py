@@ -56,20 +56,20 @@ def _key(
     path: str,
     metavar: str,
     parse: Callable[[Any], object],
-    reason: str,
+    description: str,
     default: object = MISSING,
     **release: object,
 ) -> Any:
-    about = {
+    metadata = {
         "path": path,
         "metavar": metavar,
         "parse": values.not_none(parse),
-        "why": reason,
+        "why": description,
         **release,
     }
     if default is MISSING:
-        return field(metadata={"spec": about})
-    return field(default=default, metadata={"spec": about})
+        return field(metadata={"spec": metadata})
+    return field(default=default, metadata={"spec": metadata})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -385,9 +385,9 @@ class JobSpec:
         return self.may_run_again or self.adapter == "engine"
 
 
-def _spec_key(of: Any) -> SpecKey:
-    about = cast("dict[str, Any]", of.metadata["spec"])
-    return SpecKey(attribute=of.name, default=of.default, **about)
+def _spec_key(definition: Any) -> SpecKey:
+    metadata = cast("dict[str, Any]", definition.metadata["spec"])
+    return SpecKey(attribute=definition.name, default=definition.default, **metadata)
 
 
 KEYS: dict[str, SpecKey] = {key.path: key for key in map(_spec_key, fields(JobSpec))}

@@ -99,33 +99,33 @@ def spec_of(document: object) -> JobSpec:
     """Parse a spec from a decoded document. Raises `SpecRefused`."""
     if not isinstance(document, Mapping):
         raise SpecRefused(("is not a mapping; the smallest spec is `name:` and `command:`",))
-    lines: list[str] = []
+    errors: list[str] = []
     values: dict[str, Any] = {}
-    for path, value in _flat(document, "", lines):
+    for path, value in _flatten(document, "", errors):
         if path in values:  # `devices.gpu: 1` beside `devices: {gpu: 2}`
-            lines.append(f"{path}: duplicate key; keep one")
+            errors.append(f"{path}: duplicate key; keep one")
         values[path] = value
-    read: dict[str, Any] = {}
+    parsed: dict[str, Any] = {}
     for path, value in values.items():
-        if len(lines) > ERRORS_MAX:
+        if len(errors) > ERRORS_MAX:
             break
         spec_key = KEYS.get(path)
         if spec_key is None:
-            lines.append(_unknown_line(path, value))
+            errors.append(_unknown_line(path, value))
             continue
         try:
-            read[spec_key.attribute] = spec_key.parse(value)
+            parsed[spec_key.attribute] = spec_key.parse(value)
         except BadValue as bad:
             shown = "" if path == "environment" else f"{_shown(value)} "  # may contain secrets
-            lines.append(f"{path}: {shown}{bad}")
-    lines += [
+            errors.append(f"{path}: {shown}{bad}")
+    errors += [
         f"{key.path}: is missing; add `{key.path}: {key.metavar}`"
-        for key in _needed()
+        for key in _required_keys()
         if key.path not in values
     ]
-    if lines:
-        raise SpecRefused(tuple(first_errors(lines)))
-    spec = JobSpec(**read)
+    if errors:
+        raise SpecRefused(tuple(first_errors(errors)))
+    spec = JobSpec(**parsed)
     if contradictions := tuple(_contradictions(spec)):
         raise SpecRefused(contradictions)
     return spec
@@ -138,11 +138,11 @@ def document_of(spec: JobSpec) -> dict[str, Any]:
         value = getattr(spec, key.attribute)
         if not key.is_needed and value == key.default:
             continue
-        *above, last = key.path.split(".")
-        place = document
-        for name in above:
-            place = place.setdefault(name, {})
-        place[last] = plain_value(key, value)
+        *parents, last = key.path.split(".")
+        section = document
+        for name in parents:
+            section = section.setdefault(name, {})
+        section[last] = plain_value(key, value)
     return document
 
 
@@ -233,21 +233,23 @@ def plain_value(one: SpecKey, value: Any) -> Any:
     return list(value) if isinstance(value, tuple) else value
 
 
-def _flat(document: Mapping[Any, Any], above: str, lines: list[str]) -> Iterator[tuple[str, Any]]:
+def _flatten(
+    document: Mapping[Any, Any], prefix: str, errors: list[str]
+) -> Iterator[tuple[str, Any]]:
     groups = {path.partition(".")[0] for path in KEYS if "." in path}
     for name, value in document.items():
-        path = f"{above}{name}"
-        if not above and path in groups:
+        path = f"{prefix}{name}"
+        if not prefix and path in groups:
             if isinstance(value, Mapping):
-                yield from _flat(value, f"{path}.", lines)
+                yield from _flatten(value, f"{path}.", errors)
             else:
                 inside = [key.partition(".")[2] for key in KEYS if key.startswith(f"{path}.")]
-                lines.append(f"{path}: {_shown(value)} is not a mapping of {', '.join(inside)}")
+                errors.append(f"{path}: {_shown(value)} is not a mapping of {', '.join(inside)}")
         else:
             yield path, value
 
 
-def _needed() -> Iterator[SpecKey]:
+def _required_keys() -> Iterator[SpecKey]:
     return (key for key in KEYS.values() if key.is_needed)
 
 

@@ -1,7 +1,12 @@
 """Job state replayed from the journal.
 
-Rejects transitions that could run a job twice: a start without ownership, a repeated ownership
-transfer, or a decreasing epoch.
+The *epoch* of a job rises with each change of owner. The phases change like this:
+
+- On one node: QUEUED, RUNNING, perhaps STOPPING, and then ENDED or QUEUED again.
+- On the source of a migration: QUEUED, HANDED, and then GONE, or QUEUED if the job is declined.
+
+Invariant: no record is accepted that could run a job twice, such as a start without ownership, a
+repeated ownership transfer, or a decreasing epoch.
 """
 
 import json
@@ -74,11 +79,11 @@ class JobTable:
         changed: dict[JobId, Job | None] = {}
         for pending in (record, *later):
             before = changed.get(pending.job, self._jobs.get(pending.job))
-            changed[pending.job] = _after(before, pending)
+            changed[pending.job] = _apply_record(before, pending)
 
     def apply(self, record: AnyRecord) -> Job | None:
         """Apply a persisted record and return the updated job. Raises `InvalidJobTransition`."""
-        after = _after(self._jobs.get(record.job), record)
+        after = _apply_record(self._jobs.get(record.job), record)
         if after is None:
             del self._jobs[record.job]
         else:
@@ -95,7 +100,12 @@ class JobTable:
         )
 
 
-def _after(job: Job | None, record: AnyRecord) -> Job | None:
+def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
+    """Return the job after a record; None once it has expired.
+
+    The order of the cases matters: first the records that create a job, then those that name
+    another epoch, and last those that must be of the current epoch.
+    """
     match record:
         case JobSnapshot():
             _check_new(job, record)
@@ -419,10 +429,14 @@ def _state_of(job: Job) -> str:
     return json.dumps(document, separators=(",", ":"))
 
 
-def _built(kind: type[T], values: dict[str, Any]) -> T:
+def _build(kind: type[T], values: dict[str, Any]) -> T:
     """Build a dataclass, ignoring fields added by later versions."""
     known = {definition.name for definition in fields(kind)}
     return kind(**{name: value for name, value in values.items() if name in known})
+
+
+def _stop_of(document: dict[str, Any]) -> StopRequested:
+    return _build(StopRequested, {**document, "purpose": StopPurpose(document["purpose"])})
 
 
 def job_of(state: str) -> Job:
@@ -439,12 +453,11 @@ def job_of(state: str) -> Job:
             "gpus": tuple(document["gpus"]),
             "moved_unix_seconds": tuple(document.get("moved_unix_seconds", ())),
             "spec": None if spec is None else _stored_spec(spec),
-            "owner": _built(Owner, {**owner, "groups": tuple(owner["groups"])}),
+            "owner": _build(Owner, {**owner, "groups": tuple(owner["groups"])}),
             "result": None if result is None else Result(result),
-            "checkpoint": evidence and _built(CheckpointEvidence, evidence),
-            "stop": stop
-            and _built(StopRequested, {**stop, "purpose": StopPurpose(stop["purpose"])}),
+            "checkpoint": evidence and _build(CheckpointEvidence, evidence),
+            "stop": stop and _stop_of(stop),
         }
-        return _built(Job, document)
+        return _build(Job, document)
     except (ValueError, KeyError, TypeError, SpecRefused) as error:
         raise InvalidJobTransition(f"a job snapshot cannot be read: {error}") from None

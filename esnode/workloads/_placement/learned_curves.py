@@ -35,7 +35,12 @@ class OwnCurve(NamedTuple):
 
 
 class LearnedCurves:
-    """Curves from counted steps and the power optimizer, and running jobs' uncapped draw."""
+    """What is known of each job's speed at a given power limit.
+
+    The sources, best first: the steps counted for this run or an earlier one (`runs`), the power
+    optimizer's measurement (`measured`), and an assumed curve that is fitted to the job's uncapped
+    draw. Peers contribute their speeds on other GPU models.
+    """
 
     def __init__(self, draws: UncappedDraws | None = None, site: Points = ()) -> None:
         self.site = site
@@ -58,7 +63,9 @@ class LearnedCurves:
         others = [item for item in self.measured.items() if item[0] != key]
         self.measured = dict([*others, (key, curve)][-CURVES_MAX:])
         ids = self._tuned_ids | {key: job.id}
-        self._tuned_ids = {kept: ids[kept] for kept in self.measured if kept in ids}
+        self._tuned_ids = {
+            stored_key: ids[stored_key] for stored_key in self.measured if stored_key in ids
+        }
 
     def observe(self, snapshot: Snapshot, running: Iterable[Job]) -> None:
         """Track the uncapped draw of each job's first GPU."""

@@ -64,7 +64,13 @@ SCHEMA = "esnode.job_explained/1"
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class LocalScheduler:
-    """The scheduler for one node."""
+    """The scheduler for one node.
+
+    `machine` builds the node's capacity from telemetry and the journal, and `decide` applies the
+    rules of `esnode.workloads.scheduler` to it and the queue. The caller carries the decisions out.
+    `keep_place` and `promise_room` reserve capacity for an inbound job, which counts as running
+    until `drop_place`.
+    """
 
     node: Callable[[], NodeName]
     power: Callable[[], PowerHeadroom]
@@ -148,7 +154,9 @@ class LocalScheduler:
         age_seconds = oldest_age_seconds(snapshot)
         priorities = {request.job: request.priority for request in ready}
         is_off = self.is_preemption_off
-        why_off = reason if (reason == _PREEMPTION_OFF if is_off is None else is_off) else ""
+        if is_off is None:
+            is_off = reason == _PREEMPTION_OFF
+        why_off = reason if is_off else ""
         for decision in decisions:
             job_id = JobId(decision.job)
             match decision:
@@ -164,6 +172,7 @@ class LocalScheduler:
                         preemption_request_of(decision, job_table, age_seconds=age_seconds)
                     )
                     waits[job_id] = decision.lines
+        # Plan again with preemption allowed, so that a waiting job can say what it would preempt.
         if not may_preempt and not why_off:
             preemptions += [
                 preemption_request_of(decision, job_table, age_seconds=age_seconds)
@@ -262,12 +271,9 @@ class LocalScheduler:
     ) -> NodeCapacity:
         """Return the node's capacity with preemptible GPUs marked."""
         machine = self.machine(job_table, snapshot, now)
-        may_preempt = not self.why_no_preemption()
-        return (
-            with_preemptible_gpus(machine, self._history(), self.policy, now)
-            if may_preempt
-            else machine
-        )
+        if self.why_no_preemption():
+            return machine
+        return with_preemptible_gpus(machine, self._history(), self.policy, now)
 
     def promise_room(
         self, job: Job, job_table: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
@@ -453,7 +459,8 @@ def _without(job: Job, machine: NodeCapacity) -> NodeCapacity:
     released = release(machine, [job.id])
     if machine.power.bound_watts is not None:
         return released  # under a cap, guaranteed power counts instead of draw
-    gpus = (replace(gpu, draw_watts=gpu.idle_watts) for gpu in released.gpus)
-    pairs = zip(released.gpus, gpus, strict=True)
-    own = tuple(idle if gpu.uuid in job.gpus else gpu for gpu, idle in pairs)
-    return replace(released, gpus=own)
+    gpus = tuple(
+        replace(gpu, draw_watts=gpu.idle_watts) if gpu.uuid in job.gpus else gpu
+        for gpu in released.gpus
+    )
+    return replace(released, gpus=gpus)

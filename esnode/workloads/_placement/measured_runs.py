@@ -80,14 +80,14 @@ class MeasuredRuns:
 
 def _merged(earlier: Sequence[Level], present: tuple[Level, ...]) -> tuple[Level, ...]:
     """Add a run's earlier levels at other limits, unless its speed at a common limit changed."""
-    kept = []
+    still_valid = []
     for old in earlier:
         new = min(present, key=lambda level: abs(level.limit_ratio - old.limit_ratio))
         if abs(new.limit_ratio - old.limit_ratio) > LIMIT_TOLERANCE_RATIO:
-            kept.append(old)
+            still_valid.append(old)
         elif len(present) == 1 and abs(new.per_second / old.per_second - 1) > CHANGE_RATIO:
             return present
-    return tuple(sorted((*kept, *present)))
+    return tuple(sorted((*still_valid, *present)))
 
 
 def _model_speed(job: Job, pace: Pace, gpus: Sequence[GpuReading]) -> ModelSpeed | None:

@@ -44,9 +44,9 @@ def missing_files(spec: JobSpec, paths: tuple[str, ...]) -> str:
     # A relative path may appear when a checkpoint is restored.
     if all(os.path.isabs(place) and _is_absent(place) for place in places):
         return NO_PROGRAM
-    return (
-        "a path in the job's command or workdir is missing" if any(map(_is_absent, paths)) else ""
-    )
+    if any(map(_is_absent, paths)):
+        return "a path in the job's command or workdir is missing"
+    return ""
 
 
 def _mismatch(spec: JobSpec, gpu: GpuCapacity, machine: NodeCapacity) -> str:

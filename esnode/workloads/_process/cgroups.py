@@ -84,21 +84,23 @@ def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
     That is at the top level, or else below the agent's systemd unit, which needs Delegate=yes.
     """
     own = _own_groups() if own is None else own
-    if groups := _beside_unit(root, own):
+    if groups := _top_level_groups(root, own):
         return groups
     for mount in (root, root / "unified"):
-        parent = mount / _below(own, "")
+        parent = mount / _parent_path(own, "")
         if (mount / "cgroup.controllers").exists() and _can_make(parent):
-            _pass_controllers_on(mount, parent, own)
-            passed = _read(parent / "cgroup.subtree_control").split()
-            missing = [name for name in V2_CONTROLLERS if name not in passed]
-            others = _v1_parents(root, own, ("cpu", "cpuacct", "memory")) if missing else ()
-            lines = "" if others or not missing else f"no limits: {parent} has no {missing[0]}"
-            has_memory = "memory" in passed or _has_v1_memory(others)
+            _enable_controllers(mount, parent, own)
+            enabled = _read(parent / "cgroup.subtree_control").split()
+            missing = [name for name in V2_CONTROLLERS if name not in enabled]
+            v1_parents = _v1_parents(root, own, ("cpu", "cpuacct", "memory")) if missing else ()
+            limitation = (
+                "" if v1_parents or not missing else f"no limits: {parent} has no {missing[0]}"
+            )
+            has_memory = "memory" in enabled or _has_v1_memory(v1_parents)
             return Cgroups(
                 kind="v2",
-                parents=(parent, *others),
-                reason=lines,
+                parents=(parent, *v1_parents),
+                reason=limitation,
                 why_no_memory_limit="" if has_memory else _why_no_memory(parent),
             )
     parents = _v1_parents(root, own, V1_CONTROLLERS)
@@ -109,22 +111,22 @@ def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
     return Cgroups(kind="none", reason=reason, why_no_memory_limit=f"the agent {reason}")
 
 
-def _beside_unit(root: Path, own: str) -> Cgroups | None:
+def _top_level_groups(root: Path, own: str) -> Cgroups | None:
     """Return a top-level parent on cgroup v2, if jobs below the agent's unit could have no limits.
 
-    See `_pass_controllers_on`. systemd leaves alone a cgroup that is no unit's.
+    See `_enable_controllers`. systemd leaves alone a cgroup that is no unit's.
     """
-    below_unit = root / _below(own, "")
+    below_unit = root / _parent_path(own, "")
     parent = root / PARENT
     if below_unit == parent or f".service/{_SUBGROUP}" in own:
         return None
     if "memory" not in _read(root / "cgroup.controllers").split() or not _can_make(parent):
         return None
-    _pass_controllers_on(root, parent, own)
-    passed = _read(parent / "cgroup.subtree_control").split()
-    if "memory" not in passed:
+    _enable_controllers(root, parent, own)
+    enabled = _read(parent / "cgroup.subtree_control").split()
+    if "memory" not in enabled:
         return None
-    reason = "" if "cpu" in passed else f"no limits: {parent} has no cpu"
+    reason = "" if "cpu" in enabled else f"no limits: {parent} has no cpu"
     return Cgroups(kind="v2", parents=(parent,), reason=reason, earlier_parents=(below_unit,))
 
 
@@ -147,13 +149,13 @@ def _v1_parents(root: Path, own: str, names: Sequence[str]) -> tuple[Path, ...]:
     for name in names:
         mount = root / name
         if (mount / "cgroup.procs").exists():
-            parent = mount.resolve() / _below(own, name)
+            parent = mount.resolve() / _parent_path(own, name)
             if _can_make(parent):
                 parents[parent] = None
     return tuple(parents)
 
 
-def _pass_controllers_on(mount: Path, parent: Path, own: str) -> None:
+def _enable_controllers(mount: Path, parent: Path, own: str) -> None:
     """Enable controllers for child cgroups.
 
     A systemd unit's cgroup must then stay empty, so systemd could not restart the agent unless it
@@ -167,7 +169,7 @@ def _pass_controllers_on(mount: Path, parent: Path, own: str) -> None:
                     _try_write(setting, f"+{name}")
 
 
-def _below(own: str, controller: str) -> str:
+def _parent_path(own: str, controller: str) -> str:
     """Return the parent path: below the agent's systemd unit, or at the top level."""
     for line in own.splitlines():
         _, names, path = line.split(":", 2)
@@ -199,7 +201,7 @@ def pids_in(paths: Sequence[Path]) -> tuple[int, ...]:
     """List the pids in these cgroups, recursively, ignoring removed ones. Raises `OSError`."""
     pids: dict[int, None] = {}
     for path in paths:
-        for folder in _with_all_below(str(path)):
+        for folder in _with_descendants(str(path)):
             try:
                 text = _content(f"{folder}/cgroup.procs")
             except OSError as error:
@@ -210,7 +212,7 @@ def pids_in(paths: Sequence[Path]) -> tuple[int, ...]:
     return tuple(pids)
 
 
-def _with_all_below(path: str) -> Iterable[str]:
+def _with_descendants(path: str) -> Iterable[str]:
     """Return a directory and its descendants; the link count avoids a walk on most polls."""
     try:
         is_alone = os.stat(path).st_nlink == 2  # no subdirectories

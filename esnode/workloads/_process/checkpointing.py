@@ -64,11 +64,20 @@ class _Request(msgspec.Struct, frozen=True, kw_only=True):
         until = monotonic_seconds() if state is None else state.written_monotonic_seconds
         if until is not None and self.at_monotonic_seconds is not None:
             return until - self.at_monotonic_seconds
-        return ((state and state.ended_unix_seconds) or unix_seconds()) - self.at_unix_seconds
+        ended_unix_seconds = state and state.ended_unix_seconds
+        return (ended_unix_seconds or unix_seconds()) - self.at_unix_seconds
 
 
 class Checkpointer:
-    """The checkpoint requests of one attempt of a job."""
+    """The checkpoint requests of one attempt of a job.
+
+    `request` sends a request, and `may_stop` is polled until the save is over. After the exit,
+    `outcome` judges whether the job saved. Apart from any request, `refresh` tracks when the job
+    last saved.
+
+    The evidence of a save is, best first: the training hook's report, a new version of the job's
+    ready file, or a newer file in the checkpoint directory.
+    """
 
     def __init__(self, job: Job, folder: Path, container: Container | None = None) -> None:
         assert job.spec is not None
@@ -158,10 +167,10 @@ class Checkpointer:
 
     def _signal(self, state: launch.SupervisorState | None) -> None:
         number = signal.Signals[f"SIG{self._spec.checkpoint_signal}"]
-        either = {number, signal.Signals[f"SIG{self._spec.stop_signal}"]}
+        save_or_stop = {number, signal.Signals[f"SIG{self._spec.stop_signal}"]}
         while True:
             tree = self._tree(state)
-            handlers_count = sum(bool(either & process.handled) for process in flatten(tree))
+            handlers_count = sum(bool(save_or_stop & process.handled) for process in flatten(tree))
             age_seconds = unix_seconds() - (self._job.started_unix_seconds or 0.0)
             if handlers_count or not tree or not 0 <= age_seconds < STARTUP_SECONDS:
                 break
@@ -250,14 +259,13 @@ class Checkpointer:
             or state.exit_signal in (signal.SIGKILL, signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS)
             or (state.exit_code == 1 and request.handlers_count == 1)
         )
-        has_written = bool(request.handlers_count) and written not in (
-            None,
-            request.saved_before_unix_seconds,
-        )
+        has_new_file = written not in (None, request.saved_before_unix_seconds)
+        has_written = bool(request.handlers_count) and has_new_file
         window_seconds = self._spec.checkpoint_timeout_seconds + LATE_EXIT_SECONDS
         age_seconds = request.age_seconds(state)
         # A file's date is by the wall clock, which also counts a suspend.
         ready_seconds = min(age_seconds, ended - (self.ready_at() or ended))
+        # An exit that comes long after the request or the save was not caused by the signal.
         kept_running = age_seconds > window_seconds or (
             is_ready and ready_seconds > max(60, self._spec.stop_grace_seconds)
         )
@@ -300,8 +308,11 @@ class Checkpointer:
     def ready_at(self) -> float | None:
         """Return when this attempt last wrote its ready file, in Unix seconds."""
         version = _version(self._ready)
-        at = None if version is None else version[1] / 1e9
-        return at if at is not None and at >= (self._job.started_unix_seconds or 0.0) else None
+        if version is None:
+            return None
+        _, modified_nanoseconds, _ = version
+        at = modified_nanoseconds / 1e9
+        return at if at >= (self._job.started_unix_seconds or 0.0) else None
 
     def _load(self) -> _Request | None:
         try:

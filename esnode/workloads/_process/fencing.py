@@ -44,9 +44,9 @@ def append(path: Path, run: Run, source: BinaryIO) -> None:
     buffer = b""
     while block := source.read1(BLOCK_BYTES):  # type: ignore[attr-defined]  # of buffered readers
         buffer += block
-        whole, newline, buffer = buffer.rpartition(b"\n")
+        lines, newline, buffer = buffer.rpartition(b"\n")
         if newline:
-            _add(path, run, whole + newline)
+            _add(path, run, lines + newline)
     if buffer:
         _add(path, run, buffer)
 

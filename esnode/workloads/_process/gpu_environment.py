@@ -19,8 +19,12 @@ def visible_devices(gpus: Sequence[str]) -> dict[str, str]:
     """
     rocm = [gpu for gpu in gpus if _ROCM_UUID.fullmatch(gpu)]
     others = [gpu for gpu in gpus if gpu not in rocm and not gpu.startswith("PCI-")]
-    shown = {"ROCR_VISIBLE_DEVICES": ",".join(rocm)} if rocm else {}
-    return shown if gpus and not others else {"CUDA_VISIBLE_DEVICES": ",".join(others), **shown}
+    variables = {}
+    if others or not gpus:  # an empty value hides every GPU from a job that has none
+        variables["CUDA_VISIBLE_DEVICES"] = ",".join(others)
+    if rocm:
+        variables["ROCR_VISIBLE_DEVICES"] = ",".join(rocm)
+    return variables
 
 
 def gpu_environment(

@@ -1,7 +1,10 @@
 """Finds and kills leftover job processes, and confirms that none remain before a restart.
 
-Processes are found by cgroup and by the job id in their environment; supervisors by their lock. A
-process that cannot be inspected is never assumed dead.
+Processes are found by cgroup, and by their *tag*: the job id in their environment. Supervisors are
+found by their lock.
+
+Invariant: `why_not_dead` is empty only if no process of the job can still run, because the job may
+then start again. A process that cannot be inspected is never assumed dead.
 """
 
 import contextlib
@@ -43,7 +46,12 @@ class JobEpochs:
 
 
 class LeftoverProcesses:
-    """Manages leftover processes of one agent's jobs."""
+    """Manages leftover processes of one agent's jobs.
+
+    `why_not_dead` confirms an exit, and `kill` forces one. `sweep` kills whatever runs without
+    being owned by this node. Several agents can share a host, so a process or cgroup counts only if
+    it has this agent's id, or none.
+    """
 
     def __init__(self, folder: Path, groups: cgroups.Cgroups) -> None:
         self._folder = folder
@@ -56,29 +64,29 @@ class LeftoverProcesses:
         try:
             if self._has_supervisor(runs):
                 return "its supervisor still runs"
-            looked = processes.scan_tagged(self._environments)
-            left = self._of(runs, looked.named)
+            scan = processes.scan_tagged(self._environments)
+            remaining = self._select_processes(runs, scan.named)
             # Use the same scan: a process that hung during it was missed, even if it has recovered.
-            silent = [] if left else self._may_be_of(runs, looked.silent)
+            hung = [] if remaining else self._hung_candidates(runs, scan.silent)
         except OSError as error:
             return f"cannot inspect processes: {error.filename}: {error.strerror}"
-        if silent:
-            return f"process {silent[0]} may belong to the job, but hangs and cannot be inspected"
-        if not left:
+        if hung:
+            return f"process {hung[0]} may belong to the job, but hangs and cannot be inspected"
+        if not remaining:
             return ""
-        shown = ", ".join(str(pid) for pid, _ in left[:SHOWN_PIDS])
-        return f"{len(left)} of its processes are left ({shown})"
+        shown = ", ".join(str(pid) for pid, _ in remaining[:SHOWN_PIDS])
+        return f"{len(remaining)} of its processes are left ({shown})"
 
     def kill(self, runs: JobEpochs) -> None:
         """Kill these attempts, sparing the supervisor so that it can persist the exit."""
         spared = self.signal_supervisor(runs, signal.SIGQUIT, signal.SIGCONT)
-        ends = monotonic_seconds() + ASK_SECONDS
+        deadline = monotonic_seconds() + ASK_SECONDS
         with contextlib.suppress(OSError):
             while self._has_supervisor(runs) and self._find(runs, spared):
-                if monotonic_seconds() > ends:
+                if monotonic_seconds() > deadline:
                     break
                 time.sleep(POLL_SECONDS)
-            self._end(runs, spared)
+            self._freeze_and_kill(runs, spared)
 
     def signal_supervisor(self, runs: JobEpochs, *numbers: signal.Signals) -> Identity | None:
         """Signal the supervisor and return its identity, if known."""
@@ -99,38 +107,38 @@ class LeftoverProcesses:
         state = read_state(self._folder / runs.job)
         return state is None or runs.has(runs.job, state.epoch)
 
-    def _end(self, runs: JobEpochs, spared: Identity | None) -> None:
+    def _freeze_and_kill(self, runs: JobEpochs, spared: Identity | None) -> None:
         """Freeze all processes so that none can fork, then kill them. Raises `OSError`."""
-        ends = monotonic_seconds() + KILL_SECONDS
-        while (left := self._find(runs, spared)) and monotonic_seconds() < ends:
+        deadline = monotonic_seconds() + KILL_SECONDS
+        while (remaining := self._find(runs, spared)) and monotonic_seconds() < deadline:
             paths = self._paths(runs)
             cgroups.kill_groups(paths)
             cgroups.freeze(paths, is_frozen=True)
             for _ in range(HOLD_ROUNDS):
-                processes.signal_all(left, signal.SIGSTOP)
-                known = set(left)
+                processes.signal_all(remaining, signal.SIGSTOP)
+                known = set(remaining)
                 new = [process for process in self._find(runs, spared) if process not in known]
                 if not new:
                     break
-                left += new
-            processes.kill_all(left)
+                remaining += new
+            processes.kill_all(remaining)
             cgroups.freeze(paths, is_frozen=False)
             time.sleep(POLL_SECONDS)
 
     def _find(self, runs: JobEpochs, spared: Identity | None = None) -> list[Identity]:
         """Find processes by cgroup or job id. Raises `OSError`."""
-        return self._of(runs, processes.scan_tagged(self._environments).named, spared)
+        return self._select_processes(runs, processes.scan_tagged(self._environments).named, spared)
 
-    def _of(
+    def _select_processes(
         self,
         runs: JobEpochs,
-        named: Sequence[processes.TaggedProcess],
+        tagged: Sequence[processes.TaggedProcess],
         spared: Identity | None = None,
     ) -> list[Identity]:
         found = {pid: processes.start_ticks(pid) for pid in cgroups.pids_in(self._paths(runs))}
         found |= {
             process.pid: process.start_ticks
-            for process in named
+            for process in tagged
             if runs.has(process.job, process.epoch) and self._is_ours(process)
         }
         return [
@@ -139,7 +147,7 @@ class LeftoverProcesses:
             if ticks is not None and (pid, ticks) != spared
         ]
 
-    def _may_be_of(self, runs: JobEpochs, silent: Mapping[int, int]) -> list[int]:
+    def _hung_candidates(self, runs: JobEpochs, hung: Mapping[int, int]) -> list[int]:
         """Return hung processes that may belong to the job, by owner and start time.
 
         Unnecessary with cgroups, which only root can leave.
@@ -151,7 +159,7 @@ class LeftoverProcesses:
             return []  # never started on this node
         return [
             pid
-            for pid, ticks in silent.items()
+            for pid, ticks in hung.items()
             if ticks >= state.supervisor.start_ticks
             and processes.owner_of(pid) in (self._owner_of(runs.job), os.geteuid())
         ]
@@ -183,9 +191,9 @@ class LeftoverProcesses:
 
     def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
         """Kill job epochs that this node does not own; return a message for each."""
-        strangers = {key: None for key in self._running() if owned.get(key[0]) != key[1]}
+        unowned = {(job, epoch) for job, epoch in self._running() if owned.get(job) != epoch}
         lines = []
-        for job, epoch in sorted(strangers):
+        for job, epoch in sorted(unowned):
             runs = JobEpochs(job=job, lowest=epoch, highest=epoch)
             self.kill(runs)
             left = self._end_supervisor(runs)
@@ -193,18 +201,17 @@ class LeftoverProcesses:
             lines.append(line + (f"; but {left}" if left else ""))
         for name in self._groups.names():
             job_epoch = split_group(name, self._agent)
-            if (
-                job_epoch is not None
-                and owned.get(job_epoch[0]) != job_epoch[1]
-                and self._is_known(job_epoch[0])
-            ):
+            if job_epoch is None:
+                continue
+            job, epoch = job_epoch
+            if owned.get(job) != epoch and self._is_known(job):
                 cgroups.remove(self._groups.paths_of(name))
         return tuple(lines)
 
     def _running(self) -> list[tuple[JobId, int]]:
         """Return the job and epoch of all running job processes."""
-        named = processes.scan_tagged(self._environments).named
-        found = [(process.job, process.epoch) for process in named if self._is_ours(process)]
+        tagged = processes.scan_tagged(self._environments).named
+        found = [(process.job, process.epoch) for process in tagged if self._is_ours(process)]
         for name in self._groups.names():
             job_epoch = split_group(name, self._agent)
             if job_epoch is not None and self._is_known(job_epoch[0]):
@@ -219,14 +226,14 @@ class LeftoverProcesses:
 
     def _end_supervisor(self, runs: JobEpochs) -> str:
         """Wait briefly for an unowned job's supervisor, then kill it."""
-        ends = monotonic_seconds() + ASK_SECONDS
-        while (left := self.why_not_dead(runs)) and monotonic_seconds() < ends:
+        deadline = monotonic_seconds() + ASK_SECONDS
+        while (reason := self.why_not_dead(runs)) and monotonic_seconds() < deadline:
             time.sleep(POLL_SECONDS)
-        if left:
+        if reason:
             with contextlib.suppress(OSError):
-                self._end(runs, None)
-            left = self.why_not_dead(runs)
-        return left
+                self._freeze_and_kill(runs, None)
+            reason = self.why_not_dead(runs)
+        return reason
 
     def clean(self, runs: JobEpochs) -> None:
         """Remove the cgroups if possible; otherwise the next agent start does."""
@@ -242,8 +249,8 @@ def group_of(job: JobId, epoch: int, folder: Path) -> str:
 def split_group(name: str, agent: str) -> tuple[JobId, int] | None:
     """Parse a cgroup name into job and epoch; None if it is not this agent's."""
     job, _, rest = name.partition("-")
-    epoch, _, of = rest.partition("-")
-    is_ours = is_job_id(job) and epoch.isdecimal() and of in ("", agent)
+    epoch, _, group_agent = rest.partition("-")
+    is_ours = is_job_id(job) and epoch.isdecimal() and group_agent in ("", agent)
     return (JobId(job), int(epoch)) if is_ours else None
 
 

@@ -59,7 +59,13 @@ _FOLDER_MODE = 0o711
 
 
 class LocalProcesses:
-    """The `Adapter` for local processes."""
+    """The `Adapter` for local processes.
+
+    `start` creates the job's directory and cgroups, writes the launch file and runs the supervisor.
+    `look` reads the supervisor's state file. The rest is delegated: checkpoints to a `Checkpointer`
+    for each attempt, containers to `Container`, and killing and the proof of an exit to
+    `LeftoverProcesses`.
+    """
 
     def __init__(
         self, folder: Path, groups: cgroups.Cgroups | None = None, *, root: Path = cgroups.ROOT
@@ -69,7 +75,7 @@ class LocalProcesses:
         self._cgroup_root = root
         self._containers: dict[str, Container] = {}
         self._use(groups or cgroups.Cgroups(kind="none", reason="cgroups not probed yet"))
-        self._is_given = groups is not None
+        self._has_fixed_groups = groups is not None
         self._checkpointers: dict[tuple[JobId, int, float | None], Checkpointer] = {}
 
     def _use(self, groups: cgroups.Cgroups) -> None:
@@ -78,7 +84,7 @@ class LocalProcesses:
 
     def prepare(self) -> None:
         """Detect cgroup support and create the parent cgroups."""
-        if not self._is_given:
+        if not self._has_fixed_groups:
             self._use(cgroups.probe(self._cgroup_root))
 
     def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
@@ -89,11 +95,11 @@ class LocalProcesses:
             AdapterFailed: temporary failure; nothing was started.
         """
         folder = self._folder / job.id
-        ends = monotonic_seconds() + LEAVE_SECONDS
-        while (left := self.why_not_dead(job)) and monotonic_seconds() < ends:
+        deadline = monotonic_seconds() + LEAVE_SECONDS
+        while (remaining := self.why_not_dead(job)) and monotonic_seconds() < deadline:
             time.sleep(POLL_SECONDS)
-        if left:
-            raise AdapterFailed(f"a previous attempt still runs: {left}")
+        if remaining:
+            raise AdapterFailed(f"a previous attempt still runs: {remaining}")
         try:
             self._prepare(folder, job)
             spec = job.spec
@@ -123,11 +129,11 @@ class LocalProcesses:
             raise AdapterFailed(str(unusable)) from None
         except OSError as error:
             raise AdapterFailed(f"{error.filename or folder}: {error.strerror}") from None
-        if not self._run_supervisor(path, document["environment"]) and self._is_blank(job):
+        if not self._run_supervisor(path, document["environment"]) and self._left_no_trace(job):
             raise AdapterFailed(f"the job's supervisor did not start within {START_SECONDS:g} s")
-        return self._await_begin(job)
+        return self._wait_until_started(job)
 
-    def _is_blank(self, job: Job) -> bool:
+    def _left_no_trace(self, job: Job) -> bool:
         """Return whether a timed-out launch left no state and no processes."""
         is_state_there = (self._folder / job.id / launch.STATE).exists()
         return not is_state_there and not self.why_not_dead(job)
@@ -173,13 +179,13 @@ class LocalProcesses:
             raise AdapterFailed(line or f"the job's supervisor exited with code {done.returncode}")
         return True
 
-    def _await_begin(self, job: Job) -> AttemptStatus:
-        ends = monotonic_seconds() + START_SECONDS
+    def _wait_until_started(self, job: Job) -> AttemptStatus:
+        deadline = monotonic_seconds() + START_SECONDS
         while True:
             status = self.look(job)
             if status.refusal and status.is_ended:
                 raise StartRefused(status.refusal)
-            if status.is_running or status.is_ended or monotonic_seconds() > ends:
+            if status.is_running or status.is_ended or monotonic_seconds() > deadline:
                 return status
             time.sleep(POLL_SECONDS)
 
@@ -229,7 +235,7 @@ class LocalProcesses:
                 error=str(unreadable),
             )
         use = cgroups.use_of(paths)
-        if state is None or not _is_of_run(state, job):
+        if state is None or not _is_of_attempt(state, job):
             return AttemptStatus(
                 is_supervised=is_supervised,
                 is_running=False,
@@ -310,7 +316,7 @@ class LocalProcesses:
 
     def _state(self, job: Job) -> launch.SupervisorState | None:
         state = read_state(self._folder / job.id)
-        return state if state is not None and _is_of_run(state, job) else None
+        return state if state is not None and _is_of_attempt(state, job) else None
 
     def stop(self, job: Job) -> None:
         """Request a graceful stop."""
@@ -386,18 +392,20 @@ def _run_seconds(
     job: Job, state: launch.SupervisorState, exited_unix_seconds: float | None
 ) -> float:
     """Return how long the attempt has been seen running."""
-    started, written = state.started_monotonic_seconds, state.written_monotonic_seconds
+    started = state.started_monotonic_seconds
+    written = state.written_monotonic_seconds
     if started is None or written is None:  # an older supervisor knows only the wall clock
         until = unix_seconds() if exited_unix_seconds is None else exited_unix_seconds
         return max(0.0, until - (job.started_unix_seconds or until))
-    return max(0.0, (monotonic_seconds() if exited_unix_seconds is None else written) - started)
+    until = monotonic_seconds() if exited_unix_seconds is None else written
+    return max(0.0, until - started)
 
 
 def _runs(job: Job) -> JobEpochs:
     return JobEpochs(job=job.id, highest=job.epoch)
 
 
-def _is_of_run(state: launch.SupervisorState, job: Job) -> bool:
+def _is_of_attempt(state: launch.SupervisorState, job: Job) -> bool:
     """Return whether the state belongs to the current attempt."""
     return state.epoch == job.epoch and state.attempt in (None, job.attempt)
 

@@ -47,17 +47,17 @@ def read_output(
         files = _open_all(folder, stack)
         if not files:
             return LogChunk(text="", cursor=cursor, is_more=False)
-        position = _place(files, cursor)
+        position = _resolve_cursor(files, cursor)
         number, offset = position or _tail(files, PIECE_BYTES_MAX if cursor else tail_bytes)
         data = b""
         while True:
             piece = os.pread(files[number], PIECE_BYTES_MAX - len(data), offset)
-            data = data + piece
-            offset = offset + len(piece)
+            data += piece
+            offset += len(piece)
             is_last = number + 1 == len(files)
             if len(data) >= PIECE_BYTES_MAX or is_last:
                 break
-            number = number + 1
+            number += 1
             offset = 0
         status = os.fstat(files[number])
     is_more = not is_last or offset < status.st_size
@@ -141,7 +141,8 @@ def _open_all(folder: Path, stack: ExitStack) -> list[int]:
     return [*reversed(descriptors.values())]
 
 
-def _place(files: Sequence[int], cursor: str) -> tuple[int, int] | None:
+def _resolve_cursor(files: Sequence[int], cursor: str) -> tuple[int, int] | None:
+    """Return the file index and offset of a cursor; None if it is invalid or its file is gone."""
     match = _CURSOR.fullmatch(cursor)
     if match is None:
         return None
@@ -154,10 +155,11 @@ def _place(files: Sequence[int], cursor: str) -> tuple[int, int] | None:
     return None
 
 
-def _tail(files: Sequence[int], line_count: int) -> tuple[int, int]:
+def _tail(files: Sequence[int], tail_bytes: int) -> tuple[int, int]:
+    """Return the file index and offset that lie this many bytes before the end."""
     for number in range(len(files) - 1, -1, -1):
         size = os.fstat(files[number]).st_size
-        if size >= line_count or number == 0:
-            return number, max(0, size - line_count)
-        line_count -= size
+        if size >= tail_bytes or number == 0:
+            return number, max(0, size - tail_bytes)
+        tail_bytes -= size
     return 0, 0

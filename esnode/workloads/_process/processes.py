@@ -33,6 +33,7 @@ def start_ticks(pid: int, proc: Path = PROC) -> int | None:
         OSError: out of descriptors or memory.
     """
     try:
+        # The fields after the name: the state, and at 17 and 19 the thread count and start time.
         fields = (proc / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
         is_over = fields[0] in (b"Z", b"X") and int(fields[17]) <= 1
         return None if is_over else int(fields[19])
@@ -122,24 +123,24 @@ def scan_tagged(environments: EnvironmentReader, proc: Path = PROC) -> ProcessSc
     """
     processes: list[TaggedProcess] = []
     silent: dict[int, int] = {}
-    looked: dict[int, None] = {}
+    scanned: dict[int, None] = {}
     for _ in range(ROUNDS_MAX):
         pids = [int(folder.name) for folder in proc.iterdir() if folder.name.isdecimal()]
-        new = [pid for pid in pids if pid not in looked]
+        new = [pid for pid in pids if pid not in scanned]
         if not new:
             break
-        looked |= dict.fromkeys(new)
-        answers, left_out = environments.read(new, str(proc))
-        silent |= left_out
+        scanned |= dict.fromkeys(new)
+        answers, hung = environments.read(new, str(proc))
+        silent |= hung
         processes += [
             process
             for pid, environment in answers.items()
-            if (process := _named(pid, environment, proc))
+            if (process := _tagged_process(pid, environment, proc))
         ]
     return ProcessScan(named=tuple(processes), silent=silent)
 
 
-def _named(pid: int, environment: bytes | OSError, proc: Path) -> TaggedProcess | None:
+def _tagged_process(pid: int, environment: bytes | OSError, proc: Path) -> TaggedProcess | None:
     if isinstance(environment, OSError):
         _raise_if_exhausted(environment)
         return None

@@ -23,7 +23,7 @@ NAMES = (
 PREFIXES = ("systemd-", "containerd-shim", "kworker", "esnode")
 SHELLS = ("sh", "bash", "dash", "zsh", "fish", "ksh", "csh", "tcsh")
 
-_CUT = frozenset(name[:COMM_CHARACTERS_MAX] for name in NAMES)
+_TRUNCATED_NAMES = frozenset(name[:COMM_CHARACTERS_MAX] for name in NAMES)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +61,7 @@ def protection_reason(
     if process.is_ours:
         return f"{who} is part of the agent"
     for name in (process.name or "", process.executable_name or ""):
-        if name in NAMES or name in _CUT or name.startswith(PREFIXES):
+        if name in NAMES or name in _TRUNCATED_NAMES or name.startswith(PREFIXES):
             return f"{who} is {name}, a protected system service"
     uid = process.uid
     if uid is None or (uid < FIRST_USER_UID and uid not in allowed_uids):

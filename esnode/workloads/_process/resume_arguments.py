@@ -27,15 +27,16 @@ def resume_arguments(job: Job, workdir: Path) -> list[str]:
     # An older file belongs to an earlier job in the same directory.
     since_unix_seconds = (job.first_submitted_unix_seconds or 0.0) - _CLOCK_SKEW_SECONDS
 
-    def has_checkpoint() -> bool:
-        named = [path for path in paths if path.is_relative_to(folder)]
-        return all(
-            any(
-                written >= since_unix_seconds and (path == top or not _is_settings(path))
-                for path, written in saved_files(top)
-            )
-            for top in named or [folder]
+    targets = [path for path in paths if path.is_relative_to(folder)] or [folder]
+
+    def has_saved_file(top: Path) -> bool:
+        return any(
+            written >= since_unix_seconds and (path == top or not _is_settings(path))
+            for path, written in saved_files(top)
         )
+
+    def has_checkpoint() -> bool:
+        return all(map(has_saved_file, targets))
 
     if has_checkpoint():
         return words

@@ -1,7 +1,11 @@
 """Runs one job attempt from start or adoption to its persisted exit.
 
-The exit is recorded only once confirmed, and failed writes are retried indefinitely. The job keeps
-running if the agent exits.
+The job keeps running if the agent exits. A restarted agent *adopts* the attempt: it monitors the
+processes without having started them.
+
+Invariant: the exit is recorded only once it is *confirmed*, that is, no process remains and the
+driver has released the job's GPUs. Until then the job stays live, and cannot start again here or
+elsewhere. Failed writes of the exit are retried indefinitely.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Iterator
@@ -88,7 +92,13 @@ class RunnerDependencies:
 
 
 class JobRunner:
-    """Starts, monitors and stops one job attempt."""
+    """Starts, monitors and stops one job attempt.
+
+    `run` starts the attempt, polls it (`_watch`) until its exit is confirmed, and persists the
+    exit. When the journal shows a stop request, `_watch` starts `_stop_attempt` beside the polling.
+    A stop that cannot be written, as on a full disk, is kept in memory and written with the exit.
+    The public attributes describe the attempt for status documents.
+    """
 
     def __init__(self, means: RunnerDependencies, job: JobId) -> None:
         self._deps = means
@@ -102,7 +112,8 @@ class JobRunner:
         self._unpersisted_stop: StopRequested | None = None
         """A stop request that could not be persisted; it is executed now and written at exit."""
         self._stop_before_unpersisted: StopRequested | None = None
-        self._why_unkept = ""
+        """The journal's stop at that time. A later stop in the journal takes precedence."""
+        self._unpersisted_error = ""
         self._shutdown_at_seconds = inf
         """When the node began to shut down, on the event loop's clock."""
         self._waiting: tuple[trio.CancelScope, float] | None = None
@@ -111,6 +122,7 @@ class JobRunner:
         """The attempt began before a reboot, so only its container can still run."""
         self._seen_at_seconds = 0.0
         self.seen: AttemptStatus | None = None
+        """The result of the last poll."""
         self._pids: tuple[int, ...] = ()
         """The last observed pids, to check for leftover GPU contexts."""
         self.error = ""
@@ -138,18 +150,20 @@ class JobRunner:
     def _stop(self) -> StopRequested | None:
         """The latest stop request, persisted or not."""
         record = self.job.stop
-        is_unchanged = record is self._stop_before_unpersisted
-        return (self._unpersisted_stop or record) if is_unchanged else record
+        if self._unpersisted_stop and record is self._stop_before_unpersisted:
+            return self._unpersisted_stop
+        return record
 
     @property
     def run_seconds(self) -> float:
         """How long the attempt has run; 0 until it has been polled."""
-        seen = self.seen
-        if seen is None:
+        status = self.seen
+        if status is None:
             return 0.0
-        is_running = seen.is_supervised and not seen.end
-        if seen.run_seconds is not None:
-            return seen.run_seconds + (trio.current_time() - self._seen_at_seconds) * is_running
+        is_running = status.is_supervised and not status.end
+        if status.run_seconds is not None:
+            since_poll_seconds = trio.current_time() - self._seen_at_seconds if is_running else 0.0
+            return status.run_seconds + since_poll_seconds
         started = self.job.started_unix_seconds
         return max(0.0, self._deps.unix_clock() - started) if is_running and started else 0.0
 
@@ -166,13 +180,16 @@ class JobRunner:
         """Stop the job for a shutdown, even if `shutdown_records` cannot be persisted."""
         if self.job.is_live and not self.is_of_earlier_boot:
             job = replace(self.job, stop=self._stop)
-            self._keep_stop(shutdown_record(job, self._deps.unix_clock(), monotonic_seconds))
+            self._set_unpersisted_stop(
+                shutdown_record(job, self._deps.unix_clock(), monotonic_seconds)
+            )
         self._shutdown_at_seconds = trio.current_time()
         self._bound_waiting()
 
     def shutdown_records(self) -> list[StopRequested]:
         """Return what remains to be persisted of the stop. Call under the journal's lock."""
-        stop, job = self._stop, self.job
+        stop = self._stop
+        job = self.job
         if stop is None or not job.is_live or job.is_cancelled:
             return []
         noted = self._unpersisted_stop
@@ -180,7 +197,7 @@ class JobRunner:
             stop = replace(stop, shutdown_monotonic_seconds=noted.shutdown_monotonic_seconds)
         return [] if stop == job.stop else [stop]
 
-    def _keep_stop(self, stop: StopRequested) -> None:
+    def _set_unpersisted_stop(self, stop: StopRequested) -> None:
         self._unpersisted_stop = stop
         self._stop_before_unpersisted = self.job.stop
 
@@ -196,9 +213,9 @@ class JobRunner:
         """
         if not isinstance(order, StopRequested) or order.purpose not in TERMINAL_PURPOSES:
             return False
-        self._keep_stop(order)
+        self._set_unpersisted_stop(order)
         self.stage = "stopping"
-        self._why_unkept = self.error = f"the stop request is not persisted yet: {why}"
+        self._unpersisted_error = self.error = f"the stop request is not persisted yet: {why}"
         self.wake()
         return True
 
@@ -210,7 +227,7 @@ class JobRunner:
         job = self.job
         assert job.spec is not None
         keep_running = job.spec.is_instrumented and not before_stop
-        return await self._saved(job, keep_running=keep_running)
+        return await self._request_checkpoint(job, keep_running=keep_running)
 
     async def run(self, given: JobAllocation | None) -> None:
         """Start the job, or adopt it if `given` is None, and monitor it until it ends.
@@ -246,7 +263,9 @@ class JobRunner:
                 return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
             if not self._deps.gate.is_open:
                 return AttemptEnd(reason=self._deps.gate.reason, is_own=False, has_run=False)
-            self._saw(await self._ask(lambda: self._deps.adapter.start(job, allocation)))
+            self._record_status(
+                await self._in_thread(lambda: self._deps.adapter.start(job, allocation))
+            )
         except StartRefused as refused:
             return AttemptEnd(reason=f"cannot start: {refused}", is_own=True, is_refused=True)
         except AdapterFailed as failed:
@@ -261,14 +280,15 @@ class JobRunner:
             if end is not None:
                 return end
             if not self.job.is_live:  # another node owns the job; keep killing it
-                await self._ask(lambda: self._deps.adapter.kill(self.job))
+                await self._in_thread(lambda: self._deps.adapter.kill(self.job))
             stop = self._stop
             if stop is not None and stop.purpose is not self._stopping_for:
+                # A new purpose, such as a cancel during a save, restarts the stop.
                 if self._stopping is not None:
                     self._stopping.cancel()
                 self._stopping = trio.CancelScope()
                 self._stopping_for = stop.purpose
-                nursery.start_soon(self._end_it, stop.purpose, self._stopping)
+                nursery.start_soon(self._stop_attempt, stop.purpose, self._stopping)
             # Poll young attempts more often, so that short jobs free their resources quickly.
             pause = min(POLL_SECONDS, (trio.current_time() - started_at) * POLL_AGE_RATIO)
             with trio.move_on_after(FAST_POLL_SECONDS if stop else max(pause, FAST_POLL_SECONDS)):
@@ -277,31 +297,32 @@ class JobRunner:
     async def _poll(self) -> AttemptEnd | None:
         """Return the attempt's end; None while it runs or its exit is unconfirmed."""
         job = self.job
-        status = await self._ask(lambda: self._deps.adapter.look(job))
-        self._saw(status)
+        status = await self._in_thread(lambda: self._deps.adapter.look(job))
+        self._record_status(status)
         is_over = status.is_ended or not status.is_supervised
         is_new_boot = is_over and self.has_rebooted()
         self.is_of_earlier_boot = is_new_boot
         if status.is_ended:
-            return await self._proved(_end_of(status, job, is_new_boot=is_new_boot))
+            return await self._confirm_gpus_released(_end_of(status, job, is_new_boot=is_new_boot))
         if status.is_supervised:
             unsaved = "" if self._has_saved else self.save_failure or _NO_SAVE_IN_TIME
-            self.error = status.error or self._why_unkept or unsaved
+            self.error = status.error or self._unpersisted_error or unsaved
             return None
+        # The supervisor is gone without proof that the job's processes are. Kill any that remain.
         if not is_new_boot:
-            await self._ask(lambda: self._deps.adapter.kill(job))
-        left = await self._ask(lambda: self._deps.adapter.why_not_dead(job))
-        self.error = f"cannot kill the job: {left}" if left else ""
-        if left:
+            await self._in_thread(lambda: self._deps.adapter.kill(job))
+        remaining = await self._in_thread(lambda: self._deps.adapter.why_not_dead(job))
+        self.error = f"cannot kill the job: {remaining}" if remaining else ""
+        if remaining:
             return None
         if status.end:
-            return await self._proved(_end_of(status, job, is_new_boot=is_new_boot))
+            return await self._confirm_gpus_released(_end_of(status, job, is_new_boot=is_new_boot))
         if not status.may_have_run:
             return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
         reason = MACHINE_RESTARTED if is_new_boot else SUPERVISOR_GONE
-        return await self._proved(AttemptEnd(reason=reason, is_own=False))
+        return await self._confirm_gpus_released(AttemptEnd(reason=reason, is_own=False))
 
-    async def _proved(self, end: AttemptEnd) -> AttemptEnd | None:
+    async def _confirm_gpus_released(self, end: AttemptEnd) -> AttemptEnd | None:
         """Return `end` once the driver has released the job's GPU contexts.
 
         Any other process on the job's GPUs appeared during the attempt, and may be work that has
@@ -324,7 +345,7 @@ class JobRunner:
             return None
         return replace(end, warning=f"{other}, and was left running")
 
-    async def _end_it(self, purpose: StopPurpose, scope: trio.CancelScope) -> None:
+    async def _stop_attempt(self, purpose: StopPurpose, scope: trio.CancelScope) -> None:
         """Drain, checkpoint, stop and finally kill the job; a cancel skips the first two."""
         deps = self._deps
         job = self.job
@@ -340,13 +361,13 @@ class JobRunner:
                     self.stage = "saving"
                     is_saved = False
                     with self._waiting_for(inf, _SHUTDOWN_SAVE_SECONDS):
-                        is_saved = await self._saved(job)
+                        is_saved = await self._request_checkpoint(job)
                     self._has_saved = is_saved
             self.stage = "stopping"
-            await self._ask(lambda: deps.adapter.stop(job))
+            await self._in_thread(lambda: deps.adapter.stop(job))
             await trio.sleep(job.spec.stop_grace_seconds + KILL_AFTER_SECONDS)
             while True:
-                await self._ask(lambda: deps.adapter.kill(job))
+                await self._in_thread(lambda: deps.adapter.kill(job))
                 await trio.sleep(KILL_AFTER_SECONDS)
 
     @contextmanager
@@ -362,7 +383,7 @@ class JobRunner:
             scope, seconds = self._waiting
             scope.deadline = min(scope.deadline, self._shutdown_at_seconds + seconds)
 
-    async def _saved(self, job: Job, *, keep_running: bool = False) -> bool:
+    async def _request_checkpoint(self, job: Job, *, keep_running: bool = False) -> bool:
         adapter = self._deps.adapter
         assert job.spec is not None
         timeout_seconds = job.spec.checkpoint_timeout_seconds
@@ -373,12 +394,12 @@ class JobRunner:
         self.save_failure = ""
         try:
             with trio.move_on_after(timeout_seconds):
-                await self._ask(lambda: adapter.checkpoint(job, **options))
-                while not await self._ask(lambda: adapter.is_saved(job)):
+                await self._in_thread(lambda: adapter.checkpoint(job, **options))
+                while not await self._in_thread(lambda: adapter.is_saved(job)):
                     if not self.job.is_live:
                         return False
                     if job.spec.is_instrumented:
-                        status = await self._ask(lambda: adapter.look(job))
+                        status = await self._in_thread(lambda: adapter.look(job))
                         self.save_failure = status.save_failure
                         if self.save_failure:
                             return False
@@ -407,14 +428,14 @@ class JobRunner:
 
     async def _persist(self, end: AttemptEnd) -> None:
         """Persist the exit, retrying until that succeeds, then clean up."""
-        use = self._deps.use_of(self.job)
-        seen = self.seen
+        usage = self._deps.use_of(self.job)
+        status = self.seen
         end = replace(
             end,
             run_seconds=self.run_seconds,
-            exited_unix_seconds=seen.exited_unix_seconds if seen else None,
-            energy_joules=use.energy_joules,
-            tokens=use.tokens,
+            exited_unix_seconds=status.exited_unix_seconds if status else None,
+            energy_joules=usage.energy_joules,
+            tokens=usage.tokens,
             has_saved=self._has_saved,
         )
         while self.job.is_live:  # otherwise already persisted before an internal error
@@ -422,10 +443,10 @@ class JobRunner:
             now = self._deps.unix_clock()
             job = replace(self.job, stop=stop)
             is_new = stop is not self.job.stop and not self.job.is_cancelled
-            orders = [stop] if stop is not None and is_new else []
+            stop_records = [stop] if stop is not None and is_new else []
             try:
                 await self._deps.journal.add(
-                    *orders, attempt_end_record(job, end, now_unix_seconds=now)
+                    *stop_records, attempt_end_record(job, end, now_unix_seconds=now)
                 )
                 break
             except StorageError as failed:
@@ -436,17 +457,17 @@ class JobRunner:
                     break  # already persisted
                 self.error = f"the job's exit is not persisted yet: {contradicted}"
                 await trio.sleep(RETRY_SECONDS)
-        await self._ask(lambda: self._deps.adapter.clean(self.job))
+        await self._in_thread(lambda: self._deps.adapter.clean(self.job))
 
-    def _saw(self, status: AttemptStatus) -> None:
+    def _record_status(self, status: AttemptStatus) -> None:
         self.seen = status
         self._seen_at_seconds = trio.current_time()
         main = () if status.main_pid is None else (status.main_pid,)
         self._pids = (*status.pids, *main) or self._pids
 
-    async def _ask(self, verb: Callable[[], T]) -> T:
+    async def _in_thread(self, call: Callable[[], T]) -> T:
         """Call the adapter in a thread, so that a hang blocks only this job."""
-        return await trio.to_thread.run_sync(verb, abandon_on_cancel=True, limiter=self._limiter)
+        return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._limiter)
 
 
 def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> AttemptEnd:

@@ -32,7 +32,7 @@ class OnSimulatedGpus:
     def __init__(self, adapter: Adapter, target: SimulatedLoadTarget) -> None:
         self._adapter = adapter
         self._hardware = target
-        self._put: dict[str, int | None] = {}
+        self._load_owners: dict[str, int | None] = {}
         """The pid whose load is on each GPU."""
 
     def prepare(self) -> None:
@@ -42,13 +42,13 @@ class OnSimulatedGpus:
     def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
         """Start the job and load its GPUs."""
         status = self._adapter.start(job, given)
-        self._work(job, status)
+        self._apply_load(job, status)
         return status
 
     def look(self, job: Job) -> AttemptStatus:
         """Poll the job and match its GPU load to its status."""
         status = self._adapter.look(job)
-        self._work(job, status)
+        self._apply_load(job, status)
         return status
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
@@ -87,7 +87,7 @@ class OnSimulatedGpus:
         """Check for leftover processes, and clear the GPU load if there are none."""
         left = self._adapter.why_not_dead(job)
         if not left:
-            self._take_away(job)
+            self._clear_load(job)
         return left
 
     def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
@@ -96,26 +96,26 @@ class OnSimulatedGpus:
 
     def clean(self, job: Job) -> None:
         """Clear the GPU load and clean up."""
-        self._take_away(job)
+        self._clear_load(job)
         self._adapter.clean(job)
 
-    def _work(self, job: Job, status: AttemptStatus) -> None:
+    def _apply_load(self, job: Job, status: AttemptStatus) -> None:
         if not status.is_running or status.main_pid is None:
-            self._take_away(job)
+            self._clear_load(job)
             return
         assert job.spec is not None
         memory = job.spec.gpu_memory_bytes or None
         for uuid in job.gpus:
-            if self._put.get(uuid) != status.main_pid and self._set(
-                uuid, 1.0, job.spec.load, owner_pid=status.main_pid, memory_bytes=memory
-            ):
-                self._put[uuid] = status.main_pid
+            if self._load_owners.get(uuid) == status.main_pid:
+                continue
+            if self._set(uuid, 1.0, job.spec.load, owner_pid=status.main_pid, memory_bytes=memory):
+                self._load_owners[uuid] = status.main_pid
 
-    def _take_away(self, job: Job) -> None:
+    def _clear_load(self, job: Job) -> None:
         for uuid in job.gpus:
-            is_away = self._put.get(uuid, 0) is None
-            if not is_away and self._set(uuid, 0.0, "compute"):
-                self._put[uuid] = None
+            is_clear = uuid in self._load_owners and self._load_owners[uuid] is None
+            if not is_clear and self._set(uuid, 0.0, "compute"):
+                self._load_owners[uuid] = None
 
     def _set(
         self,

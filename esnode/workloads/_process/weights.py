@@ -52,11 +52,9 @@ def set_weight(path: Path, value: int) -> str:
     except OSError as error:
         return f"{path}: {error.strerror}"
     current_weight = read_weight(path)
-    return (
-        ""
-        if current_weight == value
-        else f"{path}: reads {current_weight} after {value} was written"
-    )
+    if current_weight != value:
+        return f"{path}: reads {current_weight} after {value} was written"
+    return ""
 
 
 def why_no_weights(parents: Iterable[Path]) -> str:
@@ -64,9 +62,9 @@ def why_no_weights(parents: Iterable[Path]) -> str:
     for parent in parents:
         controllers = parent / "cgroup.subtree_control"
         try:
-            has_new = "cpu" in controllers.read_text(encoding="ascii").split()
+            has_v2_controller = "cpu" in controllers.read_text(encoding="ascii").split()
         except OSError:
-            has_new = False
-        if has_new or (parent / "cpu.shares").exists():
+            has_v2_controller = False
+        if has_v2_controller or (parent / "cpu.shares").exists():
             return ""
     return "job cgroups have no cpu controller"

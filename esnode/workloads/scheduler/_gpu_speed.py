@@ -76,7 +76,7 @@ def estimate_peak(gpu: GpuReading) -> Peak | None:
     if not watts:
         return None
     architecture = gpu.identity.architecture or ""
-    matches = (age for name, age in _GENERATIONS.items() if architecture.startswith(name))
+    matches = (number for name, number in _GENERATIONS.items() if architecture.startswith(name))
     generation = next(matches, 0.0)
     size = (watts / _A100_WATTS) ** _WATTS_EXPONENT
     memory_growth = _HBM_PER_GENERATION

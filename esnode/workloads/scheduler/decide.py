@@ -76,12 +76,14 @@ Decision = Placed | Waiting | Preempt
 
 @dataclass(slots=True)
 class _Pass:
+    """The state of one pass."""
+
     rooms: ReservationTable
     history: PreemptionHistory
     policy: PreemptionPolicy
     choose: Choice
     now: float
-    keepers: int = 0
+    reservation_count: int = 0
     """Jobs that reserved capacity in this pass."""
     planned: list[Preemption] = field(default_factory=list)
     """This pass's preemptions, which count toward the hourly limits."""
@@ -117,6 +119,7 @@ def explain_places(
 
 
 def _decide_one(request: ResourceRequest, state: _Pass) -> Decision:
+    """Start the job if it fits; otherwise backfill, await a preemption, preempt, or wait."""
     feasible = state.rooms.candidates(request)
     candidates, why_patient = worth_taking(request, state.rooms, feasible, state.now)
     if why_patient:
@@ -152,10 +155,13 @@ def _backfilled(request: ResourceRequest, state: _Pass) -> Placed | None:
     if request.runs_for_seconds is None:
         return None
     for reservations in state.rooms.rooms:
-        found = state.rooms.passing(request, reservations)
-        if found is not None and queueing.may_backfill(request, found[1], state.now):
-            chosen = Candidate(machine=reservations.plain, fitted=found[0], raw=())
-            state.rooms.place_within(request, reservations, found[0])
+        backfill = state.rooms.passing(request, reservations)
+        if backfill is None:
+            continue
+        fitted, needed_at = backfill
+        if queueing.may_backfill(request, needed_at, state.now):
+            chosen = Candidate(machine=reservations.plain, fitted=fitted, raw=())
+            state.rooms.place_within(request, reservations, fitted)
             return _placed(request, chosen, has_passed=True)
     return None
 
@@ -182,34 +188,34 @@ def _preempted(request: ResourceRequest, state: _Pass) -> Preempt | None:
             job.is_preemptible and job.priority < request.priority
             for job in reservations.future.running
         ):
-            made = plan(request, reservations.future, history, state.policy, state.now)
-            if made is not None:
-                options.append((reservations, made))
+            node_plan = plan(request, reservations.future, history, state.policy, state.now)
+            if node_plan is not None:
+                options.append((reservations, node_plan))
     if not options:
         return None
-    reservations, made = min(options, key=lambda option: option[1].cost)
-    if not state.rooms.claim(request, reservations, made.after):
+    reservations, node_plan = min(options, key=lambda option: option[1].cost)
+    if not state.rooms.claim(request, reservations, node_plan.after):
         return None
     state.planned += [
-        Preemption(job=victim.job, node=made.node, at_seconds=state.now)
-        for victim in made.victims
+        Preemption(job=victim.job, node=node_plan.node, at_seconds=state.now)
+        for victim in node_plan.victims
         if victim.level != "L1"
     ]
     return Preempt(
         job=request.job,
-        node=made.node,
-        level=made.level,
-        victims=made.victims,
-        lines=made.lines(),
+        node=node_plan.node,
+        level=node_plan.level,
+        victims=node_plan.victims,
+        lines=node_plan.lines(),
     )
 
 
 def _waiting(request: ResourceRequest, state: _Pass) -> Waiting:
     lines = _reasons(request, state)
     kept_on = ""
-    if queueing.may_reserve(request, state.keepers, state.now):
+    if queueing.may_reserve(request, state.reservation_count, state.now):
         kept_on = state.rooms.keep_one(request)
-        state.keepers += bool(kept_on)
+        state.reservation_count += bool(kept_on)
     return _wait(request, state, lines, kept_on=kept_on)
 
 
@@ -231,16 +237,15 @@ def _reasons(request: ResourceRequest, state: _Pass) -> tuple[str, ...]:
     number = state.rooms.number_of(request.shape)
     if number not in state.explanations:
         state.explanations[number] = _summarize_refusals(request, state.rooms)
-    kept_for = [
+    reserved_for = [
         resource_request.shown
         for reservations in state.rooms.rooms
+        if request.gpu_count <= len(reservations.plain.gpus)  # the others are too small anyway
         for resource_request in reservations.asides
-        if request.gpu_count
-        <= len(reservations.plain.gpus)  # otherwise the node is too small anyway
     ]
-    if not kept_for:
+    if not reserved_for:
         return state.explanations[number]
-    reserved_reason = f"capacity is reserved for {', '.join(kept_for)}, ahead in the queue"
+    reserved_reason = f"capacity is reserved for {', '.join(reserved_for)}, ahead in the queue"
     return (*state.explanations[number], reserved_reason)
 
 
@@ -248,16 +253,16 @@ def _summarize_refusals(
     request: ResourceRequest, reservation_table: ReservationTable
 ) -> tuple[str, ...]:
     counts: dict[str, int] = {}
-    first: dict[str, str] = {}
+    first_reasons: dict[str, str] = {}
     for fit in reservation_table.fits(request):
         for refusal in fit.refusals:
             counts[refusal.what] = counts.get(refusal.what, 0) + 1
-            first.setdefault(refusal.what, refusal.line)
-    order = sorted(counts, key=lambda what: (what in UNRESOLVABLE_FILTERS, -counts[what], what))
-    only = len(reservation_table.rooms) == 1
+            first_reasons.setdefault(refusal.what, refusal.line)
+    order = sorted(counts, key=lambda rule: (rule in UNRESOLVABLE_FILTERS, -counts[rule], rule))
+    node_count = len(reservation_table.rooms)
+    if node_count == 1:
+        return tuple(first_reasons[rule] for rule in order[:LINES_MAX])
     return tuple(
-        first[what]
-        if only
-        else f"{counts[what]} of {len(reservation_table.rooms)} machines: {first[what]}"
-        for what in order[:LINES_MAX]
+        f"{counts[rule]} of {node_count} machines: {first_reasons[rule]}"
+        for rule in order[:LINES_MAX]
     )

@@ -107,6 +107,7 @@ def gpu_refusal(need: ResourceRequest, gpu: GpuCapacity) -> str:
 
 
 def _started(request: ResourceRequest, gpus: Sequence[GpuCapacity], now: float) -> RunningJob:
+    run_seconds = request.runs_for_seconds
     return RunningJob(
         job=request.job,
         name=request.name,
@@ -115,9 +116,7 @@ def _started(request: ResourceRequest, gpus: Sequence[GpuCapacity], now: float) 
         memory_bytes=request.memory_bytes,
         priority=request.priority,
         started_at_seconds=now,
-        ends_at_seconds=None
-        if request.runs_for_seconds is None
-        else now + request.runs_for_seconds,
+        ends_at_seconds=None if run_seconds is None else now + run_seconds,
     )
 
 
@@ -168,7 +167,8 @@ def _unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
             return "does not report memory size"
         if gpu.memory_total_bytes < request.gpu_memory_bytes:
             return f"has {gpu.memory_total_bytes / GIB:.3g} GiB"
-    least, most = request.minimum_watts, gpu.highest_watts
+    least = request.minimum_watts
+    most = gpu.highest_watts
     if least is not None and most is not None and least > most:
         return f"is limited to {most:.0f} W, less than the job's minimum"
     if not gpu.is_taking_work:
@@ -189,7 +189,8 @@ def _taken(gpu: GpuCapacity) -> str:
         return f"{state} {gpu.holder_name or ', '.join(gpu.holders)}"
     if gpu.foreign:
         return f"is used by {gpu.foreign}"
-    used, busy = gpu.memory_used_bytes, gpu.utilization_ratio
+    used = gpu.memory_used_bytes
+    busy = gpu.utilization_ratio
     if used is None and busy is None:
         return "does not report usage"
     if used is not None and used > _empty_bytes_max(gpu):
@@ -210,19 +211,17 @@ def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[str]) 
     for reason in reasons:
         counts[reason] = counts.get(reason, 0) + 1
     parts = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
-    if len(parts) > LINES_MAX and all(
-        reason.partition(" to ")[0] == _ALLOCATED for reason in counts
-    ):
+    are_all_allocated = all(reason.partition(" to ")[0] == _ALLOCATED for reason in counts)
+    if len(parts) > LINES_MAX and are_all_allocated:
         parts = [f"{len(reasons)} are allocated to {len(counts)} jobs"]
     elif len(parts) > LINES_MAX:
         parts[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
     requested = "1 GPU" if request.gpu_count == 1 else f"{request.gpu_count} GPUs"
-    if request.gpu_count > len(reasons) + free_count:
-        line = f"needs {requested} on one node, but the node has {len(reasons) + free_count}"
+    total_count = len(reasons) + free_count
+    if request.gpu_count > total_count:
+        line = f"needs {requested} on one node, but the node has {total_count}"
         return Refusal(what="gpu", line=line)
-    are_free = (
-        f"{free_count} of {len(reasons) + free_count} {'is' if free_count == 1 else 'are'} free"
-    )
+    are_free = f"{free_count} of {total_count} {'is' if free_count == 1 else 'are'} free"
     why = f": {', '.join(parts)}" if parts else ""
     return Refusal(what="gpu", line=f"needs {requested}, and {are_free}{why}")
 

@@ -88,8 +88,8 @@ def score(task: Task, device: Device) -> float:
 
 def choose(task: Task, devices: Iterable[Device], *, is_thermal_on: bool = False) -> Device | None:
     """Return the eligible device with the highest score; ties go to the lowest id."""
-    open_ones = [device for device in devices if _takes(task, device, is_thermal_on=is_thermal_on)]
-    return min(open_ones, key=lambda device: (-score(task, device), device.id), default=None)
+    eligible = [device for device in devices if _takes(task, device, is_thermal_on=is_thermal_on)]
+    return min(eligible, key=lambda device: (-score(task, device), device.id), default=None)
 
 
 def submit(task: Task, devices: Sequence[Device], *, is_thermal_on: bool = False) -> Submission:

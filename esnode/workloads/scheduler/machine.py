@@ -223,20 +223,20 @@ def occupy(
 
 def release(machine: NodeCapacity, jobs: Collection[str]) -> NodeCapacity:
     """Return the node with these jobs removed. Power is freed only where idle draw is known."""
-    gone = [job for job in machine.running if job.job in jobs]
+    released = [job for job in machine.running if job.job in jobs]
     freed_watts = 0.0
     gpus = []
     for gpu in machine.gpus:
-        left = tuple(holder for holder in gpu.holders if holder not in jobs)
-        if gpu.holders and not left:
+        holders = tuple(holder for holder in gpu.holders if holder not in jobs)
+        if gpu.holders and not holders:
             emptied = _emptied(gpu)
             freed_watts += (gpu.draw_watts or 0.0) - (emptied.draw_watts or 0.0)
             gpus.append(emptied)
         else:
-            gpus.append(replace(gpu, holders=left))
-    freed_bytes = sum(job.memory_bytes for job in gone)
+            gpus.append(replace(gpu, holders=holders))
+    freed_bytes = sum(job.memory_bytes for job in released)
     return replace(
-        _without_cpus(machine, gone),
+        _without_cpus(machine, released),
         gpus=tuple(gpus),
         memory_reserved_bytes=max(0, machine.memory_reserved_bytes - freed_bytes),
         memory_available_bytes=_available_with(machine, freed_bytes),
@@ -249,7 +249,8 @@ def throttle_jobs(machine: NodeCapacity, jobs: Collection[str]) -> NodeCapacity:
     freed_watts = 0.0
     gpus = []
     for gpu in machine.gpus:
-        lowest, draw = gpu.lowest_watts, gpu.draw_watts
+        lowest = gpu.lowest_watts
+        draw = gpu.draw_watts
         if lowest is not None and draw is not None and draw > lowest and _is_only(gpu, jobs):
             freed_watts += draw - lowest
             gpus.append(replace(gpu, draw_watts=lowest, promised_watts=lowest))
@@ -263,7 +264,9 @@ def _is_only(gpu: GpuCapacity, jobs: Collection[str]) -> bool:
 
 
 def _emptied(gpu: GpuCapacity) -> GpuCapacity:
-    is_known = gpu.draw_watts is not None and gpu.idle_watts is not None
+    draw_watts = gpu.draw_watts
+    if draw_watts is not None and gpu.idle_watts is not None:
+        draw_watts = min(draw_watts, gpu.idle_watts)
     return replace(
         gpu,
         holders=(),
@@ -272,9 +275,7 @@ def _emptied(gpu: GpuCapacity) -> GpuCapacity:
         promised_watts=0.0,
         memory_used_bytes=_empty_bytes(gpu),
         utilization_ratio=None if gpu.utilization_ratio is None else 0.0,
-        draw_watts=min(gpu.draw_watts or 0.0, gpu.idle_watts or 0.0)
-        if is_known
-        else gpu.draw_watts,
+        draw_watts=draw_watts,
     )
 
 
@@ -284,10 +285,10 @@ def _empty_bytes(gpu: GpuCapacity) -> int | None:
     return min(gpu.memory_used_bytes, gpu.memory_baseline_bytes or 0)
 
 
-def _without_cpus(machine: NodeCapacity, gone: Collection[RunningJob]) -> NodeCapacity:
-    cpus = sum(job.cpu_count for job in gone)
+def _without_cpus(machine: NodeCapacity, released: Collection[RunningJob]) -> NodeCapacity:
+    cpus = sum(job.cpu_count for job in released)
     busy = machine.cpu_busy_count
-    names = [job.job for job in gone]
+    names = [job.job for job in released]
     return replace(
         machine,
         cpu_reserved_count=max(0, machine.cpu_reserved_count - cpus),

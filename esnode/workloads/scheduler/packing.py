@@ -88,15 +88,15 @@ def packings(
     safe = [gpu for gpu in free if not gpu.is_risky]
     pools = (safe, free) if len(safe) < len(free) else (free,)
     for pool, (level, key) in product(pools, LEVELS.items()):
-        found = [
+        choices = [
             tuple(_pick(group, count, _FINER[level]))
             for group in _groups(pool, key)
             if len(group) >= count
         ]
-        if len(found) > 1:
-            found.sort(key=lambda chosen: _worse(chosen, free, every))
-        for chosen in found:
-            ordered = tuple(sorted(chosen, key=_place))
+        if len(choices) > 1:
+            choices.sort(key=lambda chosen: _choice_order(chosen, free, every))
+        for chosen in choices:
+            ordered = tuple(sorted(chosen, key=_index_order))
             names = tuple(gpu.uuid for gpu in ordered)
             if names not in seen:
                 seen[names] = None
@@ -143,7 +143,7 @@ def _pick(
 ) -> list[GpuCapacity]:
     """Pick `count` GPUs: whole subgroups first, the remainder by best fit."""
     if not finer or count == len(group):
-        return sorted(group, key=_warmth)[:count]
+        return sorted(group, key=_coolest_first)[:count]
     parts = _groups(group, finer[0])
     loose = [gpu for gpu in group if finer[0](gpu) is None]
     chosen: list[GpuCapacity] = []
@@ -151,27 +151,26 @@ def _pick(
         needed = count - len(chosen)
         enough = [part for part in parts if len(part) >= needed]
         # Take the smallest sufficient subgroup, else the largest, to limit fragmentation.
-        part = (
-            min(enough, key=lambda one: (len(one), _warmest(one), _place(one[0])))
-            if enough
-            else min(parts, key=lambda one: (-len(one), _warmest(one), _place(one[0])))
-        )
+        if enough:
+            part = min(enough, key=lambda gpus: (len(gpus), _warmest(gpus), _index_order(gpus[0])))
+        else:
+            part = min(parts, key=lambda gpus: (-len(gpus), _warmest(gpus), _index_order(gpus[0])))
         parts.remove(part)
         chosen += _pick(part, min(needed, len(part)), finer[1:])
-    return chosen + sorted(loose, key=_warmth)[: count - len(chosen)]
+    return chosen + sorted(loose, key=_coolest_first)[: count - len(chosen)]
 
 
-def _worse(
-    chosen: Sequence[GpuCapacity], free: Sequence[GpuCapacity], every: Sequence[GpuCapacity]
+def _choice_order(
+    chosen: Sequence[GpuCapacity], free: Sequence[GpuCapacity], all_gpus: Sequence[GpuCapacity]
 ) -> tuple[object, ...]:
     """Sort key for choices at one level; lowest is best."""
     names = [gpu.uuid for gpu in chosen]
-    left = [gpu for gpu in free if gpu.uuid not in names]
+    remaining = [gpu for gpu in free if gpu.uuid not in names]
     return (
-        stranded_count(left, every),
-        *(_largest_first(left, key) for key in (_unit, _switch, _numa)),
+        stranded_count(remaining, all_gpus),
+        *(_largest_first(remaining, key) for key in (_unit, _switch, _numa)),
         _warmest(chosen),
-        [_place(gpu) for gpu in sorted(chosen, key=_place)],
+        [_index_order(gpu) for gpu in sorted(chosen, key=_index_order)],
     )
 
 
@@ -187,9 +186,9 @@ def _warmest(gpus: Sequence[GpuCapacity]) -> float:
     return max((-(gpu.margin_celsius or 0.0) for gpu in gpus), default=0.0)
 
 
-def _warmth(gpu: GpuCapacity) -> tuple[float, int, str]:
+def _coolest_first(gpu: GpuCapacity) -> tuple[float, int, str]:
     return (-(gpu.margin_celsius or 0.0), gpu.index, gpu.uuid)
 
 
-def _place(gpu: GpuCapacity) -> tuple[int, str]:
+def _index_order(gpu: GpuCapacity) -> tuple[int, str]:
     return (gpu.index, gpu.uuid)

@@ -45,10 +45,12 @@ def worth_taking(
     """Return the candidates that are fast enough, or the pending reason if none is."""
     if not candidates or not is_patient(need, now):
         return candidates, ""
-    there = best_speed(need, rooms)
-    fastest, name = there.work, there.name
+    here = best_speed(need, rooms)
+    fastest = here.work
+    name = here.name
     if need.pace_elsewhere > fastest:
-        fastest, name = need.pace_elsewhere, need.fastest_elsewhere
+        fastest = need.pace_elsewhere
+        name = need.fastest_elsewhere
     paces = [_pace(need, _gpus_of(candidate)) for candidate in candidates]
     acceptable = [
         candidate

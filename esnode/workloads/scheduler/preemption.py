@@ -163,15 +163,16 @@ def plan(
     if not units:
         return None
     budget = history.remaining_count(machine.node, policy, now)
-    short = {refusal.what: None for refusal in refusals}
-    rungs: list[tuple[str, list[_Unit], Change, int]] = []
-    if list(short) == ["watts"]:
-        rungs.append(("L1", units, throttle_jobs, sum(len(unit.jobs) for unit in units)))
+    failed_filters = {refusal.what: None for refusal in refusals}
+    # Mildest first: the level, its possible victims, its effect, and the limit on victims.
+    options: list[tuple[str, list[_Unit], Change, int]] = []
+    if list(failed_filters) == ["watts"]:
+        options.append(("L1", units, throttle_jobs, sum(len(unit.jobs) for unit in units)))
     stopped = [unit for unit in units if _may_stop(unit, policy)]
-    rungs.append(("L6", stopped, release, budget))
-    for level, chosen_from, change, most in rungs:
-        chosen = _fewest(need, machine, chosen_from, change)
-        if chosen is not None and sum(len(unit.jobs) for unit in chosen) <= most:
+    options.append(("L6", stopped, release, budget))
+    for level, candidates, change, victims_max in options:
+        chosen = _fewest(need, machine, candidates, change)
+        if chosen is not None and sum(len(unit.jobs) for unit in chosen) <= victims_max:
             return _planned(need, machine, chosen, level, change, policy, now)
     return None
 
@@ -196,7 +197,7 @@ def _units(
     now: float,
 ) -> list[_Unit]:
     """Return the eligible victims in preemption order."""
-    counted = effective_priority(request, now)
+    aged_priority = effective_priority(request, now)
     groups: dict[tuple[str, str], list[RunningJob]] = {}
     for job in machine.running:
         groups.setdefault(("gang", job.gang) if job.gang else ("job", job.job), []).append(job)
@@ -208,7 +209,7 @@ def _units(
             job.is_preemptible
             and not job.is_stopping
             and job.priority < request.priority
-            and job.started_priority < counted
+            and job.started_priority < aged_priority
             and not history.is_immune(job, policy, now)
             for job in jobs
         )
@@ -284,14 +285,14 @@ def _planned(
 def _victim(job: RunningJob, level: str, policy: PreemptionPolicy, now: float) -> Victim:
     if level == "L6":
         level = "L4" if job.has_checkpoint else "L6"
-    loses = {"L4": job.lost_gpu_seconds(now), "L6": _all_work(job, now)}
+    lost_by_level = {"L4": job.lost_gpu_seconds(now), "L6": _all_work(job, now)}
     return Victim(
         job=job.job,
         level=level,
         gpus=job.gpus,
-        lost_gpu_seconds=loses.get(level, 0.0),
+        lost_gpu_seconds=lost_by_level.get(level, 0.0),
         grace_seconds=job.grace_seconds,
-        promised_at_seconds=now + policy.promise_seconds if level in loses else None,
+        promised_at_seconds=now + policy.promise_seconds if level in lost_by_level else None,
     )
 
 

@@ -43,7 +43,12 @@ class NodeReservations:
 
 
 class ReservationTable:
-    """The capacity of all nodes during one pass."""
+    """The capacity of all nodes during one pass.
+
+    `candidates` and `fits` filter the nodes for a job. The results are cached by the job's *shape*,
+    which is its request without the queue attributes. A pass then takes capacity with `place` (a
+    start), `place_within` (a backfill), `keep_one` (a reservation) or `claim` (a preemption).
+    """
 
     def __init__(self, machines: Sequence[NodeCapacity], now: float) -> None:
         self._now = now
@@ -87,7 +92,7 @@ class ReservationTable:
 
     def place(self, need: ResourceRequest, room: NodeReservations, fitted: Fit) -> None:
         """Allocate the job in all three views."""
-        self._take(room, fitted.added_watts)
+        self._draw_from_rack(room, fitted.added_watts)
         room.plain = apply_allocation(need, room.plain, fitted, self._now)
         room.kept = apply_allocation(need, room.kept, fitted, self._now)
         room.future = apply_allocation(need, room.future, fitted, self._now)
@@ -104,7 +109,7 @@ class ReservationTable:
 
     def place_within(self, need: ResourceRequest, room: NodeReservations, fitted: Fit) -> None:
         """Backfill the job and rebuild the node's reservations."""
-        self._take(room, fitted.added_watts)
+        self._draw_from_rack(room, fitted.added_watts)
         room.plain = apply_allocation(need, room.plain, fitted, self._now)
         room.kept = room.plain
         for request in room.asides:
@@ -135,7 +140,7 @@ class ReservationTable:
         fitted = fit(need, future)
         if fitted.packing is None:
             return False
-        self._take(room, fitted.added_watts)
+        self._draw_from_rack(room, fitted.added_watts)
         left = replace(
             future.power,
             obtainable_watts=room.future.power.obtainable_watts,
@@ -149,7 +154,7 @@ class ReservationTable:
 
     def _set_aside(self, request: ResourceRequest, reservations: NodeReservations) -> None:
         after = reserve_free_resources(request, reservations.kept, self._now).committed_watts or 0.0
-        self._take(reservations, after - (reservations.kept.committed_watts or 0.0))
+        self._draw_from_rack(reservations, after - (reservations.kept.committed_watts or 0.0))
         reservations.kept = reserve_free_resources(request, reservations.kept, self._now)
         reservations.future = reserve_free_resources(request, reservations.future, self._now)
         reservations.asides.append(request)
@@ -160,9 +165,10 @@ class ReservationTable:
         missing = request.gpu_count - len(free_gpus(request, machine))
         return ready_at_seconds(machine, usable, missing)
 
-    def _take(self, reservations: NodeReservations, watts: float) -> None:
+    def _draw_from_rack(self, reservations: NodeReservations, watts: float) -> None:
         """Deduct transferred power from the rack's pool. Call before updating the node."""
-        power, committed = reservations.kept.power, reservations.kept.committed_watts
+        power = reservations.kept.power
+        committed = reservations.kept.committed_watts
         if power.obtainable_watts is None or committed is None or power.transferable_watts <= 0:
             return
         own = max(0.0, power.obtainable_watts - power.transferable_watts - committed)
@@ -197,15 +203,15 @@ def _without_stopping(machine: NodeCapacity) -> NodeCapacity:
 
 def _with_less(machine: NodeCapacity, taken: float, *, is_recipient: bool) -> NodeCapacity:
     power = machine.power
-    less = min(taken, power.transferable_watts)
+    deducted = min(taken, power.transferable_watts)
     obtainable = power.obtainable_watts
     if not is_recipient and obtainable is not None:
-        obtainable = max(0.0, obtainable - less)
+        obtainable = max(0.0, obtainable - deducted)
     spare = power.spare_watts
-    left = replace(
+    reduced = replace(
         power,
         obtainable_watts=obtainable,
-        transferable_watts=power.transferable_watts - less,
-        spare_watts=None if spare is None else max(0.0, spare - less),
+        transferable_watts=power.transferable_watts - deducted,
+        spare_watts=None if spare is None else max(0.0, spare - deducted),
     )
-    return replace(machine, power=left)
+    return replace(machine, power=reduced)

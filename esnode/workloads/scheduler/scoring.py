@@ -147,11 +147,11 @@ def explain(need: ResourceRequest, candidates: Sequence[Candidate]) -> tuple[Ter
 def _columns(candidates: Sequence[Candidate]) -> list[list[float]]:
     """Normalize each term. A node without a power bound has the most free watts, not unknown."""
     columns = {
-        name: _normalised([value.value(number) for value in candidates], term)
+        name: _normalised([scored.value(number) for scored in candidates], term)
         for number, (name, term) in enumerate(TERMS.items())
     }
-    for index, value in enumerate(candidates):
-        if value.machine.power.bound_watts is None:
+    for index, scored in enumerate(candidates):
+        if scored.machine.power.bound_watts is None:
             columns["free watts"][index] = 1.0
     return list(columns.values())
 
@@ -208,11 +208,9 @@ def _work_and_watts(
 
 def _free_watts(machine: NodeCapacity, fit: Fit) -> float | None:
     """Return spare inlet power after the job's guarantee; negative if others are throttled."""
-    bound, committed, spare = (
-        machine.power.bound_watts,
-        machine.committed_watts,
-        machine.power.spare_watts,
-    )
+    bound = machine.power.bound_watts
+    committed = machine.committed_watts
+    spare = machine.power.spare_watts
     if bound is None or committed is None:
         return None
     return (bound - committed if spare is None else spare) - fit.added_watts

@@ -114,7 +114,9 @@ class ProcessRoles:
         """Return the processes that get this signal later, each with the savers that it awaits."""
         savers = set(self.savers(number))
         trapping_shells = [
-            pid for pid, one in self._processes.items() if one.is_shell and one.catches(number)
+            pid
+            for pid, process in self._processes.items()
+            if process.is_shell and process.catches(number)
         ]
         awaited: dict[int, set[int]] = {}
         for pid in self._processes.keys() - savers:
@@ -139,18 +141,18 @@ class ProcessRoles:
         return bool(first_ranks) and pid not in first_ranks
 
     def _below(self, pid: int) -> list[int]:
-        found = list(self._children[pid])
-        for descendant in found:  # the list grows during the loop
-            found += [child for child in self._children[descendant] if child != pid]
-        return found
+        descendants = list(self._children[pid])
+        for descendant in descendants:  # the list grows during the loop
+            descendants += [child for child in self._children[descendant] if child != pid]
+        return descendants
 
     def _above(self, pid: int) -> list[int]:
-        found: list[int] = []
+        ancestors: list[int] = []
         parent = self._processes[pid].parent
-        while parent in self._processes and parent not in found:
-            found.append(parent)
+        while parent in self._processes and parent not in ancestors:
+            ancestors.append(parent)
             parent = self._processes[parent].parent
-        return found
+        return ancestors
 
 
 def _serves_files(pid: int, process: _Process) -> bool:

@@ -1,6 +1,10 @@
 """The supervisor's event loop: start, restart, stop and record one job.
 
-An attempt ends only when no process remains. The exit is persisted before the supervisor exits.
+The job's directory is the working directory. Its `fence` file holds the highest epoch that has
+started there; a supervisor of a lower epoch is *fenced*, and kills its job.
+
+Invariant: an attempt ends only when no process remains, and the exit is persisted before the
+supervisor exits.
 """
 
 import errno
@@ -58,7 +62,16 @@ def read_fence() -> int:
 
 
 class JobSupervisor:
-    """Supervises one job."""
+    """Supervises one job, in a single thread.
+
+    `run` waits for signals, output and timers. Each `*_at` attribute is a timer on the monotonic
+    clock, and `keep_time` runs those that are due. `state` is the content of `state.json`, which
+    the agent reads. Its phase goes from ``starting`` to ``running``, perhaps ``stopping``, and then
+    ``ended``, or ``waiting`` for a restart.
+
+    A stop goes through `end`, `ask_all` (the stop signal), and `kill` after the grace period. Once
+    `nobody_left` finds no process, `over` records the exit.
+    """
 
     def __init__(self, launch: dict[str, Any]) -> None:
         self.launch = launch
@@ -68,6 +81,7 @@ class JobSupervisor:
         self.environments = EnvironmentReader()
         self.main_pid = 0
         self.status: int | None = None
+        """The wait status of the main process; None while it runs."""
         self.pipe = -1
         """The job's stdout and stderr."""
         self.exec_error_fd = -1
@@ -76,6 +90,7 @@ class JobSupervisor:
         self.grace_seconds = float(launch["stop"]["grace_seconds"])
         self.restart = dict(launch["restart"])
         self.stop_reason = ""
+        """``exited``, ``stopped``, ``killed``, ``fenced`` or ``refused``; empty while running."""
         self.start_error = ""
         self.kill_at: float | None = None
         self._deferred: dict[tuple[int, int], ProcessSet] = {}
@@ -90,12 +105,15 @@ class JobSupervisor:
         self._is_restart_refused = False
         self._wake_fd = -1
         self.began = 0.0
+        """When the main process last started."""
         self.restarts = 0
         self.failures = 0
         self.fence_at = 0.0
+        """The consecutive restarts that count towards the limit and the backoff."""
         self.persist_at: float | None = None
         """When to retry a failed state write."""
         self.kept_at = 0.0
+        """When the state was last written."""
         self.state: dict[str, Any] = {
             "schema": STATE_SCHEMA,
             "job": launch["job"],
@@ -144,8 +162,14 @@ class JobSupervisor:
 
     def wait_seconds(self) -> float:
         """Return the time until the next timer."""
-        due = [self.fence_at, self.kill_at, self.restart_at, self.persist_at, self.time_up_at]
-        due.append(self._settled_at)
+        due = [
+            self.fence_at,
+            self.kill_at,
+            self.restart_at,
+            self.persist_at,
+            self.time_up_at,
+            self._settled_at,
+        ]
         seconds = max(0.0, min(at for at in due if at is not None) - monotonic_seconds())
         return min(seconds, _SAVERS_POLL_SECONDS) if self._deferred else seconds
 
@@ -229,16 +253,16 @@ class JobSupervisor:
     def fork(self) -> int:
         """The child's pid; in the child this does not return."""
         self.exec_error_fd, error_write_fd = os.pipe2(os.O_CLOEXEC)
-        self.pipe, written = open_output(self.launch)
+        self.pipe, output_fd = open_output(self.launch)
         # Block signals until the child resets its handlers, or they would reach our wakeup pipe.
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
             pid = os.fork()
             if pid == 0:
-                exec_job(self.launch, self.cgroup, written, error_write_fd)
+                exec_job(self.launch, self.cgroup, output_fd, error_write_fd)
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
-            os.close(written)
+            os.close(output_fd)
             os.close(error_write_fd)
         return pid
 

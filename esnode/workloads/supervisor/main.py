@@ -45,30 +45,32 @@ def main(arguments: list[str]) -> int:
         with open(path, encoding="utf-8") as file:
             launch = json.load(file)
         if launch["schema"] != LAUNCH_SCHEMA:
-            _say(f"{path}: is {launch['schema']}, not {LAUNCH_SCHEMA}: another version wrote it")
+            _print_error(
+                f"{path}: is {launch['schema']}, not {LAUNCH_SCHEMA}: another version wrote it"
+            )
             return EXIT_BAD_LAUNCH
-        keeper = JobSupervisor(launch)
+        supervisor = JobSupervisor(launch)
         os.chdir(launch["folder"])
     except (OSError, ValueError, KeyError, IndexError, TypeError) as error:
-        _say(f"cannot read the launch file: {error!r}")
+        _print_error(f"cannot read the launch file: {error!r}")
         return EXIT_BAD_LAUNCH
     try:
         if not take_lock():
-            _say("this job has another supervisor")
+            _print_error("this job has another supervisor")
             return EXIT_TAKEN
-        if read_fence() > keeper.epoch:
-            _say(f"this job has a later epoch than {keeper.epoch}")
+        if read_fence() > supervisor.epoch:
+            _print_error(f"this job has a later epoch than {supervisor.epoch}")
             return EXIT_FENCED
-        first = os.getpid()
+        parent_pid = os.getpid()
         if os.fork():
             return 0  # the agent waits for this parent; the child is the daemon
     except OSError as error:
-        _say(f"startup failed: {error.strerror}")
+        _print_error(f"startup failed: {error.strerror}")
         return EXIT_NOT_NOW
     os.setsid()
-    wait_for_end_of(first)
+    wait_for_end_of(parent_pid)
     detach()
-    keeper.run()
+    supervisor.run()
     return 0
 
 
@@ -108,7 +110,7 @@ def detach() -> None:
         return  # not permitted; keep the default score
 
 
-def _say(line: str) -> None:
+def _print_error(line: str) -> None:
     sys.stderr.write(f"esnode supervisor: {line}\n")
 
 

@@ -24,7 +24,7 @@ class RotatingLog:
         while view:
             try:
                 if self.file < 0 or self.size >= self.size_max:
-                    self._turn()
+                    self._rotate()
                 count = os.write(self.file, view[: max(1, self.size_max - self.size)])
             except OSError as error:
                 self.lost_total += len(view)
@@ -34,7 +34,7 @@ class RotatingLog:
             self.written_total += count
             view = view[count:]
 
-    def _turn(self) -> None:
+    def _rotate(self) -> None:
         if self.file >= 0:
             os.close(self.file)
             self.file = -1

@@ -30,6 +30,15 @@ STUCK_SECONDS = 0.05
 _LOG_FILTERS = (b"tee", b"cat", b"ts", b"grep", b"sed", b"awk", b"logger", b"gzip")
 _KERNEL_THREAD = 0x00200000
 """Source: PF_KTHREAD in linux/sched.h."""
+# Indexes into the result of `_stat`. Source: proc_pid_stat(5), which counts from 3 at the state.
+_STATE = 0
+_PARENT = 1
+_FLAGS = 6
+_THREAD_COUNT = 17
+_START_TICKS = 19
+_ENVIRONMENT_START = 47
+_ENVIRONMENT_END = 48
+
 ProcessSet = dict[int, int]
 """Processes by pid, with their start in the kernel's ticks."""
 
@@ -45,7 +54,9 @@ def _stat(pid: int | str, proc: str = "/proc") -> list[bytes]:
 
 def _is_over(fields: list[bytes]) -> bool:
     """Return whether the process is gone or a zombie without threads; see proc_pid_stat(5)."""
-    return len(fields) < 20 or (fields[0] in b"ZX" and int(fields[17]) <= 1)
+    if len(fields) <= _START_TICKS:
+        return True
+    return fields[_STATE] in b"ZX" and int(fields[_THREAD_COUNT]) <= 1
 
 
 def start_ticks(pid: int) -> int:
@@ -71,10 +82,13 @@ def environment_of(pid: int | str, proc: str = "/proc") -> bytes:
     for _ in range(EXEC_ATTEMPTS):
         data = _read_at_once(f"{proc}/{pid}/environ")
         fields = [] if data else _stat(pid, proc)
-        if _is_over(fields) or len(fields) < 49 or int(fields[6]) & _KERNEL_THREAD:
+        if _is_over(fields) or len(fields) <= _ENVIRONMENT_END:
             return data
-        begins, ends = fields[47:49]
-        if begins == ends != b"0":
+        if int(fields[_FLAGS]) & _KERNEL_THREAD:
+            return data
+        begins = fields[_ENVIRONMENT_START]
+        ends = fields[_ENVIRONMENT_END]
+        if begins == ends != b"0":  # empty at the same address twice: really empty
             if begins == empty_at:
                 break
             empty_at = begins
@@ -130,29 +144,29 @@ class EnvironmentReader:
     def _answers(self, pids: list[int], proc: str) -> dict[int, bytes | OSError]:
         """Read environments until done, or until no progress is made for `SILENT_SECONDS`."""
         answers: dict[int, bytes | OSError] = {}
-        left = iter(pids)
-        asked = set[int]()
+        unread = iter(pids)
+        in_flight = set[int]()
         is_over = False
         reader_count = 1
-        turn = _thread.allocate_lock()
-        is_done = _thread.allocate_lock()
+        lock = _thread.allocate_lock()
+        is_done = _thread.allocate_lock()  # used as an event: released by the last answer
         is_done.acquire()
 
         def read() -> None:
             nonlocal reader_count
             while True:
-                with turn:
-                    pid = None if is_over else next(left, None)
+                with lock:
+                    pid = None if is_over else next(unread, None)
                     if pid is None:
                         reader_count -= 1
                         return
-                    asked.add(pid)
+                    in_flight.add(pid)
                 try:
                     answer: bytes | OSError = environment_of(pid, proc)
                 except OSError as error:
                     answer = error
-                with turn:
-                    asked.discard(pid)
+                with lock:
+                    in_flight.discard(pid)
                     if is_over:
                         self._silent.pop(pid, None)  # it was only slow
                         return
@@ -162,34 +176,36 @@ class EnvironmentReader:
 
         if not pids:
             return answers
-        if not _begin(read):  # cannot start a thread; read inline
+        if not _start_thread(read):  # cannot start a thread; read inline
             read()
-        before = (0, 0)
-        ends = 0.0
+        answered_before = 0
+        in_flight_before = 0
+        deadline = 0.0
         while not is_done.acquire(timeout=STUCK_SECONDS):
-            with turn:
+            with lock:
                 now = monotonic_seconds()
-                at = (len(answers), len(asked))
+                has_new_answers = len(answers) != answered_before
                 # A thread that has not started yet is not stuck.
-                is_stuck = at[0] == before[0] and len(asked) == reader_count > 0
-                if at != before:
-                    before = at
-                    ends = now + SILENT_SECONDS
-                elif now >= ends and is_stuck:
+                is_stuck = not has_new_answers and len(in_flight) == reader_count > 0
+                if has_new_answers or len(in_flight) != in_flight_before:
+                    answered_before = len(answers)
+                    in_flight_before = len(in_flight)
+                    deadline = now + SILENT_SECONDS
+                elif now >= deadline and is_stuck:
                     is_over = True
-                    self._silent.update((pid, _ticks_of(pid, proc)) for pid in asked)
+                    self._silent.update((pid, _ticks_of(pid, proc)) for pid in in_flight)
                     break
                 # Double the readers, to get past many hung processes quickly.
-                more = at[1] if is_stuck else 0
-                reader_count += more
-            for _ in range(more):
-                if not _begin(read):
-                    with turn:
+                added_count = len(in_flight) if is_stuck else 0
+                reader_count += added_count
+            for _ in range(added_count):
+                if not _start_thread(read):
+                    with lock:
                         reader_count -= 1
         return answers
 
 
-def _begin(call: Callable[[], None]) -> bool:
+def _start_thread(call: Callable[[], None]) -> bool:
     try:
         _thread.start_new_thread(call, ())
     except RuntimeError:
@@ -199,7 +215,7 @@ def _begin(call: Callable[[], None]) -> bool:
 
 def _ticks_of(pid: int, proc: str) -> int:
     fields = _stat(pid, proc)
-    return 0 if _is_over(fields) else int(fields[19])
+    return 0 if _is_over(fields) else int(fields[_START_TICKS])
 
 
 class Cgroup:
@@ -278,10 +294,10 @@ def descendants() -> ProcessSet:
     for name in os.listdir("/proc"):
         if name.isdecimal():
             fields = _stat(name)
-            if len(fields) >= 20:
+            if len(fields) > _START_TICKS:
                 # A zombie is kept here: its children are the job's, too.
-                ticks = 0 if _is_over(fields) else int(fields[19])
-                parents.setdefault(int(fields[1]), []).append((int(name), ticks))
+                ticks = 0 if _is_over(fields) else int(fields[_START_TICKS])
+                parents.setdefault(int(fields[_PARENT]), []).append((int(name), ticks))
     processes: ProcessSet = {}
     open_pids = [os.getpid()]
     while open_pids:
@@ -310,9 +326,11 @@ def tagged_processes(
         agents = [value for value in values if value.startswith(b"ESNODE_JOB_AGENT=")]
         if agents and own_agent and agents[0] != own_agent:
             continue  # same job, but under another agent on this host
-        of = [value[17:] for value in values if value.startswith(b"ESNODE_JOB_EPOCH=")]
+        prefix = b"ESNODE_JOB_EPOCH="
+        epochs = [value.removeprefix(prefix) for value in values if value.startswith(prefix)]
+        is_of_later_epoch = bool(epochs) and epoch_of(epochs[0]) > epoch
         ticks = start_ticks(pid)
-        if ticks and not (of and epoch_of(of[0]) > epoch):
+        if ticks and not is_of_later_epoch:
             processes[pid] = ticks
     return processes
 

@@ -28,7 +28,7 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, error_fd: int)
         os.setsid()
         cgroup.join()
         step = "setting CPU affinity and standard streams"
-        _take_place(launch, output)
+        _set_up_process(launch, output)
         step = f"user {launch['uid']}"
         _take_user(launch)
         step = str(launch["workdir"])
@@ -57,7 +57,7 @@ def _reset_signals() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
-def _take_place(launch: dict[str, Any], output: int) -> None:
+def _set_up_process(launch: dict[str, Any], output: int) -> None:
     if launch["cpus"]:
         os.sched_setaffinity(0, launch["cpus"])
     _take_priority(int(launch["nice"]))

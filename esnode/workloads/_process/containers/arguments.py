@@ -27,7 +27,8 @@ _NVIDIA_UUID = re.compile(r"(GPU|MIG)-[0-9a-f]+-.+")
 
 def container_name(command: ContainerCommand, job: Job) -> str:
     """Return the user's name for the container, or one from the job's id."""
-    return [f"esnode-{job.id}", *filter(None, command.values("--name"))][-1].removeprefix("/")
+    names = [name for name in command.values("--name") if name]
+    return (names[-1] if names else f"esnode-{job.id}").removeprefix("/")
 
 
 def run_arguments(command: ContainerCommand, job: Job, environment: Mapping[str, str]) -> list[str]:
@@ -85,8 +86,8 @@ def _gpu_request(command: ContainerCommand, option: Option, gpus: list[str]) -> 
     if command.is_podman:  # Podman's --gpus takes CDI names
         return [Option("--gpus", gpu) for gpu in gpus]
     fields = next(csv.reader([" ".join((option.value or "").splitlines())]), [])
-    kept = [field for field in fields if field.partition("=")[0] in _GPU_REQUEST_KEYS]
-    quoted = (field.replace('"', '""') for field in (f"device={','.join(gpus)}", *kept))
+    other_fields = [field for field in fields if field.partition("=")[0] in _GPU_REQUEST_KEYS]
+    quoted = (field.replace('"', '""') for field in (f"device={','.join(gpus)}", *other_fields))
     return [Option("--gpus", ",".join(f'"{field}"' for field in quoted))]
 
 

@@ -53,7 +53,8 @@ class EngineClient(msgspec.Struct, frozen=True, kw_only=True):
                 start_new_session=True,
             ) as process:
                 code = _wait(process, msgspec.json.encode(launch))
-                output, errors = _available(process.stdout), _available(process.stderr)
+                output = _available(process.stdout)
+                errors = _available(process.stderr)
         except OSError as error:
             raise EngineFailed(f"the client did not run: {error.strerror}") from None
         if code == 0:

@@ -50,7 +50,12 @@ class _Listed(NamedTuple):
 
 
 class Container:
-    """Finds, signals and kills a job's container."""
+    """Finds, signals and kills a job's container.
+
+    `prepare` records the container before its start, and `load` finds that record after an agent
+    restart. Signals go through the engine, as the job's user. Once the client has exited,
+    `why_not_ended` kills what remains, and removes the record when the engine confirms the end.
+    """
 
     def __init__(self, folder: Path, record: _Record) -> None:
         self._path = folder / RECORD_FILE
@@ -141,8 +146,10 @@ class Container:
                 self._client.run("kill", "--signal", number.name, listed.id)
                 return True
             tree = list(flatten(self.tree()))
-            savers = ProcessRoles((one.pid for one in tree), self._environments).savers(number)
-            targets = savers or [one.pid for one in tree[:1] if number in one.handled]
+            savers = ProcessRoles((process.pid for process in tree), self._environments).savers(
+                number
+            )
+            targets = savers or [process.pid for process in tree[:1] if number in process.handled]
             self._send(listed, targets, number)
         except EngineFailed:
             return True  # the container gets its grace period, and is then killed
@@ -213,18 +220,18 @@ class Container:
 
     def _list(self, *labels: str) -> _Listed | None:
         filters = [f"--filter=label={label}" for label in labels]
-        for found in self._ids(filters):
+        for container_id in self._ids(filters):
             template = "--format={{.Name}} {{.State.Status}} {{.State.Pid}}"
             try:
-                answer = self._client.run("container", "inspect", template, found)
+                answer = self._client.run("container", "inspect", template, container_id)
             except EngineFailed:
-                if found in self._ids(filters):
+                if container_id in self._ids(filters):
                     raise
                 continue  # --rm has just removed it
             if not (match := _INSPECTED.fullmatch(answer.strip())):
                 raise EngineFailed("the client's description of the container cannot be read")
             if match[1] == self._record.name:
-                return _Listed(found, match[2].lower(), int(match[3]))
+                return _Listed(container_id, match[2].lower(), int(match[3]))
         return None
 
     def _ids(self, filters: Sequence[str]) -> list[str]:

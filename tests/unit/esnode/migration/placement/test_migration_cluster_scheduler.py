@@ -325,7 +325,7 @@ async def test_free_node_goes_to_the_oldest_job_with_the_same_needs() -> None:
         raise JobRefused("only tried")
 
     scheduler.outbound.begin = begin  # type: ignore[method-assign,assignment]
-    await scheduler._seek(OTHER, trio.CapacityLimiter(1))  # the later job's timer fires first
+    await scheduler._search(OTHER, trio.CapacityLimiter(1))  # the later job's timer fires first
 
     assert offered == [JOB]
 
@@ -362,7 +362,7 @@ async def test_wait_reason_names_a_skipped_node(is_fine, healthy, reason) -> Non
     scheduler = bench.scheduler()
     scheduler.peers.others = lambda: [replace(bench.others()[0], is_healthy=is_fine, state=state)]
     scheduler.local_scheduler.node = lambda: SimpleNamespace(id="01", name="own", rack="r1")
-    await scheduler._seek(JOB, trio.CapacityLimiter(1))
+    await scheduler._search(JOB, trio.CapacityLimiter(1))
     scheduler._sought[JOB].feasibility = SimpleNamespace(able=["other"], unable={})
 
     assert f"other: {reason}" in scheduler.wait_reason(scheduler.work.job_table.get(JOB), "")
