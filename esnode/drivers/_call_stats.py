@@ -28,6 +28,7 @@ class CallStats:
         with self._lock:
             count, total = self.totals.get(OWN, (0, 0.0))
             self.totals[OWN] = count + 1, total + seconds
+            # Moving averages of the share of slow calls. Each flag has hysteresis.
             self._slow_ratio += ((seconds > _SLOW_SECONDS) - self._slow_ratio) / _WINDOW_CALLS
             self.is_slow = self._slow_ratio > (_RECOVERED_RATIO if self.is_slow else _SLOW_RATIO)
             is_queued = seconds > _CONGESTED_SECONDS

@@ -55,16 +55,16 @@ class AcceleratorScanner:
     def _scan(self, gpus: Iterable[GpuIdentity]) -> list[tuple[str, tuple[str, dict[str, str]]]]:
         """Return the sysfs directory and uevent of each unlisted accelerator, by address."""
         listed = [(gpu.pci_bus_id or "").lower() for gpu in gpus]
-        found: dict[str, tuple[str, dict[str, str]]] = {}
+        by_address: dict[str, tuple[str, dict[str, str]]] = {}
         for place, suffix in _PLACES.items():
             names = list_folder(f"{self._sysfs}/{place}")
             for name in () if isinstance(names, Unreadable) else names:
                 folder = f"{self._sysfs}/{place}/{name}/{suffix}"
                 if folder not in self._others:
-                    found |= self._describe(folder)
+                    by_address |= self._describe(folder)
         return [
-            (address, found[address])
-            for address in sorted(found)
+            (address, by_address[address])
+            for address in sorted(by_address)
             if not any(name.endswith(address) for name in listed)
         ]
 

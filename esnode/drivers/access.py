@@ -35,7 +35,7 @@ class GpuAccess:
 
     def __init__(self, *, clock: Callable[[], float] = monotonic_seconds) -> None:
         self._clock = clock
-        self._gate = threading.Lock()
+        self._lock = threading.Lock()
         self._open: dict[int, GpuSession] = {}
         self._until: float | None = None
         """End of the release; infinity if indefinite."""
@@ -66,7 +66,7 @@ class GpuAccess:
 
     def close(self) -> None:
         """Close every driver once its running calls return. May block."""
-        with self._gate:
+        with self._lock:
             drivers = list(self._open.values())
         for driver in drivers:
             driver.release()
@@ -80,7 +80,7 @@ class GpuAccess:
         """
         if (refusal := self.refusal) is not None:
             raise DriverUnavailable(refusal)
-        with self._gate:
+        with self._lock:
             self._open[id(driver)] = driver
         try:
             yield
@@ -90,7 +90,7 @@ class GpuAccess:
 
     def forget(self, driver: GpuDriver) -> None:
         """Stop tracking a closed driver."""
-        with self._gate:
+        with self._lock:
             self._open.pop(id(driver), None)
 
 

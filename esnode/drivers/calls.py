@@ -64,19 +64,19 @@ class DeviceCalls:
         """`start_thread` must run a function at once, in a daemon thread."""
         self._start_thread = start_thread
         self._deadline_seconds = deadline_seconds
-        self._gate = threading.Lock()
-        self._under_way: dict[str, threading.Event] = {}
+        self._lock = threading.Lock()
+        self._in_flight: dict[str, threading.Event] = {}
 
     def run(self, calls: Mapping[str, Callable[[], _Answer]]) -> dict[str, _Answer | Exception]:
         """Run the calls and return each result or exception (`DeviceCallTimeout` if late)."""
         end = monotonic_seconds() + self._deadline_seconds
         started: dict[str, _Call[_Answer]] = {}
-        with self._gate:
+        with self._lock:
             for name, function in calls.items():
-                earlier = self._under_way.get(name)
+                earlier = self._in_flight.get(name)
                 if earlier is None or earlier.is_set():
                     started[name] = _Call(function)
-                    self._under_way[name] = started[name].done
+                    self._in_flight[name] = started[name].done
         waiting = deque(started.values())
         if isinstance(calls, QuickReads):
             shared = _Call(partial(_run_in_sequence, waiting))

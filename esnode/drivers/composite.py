@@ -66,14 +66,14 @@ class CompositeGpuDriver:
         inventories: list[GpuInventory] = []
         refusals: list[tuple[_BackEnd, int, DriverUnavailable]] = []
         first_index = 0
-        for end in self._back_ends:
-            answer = end.discover(first_index)
+        for back_end in self._back_ends:
+            answer = back_end.discover(first_index)
             if isinstance(answer, GpuInventory):
                 inventories.append(answer)
-                self._owners |= {gpu.uuid: end for gpu in answer.gpus}
+                self._owners |= {gpu.uuid: back_end for gpu in answer.gpus}
             else:
-                refusals.append((end, first_index, answer))
-            first_index += end.count
+                refusals.append((back_end, first_index, answer))
+            first_index += back_end.count
         if not inventories:
             errors = [error for _, _, error in refusals]
             broken = [error for error in errors if not error.is_absent]
@@ -127,9 +127,11 @@ class CompositeGpuDriver:
             DeviceFault: a device or the session was lost.
         """
         refusals = []
-        for end in [end for end in self._back_ends if end.count] or self._back_ends:
+        for back_end in [
+            back_end for back_end in self._back_ends if back_end.count
+        ] or self._back_ends:
             try:
-                return end.driver.wait_events(timeout_seconds)
+                return back_end.driver.wait_events(timeout_seconds)
             except DriverUnavailable as error:
                 refusals.append(error)
         is_absent = all(error.is_absent for error in refusals)
@@ -137,9 +139,9 @@ class CompositeGpuDriver:
 
     def release(self) -> None:
         """Close every session. Released devices are not reported as lost."""
-        for end in self._back_ends:
-            end.driver.release()
-            end.seen = {}
+        for back_end in self._back_ends:
+            back_end.driver.release()
+            back_end.seen = {}
 
     def _own(self, gpu: GpuIdentity) -> tuple[GpuDriver, GpuIdentity]:
         """Return the device's driver and its identity within that driver."""
@@ -166,13 +168,13 @@ def _joined(
     """Merge inventories, reporting the devices of a failed driver as lost."""
     missed = [
         Absence(what=f"gpu:{first_index + gpu.index}", reason=str(error))
-        for end, first_index, error in refusals
-        for gpu in end.seen.values()
+        for back_end, first_index, error in refusals
+        for gpu in back_end.seen.values()
     ]
     unused = tuple(
-        Absence(what=f"driver:{end.driver.name}", reason=str(error))
-        for end, _, error in refusals
-        if not end.seen and not error.is_absent
+        Absence(what=f"driver:{back_end.driver.name}", reason=str(error))
+        for back_end, _, error in refusals
+        if not back_end.seen and not error.is_absent
     )
     if len(inventories) == 1 and not missed:
         return replace(inventories[0], absent=(*inventories[0].absent, *unused))

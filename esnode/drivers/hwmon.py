@@ -243,10 +243,9 @@ def read_power(
     readings: list[PowerSensorReading] = []
     absent: list[Absence] = []
     for sensor, paths in _channels(chip, "power").items():
+        reading: tuple[float, bool] | Unreadable
         if _is_set(paths, "enable", 0, read):
-            reading: tuple[float, bool] | Unreadable = Unreadable(
-                reason="the sensor is switched off (enable is 0)"
-            )
+            reading = Unreadable(reason="the sensor is switched off (enable is 0)")
         else:
             reading = _read_draw(paths, read)
         if isinstance(reading, Unreadable):

@@ -317,16 +317,18 @@ def _split_row(line: str) -> _Row | None:
     cells = [" ".join(cell.split()) for cell in line.split("|")]
     if len(cells) < 3 or not cells[0]:
         return None
-    if len(cells) == 5 and _SENSOR_NUMBER.fullmatch(cells[1]):
-        value, _, unit = cells[4].partition(" ")
-        row = (cells[0], cells[3], value, unit, cells[2], cells[4])
-    elif len(cells) == 3:
-        value, _, unit = cells[1].partition(" ")
-        row = (cells[0], "", value, unit, cells[2], cells[1])
-    else:
-        row = (cells[0], "", cells[1], cells[2], cells[3], cells[1])
-    name, place, value, unit, status, whole = row
-    if whole.lower() in _SILENT_VALUES or status.lower() in _SILENT_STATES:
+    name = cells[0]
+    place = ""
+    if len(cells) == 5 and _SENSOR_NUMBER.fullmatch(cells[1]):  # sdr elist
+        _, _, status, place, reading = cells
+        value, _, unit = reading.partition(" ")
+    elif len(cells) == 3:  # sdr list
+        _, reading, status = cells
+        value, _, unit = reading.partition(" ")
+    else:  # sensor
+        reading, unit, status = cells[1:4]
+        value = reading
+    if reading.lower() in _SILENT_VALUES or status.lower() in _SILENT_STATES:
         value = ""
     unit = unit.partition(",")[0]  # states can follow: "615 Watts, Presence detected"
     return _Row(name=name, place=place, value=value, unit=unit, status=status)

@@ -77,16 +77,16 @@ class _Call:
         self._http.send_data(number, bytes(_PREFIX_BYTES), end_stream=True)
         self._send()
         while not self._is_over:
-            self._wait_at_most_to_the_end()
+            self._apply_deadline()
             received = self._socket.recv(256 << 10)
             if not received:
                 raise KubeletError("connection closed before the response was complete")
             for event in self._http.receive_data(received):
-                self._take(event)
+                self._handle_event(event)
             self._send()
         return self._message()
 
-    def _wait_at_most_to_the_end(self) -> None:
+    def _apply_deadline(self) -> None:
         left = self._ends_at - monotonic_seconds()
         if left <= 0:
             raise TimeoutError
@@ -94,10 +94,10 @@ class _Call:
 
     def _send(self) -> None:
         if waiting := self._http.data_to_send():
-            self._wait_at_most_to_the_end()
+            self._apply_deadline()
             self._socket.sendall(waiting)
 
-    def _take(self, event: h2.events.Event) -> None:
+    def _handle_event(self, event: h2.events.Event) -> None:
         if isinstance(event, h2.events.ResponseReceived | h2.events.TrailersReceived):
             self._headers.update((str(name), str(value)) for name, value in event.headers or ())
         elif isinstance(event, h2.events.DataReceived):

@@ -17,6 +17,13 @@ GPU_RESOURCE = re.compile(
 _GPU_DRIVERS = frozenset({"gpu.nvidia.com", "gpu.amd.com", "gpu.intel.com"})
 
 
+# Protobuf wire types.
+_VARINT = 0
+_FIXED_64 = 1
+_LENGTH_DELIMITED = 2
+_FIXED_32 = 5
+
+
 class KubeletError(Exception):
     """The kubelet request failed or its response is invalid."""
 
@@ -27,20 +34,20 @@ def read_fields(message: memoryview) -> Iterator[tuple[int, memoryview]]:
     Raises:
         KubeletError: the message is malformed.
     """
-    at = 0
-    while at < len(message):
-        tag, at = _read_varint(message, at)
-        kind = tag & 7
-        if kind == 0:
-            _, at = _read_varint(message, at)
-        elif kind == 2:
-            length, at = _read_varint(message, at)
-            if at + length > len(message):
+    offset = 0
+    while offset < len(message):
+        tag, offset = _read_varint(message, offset)
+        wire_type = tag & 7
+        if wire_type == _VARINT:
+            _, offset = _read_varint(message, offset)
+        elif wire_type == _LENGTH_DELIMITED:
+            length, offset = _read_varint(message, offset)
+            if offset + length > len(message):
                 raise KubeletError("the response is truncated")
-            yield tag >> 3, message[at : at + length]
-            at += length
-        elif kind in (1, 5):
-            at += 8 if kind == 1 else 4
+            yield tag >> 3, message[offset : offset + length]
+            offset += length
+        elif wire_type in (_FIXED_64, _FIXED_32):
+            offset += 8 if wire_type == _FIXED_64 else 4
         else:
             raise KubeletError("the response is not a protocol buffer")
 
@@ -67,6 +74,7 @@ def parse_pod_resources(answer: bytes) -> tuple[Allocation, ...]:
     for number, pod in read_fields(memoryview(answer)):
         if number != 1:
             continue
+        # PodResources: 1 is the name, 2 the namespace, 3 a container.
         fields = list(read_fields(pod))
         name = _text(fields, 1)
         namespace = _text(fields, 2)

@@ -55,16 +55,16 @@ def read_zones(
     if not zones and not absent:
         absent.append(Absence(what="rapl", reason=f"{base} holds no RAPL zone"))
     readings: list[RaplZoneReading] = []
-    given: set[tuple[str, str]] = set()
+    reported: set[tuple[str, str]] = set()
     # MMIO zones duplicate MSR zones, so use them only to fill gaps and avoid double counting.
     for zone in sorted(zones, key=lambda zone: zone.is_mmio):
         identity = (zone.outer_name, zone.name)
-        if zone.is_mmio and identity in given:
+        if zone.is_mmio and identity in reported:
             continue
         reading = _read_zone(base, zone, read, absent)
         if reading is None:
             continue
-        given.add(identity)
+        reported.add(identity)
         if "-die-" in zone.name and any(_is_mirror(reading, other) for other in readings):
             reason = f"{zone.name} repeats the counter of another die of its socket"
             absent.append(Absence(what=f"rapl:{zone.path}:duplicate", reason=reason))

@@ -64,12 +64,12 @@ class GpuReleaseManager:
             await trio.to_thread.run_sync(self._access.close, abandon_on_cancel=True)
             while own_device_files():  # noqa: ASYNC110  # no event to wait on
                 await trio.sleep(POLL_SECONDS)
-        held = self.held(error)
-        log.info("gpus_let_go", still_open=held.files)
+        status = self.held(error)
+        log.info("gpus_let_go", still_open=status.files)
         self._notify(
-            "GPUs released by an operator" if not held.files else "GPU release in progress"
+            "GPUs released by an operator" if not status.files else "GPU release in progress"
         )
-        return held
+        return status
 
     async def take_up(self) -> GpuReleaseStatus:
         """End the release. The next discovery reopens the GPUs."""
@@ -108,9 +108,9 @@ class GpuReleaseManager:
 
     def _persist(self, seconds: float) -> str:
         until = None if math.isinf(seconds) else boottime_seconds() + seconds
-        words = {"boot_id": self._read_boot_id(), "until_boottime_seconds": until}
+        document = {"boot_id": self._read_boot_id(), "until_boottime_seconds": until}
         try:
-            replace_file(self._path, json.dumps(words).encode() + b"\n")
+            replace_file(self._path, json.dumps(document).encode() + b"\n")
         except CredentialsError as error:
             return str(error)
         return ""

@@ -62,7 +62,13 @@ _ERRORS = re.compile(r"^(ue|ce|de):\s*(\d+)$", re.MULTILINE)
 
 
 class Amd:
-    """Reads amdgpu sysfs attributes."""
+    """Reads amdgpu sysfs attributes.
+
+    `read` combines four sources: the PCI device's own files, its hwmon sensors, the binary
+    `gpu_metrics` table, and KFD's topology and processes. A `SysfsFieldReader` named `fields`
+    records why a value is missing; one named `quiet` reads optional values, whose absence needs no
+    reason.
+    """
 
     name = "amdgpu"
     drivers = frozenset({"amdgpu"})
@@ -75,7 +81,10 @@ class Amd:
         read: ReadFile = read_text,
         clock: Callable[[], float] = monotonic_seconds,
     ) -> None:
-        self._sysfs, self._procfs, self._read, self._clock = sysfs, procfs, read, clock
+        self._sysfs = sysfs
+        self._procfs = procfs
+        self._read = read
+        self._clock = clock
         self._ecc: dict[str, tuple[float, tuple[EccCount, ...]]] = {}
         self._board_ids: dict[str, str] = {}
         self._last_metrics: dict[str, AmdMetrics] = {}
@@ -97,17 +106,18 @@ class Amd:
         unique_id = self._board_id(card)
         generation = read_generation(self._sysfs, self._read)
         if slot_of(card.address) not in self._nodes or generation != self._generation:
-            self._nodes, self._generation = read_topology(self._sysfs, self._read), generation
+            self._nodes = read_topology(self._sysfs, self._read)
+            self._generation = generation
         node = self._nodes.get(slot_of(card.address))
-        name = self._word(f"{card.device}/product_name")
+        name = self._read_stripped(f"{card.device}/product_name")
         return GpuIdentity(
             uuid=f"GPU-{unique_id}" if unique_id else card.uuid,
             index=index,
             name=name or f"AMD GPU {card.pci_id.lower()}",
             vendor="amd",
             pci_bus_id=card.address,
-            serial=self._word(f"{card.device}/serial_number") or None,
-            vbios_version=self._word(f"{card.device}/vbios_version") or None,
+            serial=self._read_stripped(f"{card.device}/serial_number") or None,
+            vbios_version=self._read_stripped(f"{card.device}/vbios_version") or None,
             architecture=node.architecture if node else None,
             numa_node=numa_node(card, self._read),
             pci_device_id=joined_id(card.pci_id),
@@ -155,8 +165,8 @@ class Amd:
             bar1_used_bytes=fields.count("bar1_used_bytes", f"{device}/mem_info_vis_vram_used"),
             energy_joules_total=metrics.energy_joules_total if metrics else None,
             throttle_reasons=metrics.throttle_reasons if metrics else None,
-            clock_graphics_max_hertz=self._highest(f"{device}/pp_dpm_sclk"),
-            clock_memory_max_hertz=self._highest(f"{device}/pp_dpm_mclk"),
+            clock_graphics_max_hertz=self._highest_clock(f"{device}/pp_dpm_sclk"),
+            clock_memory_max_hertz=self._highest_clock(f"{device}/pp_dpm_mclk"),
             pcie_link_generation=generation,
             pcie_link_generation_max=generation_max,
             pcie_link_width=width,
@@ -164,7 +174,7 @@ class Amd:
             pcie_replays_total=fields.count("pcie_replays_total", f"{device}/pcie_replay_count"),
             temperature_margin_celsius=min(margins.values(), default=None),
             is_memory_in_margin="mem" in margins,
-            ecc=self._errors(card),
+            ecc=self._ecc_counts(card),
             processes=self._processes(card, fields),
         )
         reading = self._with_sensors(card, reading, fields, folder, sensors)
@@ -177,7 +187,7 @@ class Amd:
             return Absence(what="instances", reason=UNKNOWN_TO_KFD)
         if len(node.parts) < 2:
             return None
-        mode = self._word(f"{card.device}/current_compute_partition")
+        mode = self._read_stripped(f"{card.device}/current_compute_partition")
         return tuple(
             GpuInstance(
                 gpu_instance=part.number,
@@ -307,7 +317,7 @@ class Amd:
             return None
         return processes
 
-    def _errors(self, card: Card) -> tuple[EccCount, ...]:
+    def _ecc_counts(self, card: Card) -> tuple[EccCount, ...]:
         """Return ECC counts since the driver was loaded, cached for `ECC_SECONDS`."""
         now = self._clock()
         at, counts = self._ecc.get(card.address, (float("-inf"), ()))
@@ -330,18 +340,20 @@ class Amd:
         names = list_folder(folder)
         for name in () if isinstance(names, Unreadable) else names:
             block = name.removesuffix("_err_count")
-            counts = _ERRORS.findall(self._word(f"{folder}/{name}")) if block != name else []
+            counts = (
+                _ERRORS.findall(self._read_stripped(f"{folder}/{name}")) if block != name else []
+            )
             for error, words in _ERROR_KINDS.items():
                 if matching := [int(count) for word, count in counts if word in words]:
                     yield error, _LOCATIONS.get(block, block), sum(matching)
 
-    def _highest(self, path: str) -> float | None:
+    def _highest_clock(self, path: str) -> float | None:
         """Return the highest clock level in hertz, from lines like ``1: 2100Mhz *``."""
         text = self._read(path)
         levels = [] if isinstance(text, Unreadable) else _LEVEL.findall(text)
         return max(map(float, levels)) * 1e6 if levels else None
 
-    def _word(self, path: str) -> str:
+    def _read_stripped(self, path: str) -> str:
         text = self._read(path)
         return "" if isinstance(text, Unreadable) else text.strip()
 
@@ -354,7 +366,8 @@ def _margins(sensors: Mapping[str, str], quiet: SysfsFieldReader) -> dict[str, f
     """Return each sensor's distance to its critical temperature."""
     margins = {}
     for label, sensor in sensors.items():
-        now, critical = quiet.celsius("", f"{sensor}_input"), quiet.celsius("", f"{sensor}_crit")
-        if now is not None and critical is not None:
-            margins[label] = critical - now
+        celsius = quiet.celsius("", f"{sensor}_input")
+        critical = quiet.celsius("", f"{sensor}_crit")
+        if celsius is not None and critical is not None:
+            margins[label] = critical - celsius
     return margins

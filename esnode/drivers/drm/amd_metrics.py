@@ -82,9 +82,8 @@ def _counters(table: bytes, version: tuple[int, int]) -> tuple[int | None, tuple
     if version == (1, 9):
         values = _attributes(table)
         counters = tuple(values[key] for key in _RESIDENCY_ATTRIBUTES if key in values)
-        return values.get(_ENERGY_ATTRIBUTE), counters if len(counters) == len(
-            _RESIDENCY_ATTRIBUTES
-        ) else ()
+        is_complete = len(counters) == len(_RESIDENCY_ATTRIBUTES)
+        return values.get(_ENERGY_ATTRIBUTE), counters if is_complete else ()
     if version == (1, 6) and len(table) != _SIZE_OF_1_6:
         return None, ()
     at = _RESIDENCY_AT.get(version, len(table))
@@ -94,11 +93,16 @@ def _counters(table: bytes, version: tuple[int, int]) -> tuple[int | None, tuple
 
 def _attributes(table: bytes) -> dict[int, int]:
     """Read the scalars of version 1.9, a packed list of 64-bit descriptors and their values."""
-    values, at = {}, 8
+    values = {}
+    at = 8
     for _ in range(int.from_bytes(table[4:8], "little")):
         descriptor = int.from_bytes(table[at : at + 8], "little")
-        kind, key, count = descriptor >> 20 & 15, descriptor >> 10 & 1023, descriptor & 1023
-        start, at = at + 8, at + 8 + (count << kind // 2)  # kinds: u8, s8, u16 ... s64
+        kind = descriptor >> 20 & 15  # u8, s8, u16 ... s64
+        key = descriptor >> 10 & 1023
+        count = descriptor & 1023
+        value_bytes = 1 << kind // 2
+        start = at + 8
+        at = start + count * value_bytes
         if kind > 7 or at > len(table):
             break
         if count == 1 and table[start:at].strip(b"\xff"):

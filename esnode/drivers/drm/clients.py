@@ -34,7 +34,9 @@ class DrmClients:
     """Tracks the DRM clients of all cards. Thread-safe."""
 
     def __init__(self, procfs: Path, read: ReadFile, clock: Callable[[], float]) -> None:
-        self._procfs, self._read, self._clock = procfs, read, clock
+        self._procfs = procfs
+        self._read = read
+        self._clock = clock
         self._lock = threading.Lock()
         self._looked_at = float("-inf")
         self._files: tuple[tuple[int, str], ...] | Unreadable = ()
@@ -109,9 +111,9 @@ def busiest_ratio(before: Iterable[DrmClient], after: Iterable[DrmClient]) -> fl
     earlier = {client.id: client.engines for client in before}
     shares: dict[str, float] = {}
     for client in after:
-        for engine, (used, whole) in client.engines.items():
-            used_before, whole_before = earlier.get(client.id, {}).get(engine, (used, whole))
-            if whole > whole_before:
-                share = (used - used_before) / (whole - whole_before)
+        for engine, (used, total) in client.engines.items():
+            used_before, total_before = earlier.get(client.id, {}).get(engine, (used, total))
+            if total > total_before:
+                share = (used - used_before) / (total - total_before)
                 shares[engine] = shares.get(engine, 0.0) + max(0.0, share)
     return min(1.0, max(shares.values(), default=0.0))

@@ -31,7 +31,11 @@ _write_cap = partial(write_text, forbidden=BUSY)
 
 
 class DrmDriver:
-    """One vendor's cards. Safe to call from one thread per card, and another for discovery."""
+    """One vendor's cards. Safe to call from one thread per card, and another for discovery.
+
+    This class tracks which cards are present, lost or suspended, and writes their power limits. The
+    `Vendor` knows which files hold the values. A card keeps its index until `release`.
+    """
 
     def __init__(
         self,
@@ -44,7 +48,10 @@ class DrmDriver:
     ) -> None:
         self.name = vendor.name
         self._vendor = vendor
-        self._sysfs, self._procfs, self._read, self._write = sysfs, procfs, read, write
+        self._sysfs = sysfs
+        self._procfs = procfs
+        self._read = read
+        self._write = write
         self._lock = threading.Lock()
         self._known: dict[str, GpuIdentity] = {}
         """By PCI address, including lost cards."""
@@ -177,7 +184,8 @@ class DrmDriver:
             DeviceFault: the card is gone.
         """
         cap = self._cap(gpu, self._card(gpu))
-        low, high = cap.minimum_watts or 0.0, cap.maximum_watts
+        low = cap.minimum_watts or 0.0
+        high = cap.maximum_watts
         if watts < max(low, 1.0) or (high is not None and watts > high):
             upper = "its maximum" if high is None else f"{high:g} W"
             raise PowerLimitRefused(
@@ -201,7 +209,9 @@ class DrmDriver:
     def release(self) -> None:
         """Forget all cards, so that a deliberately removed card is not reported as lost."""
         with self._lock:
-            self._known, self._cards, self._indexes = {}, {}, {}
+            self._known = {}
+            self._cards = {}
+            self._indexes = {}
 
     def _card(self, gpu: GpuIdentity) -> Card:
         """Return the card after checking that it is present.
@@ -213,8 +223,7 @@ class DrmDriver:
         if not self._known:
             raise DriverUnavailable("the cards have not been discovered yet")
         card = self._cards.get(gpu.uuid)
-        text = None if card is None else self._read(f"{card.device}/uevent")
-        if card is None or isinstance(text, Unreadable) or text is None:
+        if card is None or isinstance(self._read(f"{card.device}/uevent"), Unreadable):
             raise DeviceFault(f"{gpu.uuid}: {_gone(gpu)}", is_lost=True)
         return card
 
@@ -238,7 +247,9 @@ class DrmDriver:
 def _drives_display(card: Card, read: ReadFile) -> bool:
     """Whether a connector is in use. Unlike `status`, `enabled` never probes the monitor."""
     names = list_folder(card.card)
-    connectors = [] if isinstance(names, Unreadable) else [n for n in names if n.startswith("card")]
+    connectors = (
+        [] if isinstance(names, Unreadable) else [name for name in names if name.startswith("card")]
+    )
     return any(read(f"{card.card}/{name}/enabled") == "enabled\n" for name in connectors)
 
 

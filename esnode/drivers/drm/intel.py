@@ -8,6 +8,7 @@ energy counter. Source: kernel documentation, ABI/testing/sysfs-driver-intel-i91
 import threading
 from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 from cluster.base.structs import replace
 from esnode.drivers.drm.cards import Card, joined_id, list_cards, numa_node
@@ -38,6 +39,13 @@ _REASONS = (
 _RENDER_ENGINES = ("rcs", "render")
 
 
+class _EnergySample(NamedTuple):
+    at_seconds: float
+    joules: float
+    watts: float | None
+    """The mean draw since the previous sample."""
+
+
 def _is_computing(client: DrmClient) -> bool:
     """Whether a client holds memory and has never drawn. Desktops open every card that they see."""
     has_drawn = any(client.engines.get(name, (0.0, 0.0))[0] for name in _RENDER_ENGINES)
@@ -57,12 +65,14 @@ class Intel:
         read: ReadFile = read_text,
         clock: Callable[[], float] = monotonic_seconds,
     ) -> None:
-        self._procfs, self._read, self._clock = procfs, read, clock
+        self._procfs = procfs
+        self._read = read
+        self._clock = clock
         self._clients = DrmClients(procfs, read, clock)
         self._lock = threading.Lock()
         self._runtime_ids: dict[str, tuple[str, ...]] = {}
-        self._energy: dict[str, tuple[float, float, float | None]] = {}
-        """(time, joules, watts since the previous sample) by PCI address."""
+        self._energy: dict[str, _EnergySample] = {}
+        """By PCI address."""
         self._users: dict[str, tuple[DrmClient, ...]] = {}
         """Clients at the previous reading, by PCI address."""
 
@@ -89,8 +99,12 @@ class Intel:
         cards = list_cards(Path(card.card).parents[2], self._read)
         if isinstance(cards, Unreadable):
             return ()
-        own = (one for one in cards if one.driver in self.drivers and not self.is_integrated(one))
-        return (str(sum(one.address < card.address for one in own)),)
+        discrete = (
+            other
+            for other in cards
+            if other.driver in self.drivers and not self.is_integrated(other)
+        )
+        return (str(sum(other.address < card.address for other in discrete)),)
 
     def read(self, card: Card, gpu: GpuIdentity) -> GpuReading:
         """Read the card's inexpensive metrics."""
@@ -159,15 +173,16 @@ class Intel:
         microjoules = fields.count("energy_joules_total", f"{folder}/{counter}")
         if microjoules is None:
             return None, None
-        joules, now = microjoules / 1e6, self._clock()
+        joules = microjoules / 1e6
+        now = self._clock()
         with self._lock:
             before = self._energy.get(card.address)
-            if before is None or joules < before[1]:
-                self._energy[card.address] = now, joules, None
-            elif now - before[0] >= DRAW_SECONDS:
-                watts = (joules - before[1]) / (now - before[0])
-                self._energy[card.address] = now, joules, watts or None
-            return joules, self._energy[card.address][2]
+            if before is None or joules < before.joules:
+                self._energy[card.address] = _EnergySample(now, joules, None)
+            elif now - before.at_seconds >= DRAW_SECONDS:
+                watts = (joules - before.joules) / (now - before.at_seconds)
+                self._energy[card.address] = _EnergySample(now, joules, watts or None)
+            return joules, self._energy[card.address].watts
 
     def _with_sensors(
         self, card: Card, reading: GpuReading, fields: SysfsFieldReader
@@ -239,11 +254,11 @@ class Intel:
         name = self._read(f"{self._procfs}/{pid}/comm")
         return None if isinstance(name, Unreadable) else name.strip() or None
 
-    def _names(self, folder: str, beginning: str) -> list[str]:
+    def _names(self, folder: str, prefix: str) -> list[str]:
         names = list_folder(folder)
-        return (
-            [] if isinstance(names, Unreadable) else [n for n in names if n.startswith(beginning)]
-        )
+        if isinstance(names, Unreadable):
+            return []
+        return [name for name in names if name.startswith(prefix)]
 
     def _clock_folders(self, card: Card) -> list[str]:
         """Return the frequency directory of each GT."""
@@ -263,9 +278,9 @@ class Intel:
         active: set[str] = set()
         is_reported = False
         for folder in folders:
-            for beginning in (f"{folder}/throttle_reason_", f"{folder}/throttle/reason_"):
+            for prefix in (f"{folder}/throttle_reason_", f"{folder}/throttle/reason_"):
                 for reason, words in _REASONS:
-                    values = [quiet.count("", f"{beginning}{word}") for word in words]
+                    values = [quiet.count("", f"{prefix}{word}") for word in words]
                     is_reported = is_reported or any(value is not None for value in values)
                     if any(values):
                         active.add(reason)

@@ -57,11 +57,11 @@ def read_topology(sysfs: Path, read: ReadFile) -> Mapping[str, KfdNode]:
         gpu_id = read(f"{base}/{name}/gpu_id")
         if isinstance(gpu_id, Unreadable) or gpu_id.strip() == "0" or "location_id" not in values:
             continue  # a CPU node
-        index = values["location_id"]
-        slot = f"{values.get('domain', 0):04x}:{index >> 8 & 255:02x}:{index >> 3 & 31:02x}"
+        location = values["location_id"]
+        slot = f"{values.get('domain', 0):04x}:{location >> 8 & 255:02x}:{location >> 3 & 31:02x}"
         part = KfdPart(
             # Some driver versions put the partition number in the PCI function bits.
-            number=index >> 28 & 15 or index & 7,
+            number=location >> 28 & 15 or location & 7,
             gpu_id=gpu_id.strip(),
             memory_total_bytes=_read_memory(f"{base}/{name}/mem_banks", read),
             unique_id=values.get("unique_id", 0),
@@ -84,11 +84,9 @@ def _platform_devices(sysfs: Path) -> Mapping[str, str]:
 
 def partition_devices(node: KfdNode | None) -> tuple[str, ...]:
     """Name the platform devices of a card's partitions."""
-    return (
-        tuple(partition.platform_device for partition in node.parts if partition.platform_device)
-        if node
-        else ()
-    )
+    if node is None:
+        return ()
+    return tuple(part.platform_device for part in node.parts if part.platform_device)
 
 
 def rocm_ids(node: KfdNode | None, board_id: str) -> tuple[str, ...]:

@@ -60,7 +60,8 @@ class GpuLimits:
         """
         reading = self._ask(device, lambda gpu: read_range_only(self._driver, gpu))
         self._plausible_watts[device] = reading.plausible_watts_max
-        low, high = reading.power_limit_min_watts, reading.power_limit_max_watts
+        low = reading.power_limit_min_watts
+        high = reading.power_limit_max_watts
         if low == 0.0 and high is not None:
             low = LOWEST_RATIO * high  # AMD and Intel drivers report no minimum
         if low is None or high is None or not 0.0 < low <= high:
@@ -120,12 +121,12 @@ class GpuLimits:
         """Cap the SM clock; None removes the cap. Raises `ClockLimitRefused` or `DeviceFault`."""
         self._ask(device, lambda gpu: set_clock_limit(self._driver, gpu, megahertz))
 
-    def _ask(self, device: str, question: Callable[[GpuIdentity], _Answer]) -> _Answer:
+    def _ask(self, device: str, call: Callable[[GpuIdentity], _Answer]) -> _Answer:
         """Call the driver for one GPU, reopening the session if necessary."""
         gpu = self._gpus.get(device)
         if gpu is not None:
             try:
-                return question(gpu)
+                return call(gpu)
             except DriverUnavailable:
                 pass
             except PowerLimitRefused as error:
@@ -136,7 +137,7 @@ class GpuLimits:
             gpu = self._gpus.get(device)
             if gpu is None:
                 raise DeviceFault(f"GPU {device} is not responding", is_lost=True)
-            return question(gpu)
+            return call(gpu)
         except DriverUnavailable as error:
             raise DeviceFault(f"{device}: {error}") from None
 

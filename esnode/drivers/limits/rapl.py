@@ -98,8 +98,8 @@ class RaplLimits:
             DeviceFault: the range is temporarily unreadable.
         """
         unusable = self._why_unusable(device)
-        maximum = unusable or self._read_watts(device, "constraint_0_max_power_uw")
-        lowest = unusable or self._read_watts(device, "constraint_0_min_power_uw")
+        maximum = unusable or self._read_microwatts(device, "constraint_0_max_power_uw")
+        lowest = unusable or self._read_microwatts(device, "constraint_0_min_power_uw")
         for answer in (maximum, lowest):
             if isinstance(answer, Unreadable) and answer.is_passing:
                 raise DeviceFault(answer.reason)
@@ -107,8 +107,8 @@ class RaplLimits:
             return Absence(what=f"limit:{device}", reason=maximum.reason)
         if isinstance(lowest, Unreadable):
             lowest = math.ceil(maximum * self._lowest_ratio)
-        found = self._read_watts(device, "constraint_0_power_limit_uw")
-        highest = self._highest(device, 0 if isinstance(found, Unreadable) else found, maximum)
+        current = self._read_microwatts(device, "constraint_0_power_limit_uw")
+        highest = self._highest(device, 0 if isinstance(current, Unreadable) else current, maximum)
         return LimitRange(
             device=device,
             kind="cpu",
@@ -116,13 +116,13 @@ class RaplLimits:
             maximum_watts=_to_watts(max(maximum, highest)),
         )
 
-    def _highest(self, device: str, found: int, tdp: int) -> int:
+    def _highest(self, device: str, current: int, tdp: int) -> int:
         """Return the highest limit seen, in microwatts. A cap hides it from a restarted agent."""
         path = None if self._memory is None else self._memory / f"highest-{device}"
         known = self._highest_microwatts.get(device, 0)
         with contextlib.suppress(OSError, ValueError):
             known = known or (int(path.read_bytes()) if path else 0)
-        highest = self._highest_microwatts[device] = min(max(known, found), _TDP_RATIO_MAX * tdp)
+        highest = self._highest_microwatts[device] = min(max(known, current), _TDP_RATIO_MAX * tdp)
         if path and highest > max(known, tdp):
             with contextlib.suppress(OSError):
                 path.write_text(f"{highest}\n")
@@ -134,13 +134,13 @@ class RaplLimits:
         Raises:
             DeviceFault: the limit is unreadable.
         """
-        limit = self._read_watts(device, "constraint_0_power_limit_uw")
+        limit = self._read_microwatts(device, "constraint_0_power_limit_uw")
         if isinstance(limit, Unreadable):
             raise DeviceFault(limit.reason)
         watts = _to_watts(limit)
-        is_kept = self._why_unusable(device) is None
+        is_enforced = self._why_unusable(device) is None
         return EnforcedLimit(
-            device=device, enforced_watts=watts if is_kept else None, requested_watts=watts
+            device=device, enforced_watts=watts if is_enforced else None, requested_watts=watts
         )
 
     def set_limit(self, device: str, watts: int) -> None:
@@ -155,11 +155,11 @@ class RaplLimits:
             raise PowerLimitRefused(unusable.reason)
         file = "constraint_0_power_limit_uw"
         path = f"{self._base}/{device}/{file}"
-        before = self._read_watts(device, file)
+        before = self._read_microwatts(device, file)
         failure = self._write(path, f"{watts * _MICROWATTS}\n")
         if failure is not None:
             raise PowerLimitRefused(failure.reason)
-        after = self._read_watts(device, file)
+        after = self._read_microwatts(device, file)
         if isinstance(after, Unreadable):
             raise DeviceFault(f"{watts} W were written and cannot be read back: {after.reason}")
         if after == before and _to_watts(after) != watts:
@@ -187,7 +187,7 @@ class RaplLimits:
             return Unreadable(reason=f"{detail}, not {_LONG_TERM}")
         return None
 
-    def _read_watts(self, device: str, file: str) -> int | Unreadable:
+    def _read_microwatts(self, device: str, file: str) -> int | Unreadable:
         """Read microwatts. The kernel reports 0 for no value."""
         path = f"{self._base}/{device}/{file}"
         value = read_number(path, parse_count, self._read)

@@ -48,7 +48,8 @@ def number_of(raw: object) -> float | None:
 
 def make_point(spec: PointSpec, raw: object, reason: str = NOT_AVAILABLE) -> Point:
     """Scale a raw value. `reason` applies if the value is not a number."""
-    number = None if isinstance(raw, bool) and spec.sensor_type == "power" else number_of(raw)
+    is_boolean_power = isinstance(raw, bool) and spec.sensor_type == "power"
+    number = None if is_boolean_power else number_of(raw)
     value = None if number is None else number_of(number * spec.scale)
     return Point(
         name=spec.address,

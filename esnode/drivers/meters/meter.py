@@ -66,6 +66,7 @@ class NetworkMeter:
     async def read(self) -> MeterReading:
         """Poll the device. Never raises."""
         started_at = self._clock()
+        # The result if the poll times out, or an abandoned one still holds the client.
         result: list[Point] | MeterError = self._describe(TimeoutError())
         if not self._busy.locked():
             with trio.move_on_after(POLL_TIMEOUTS * self.spec.timeout_seconds):
@@ -92,7 +93,9 @@ class NetworkMeter:
 
     def status(self) -> MeterStatus:
         """Return the latest result. Values outlive a lost connection until `max_age`."""
-        spec, error, elapsed = self.spec, self._error, self._clock() - self._polled_at
+        spec = self.spec
+        error = self._error
+        elapsed = self._clock() - self._polled_at
         points = [_checked(spec, point, elapsed) for point in self._points.values()]
         status = _summarize(spec, points)
         if error is None or (
@@ -110,7 +113,8 @@ class NetworkMeter:
             if self.spec.role != "sensor" and point.sensor_type == "power"
         }
         self._points = vanished | {point.name: point for point in points}
-        self._polled_at, self._error = polled_at, None
+        self._polled_at = polled_at
+        self._error = None
 
     def _poll(self) -> list[Point] | MeterError:
         with self._busy:

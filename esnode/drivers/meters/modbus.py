@@ -53,7 +53,8 @@ class ModbusClient:
         self._client.close()  # type: ignore[no-untyped-call]
 
     def _read_point(self, point: PointSpec) -> Point:
-        client, options = self._client, self._options
+        client = self._client
+        options = self._options
         read = client.read_holding_registers if options.is_holding else client.read_input_registers
         count = struct.calcsize(DATA_TYPES[point.encoding][0]) // 2
         response = read(int(point.address), count=count, device_id=options.slave_id)
@@ -62,7 +63,7 @@ class ModbusClient:
             return make_point(point, None, f"Modbus exception {response.exception_code}; {advice}")
         if len(response.registers) != count:
             return make_point(point, None, "the response has the wrong length")
-        words = response.registers[:: -1 if options.is_low_word_first else 1]
+        words = response.registers[::-1] if options.is_low_word_first else response.registers
         value = _decode(words, point.encoding)
         if isinstance(value, float) and 0 < abs(value) < FLOAT_MIN:
             return make_point(point, None, "implausibly small; check word_order and the format")

@@ -59,7 +59,8 @@ class MqttClient:
         if self._error is not None:
             raise self._error
         with self._lock:
-            latest, now = dict(self._latest), monotonic_seconds()
+            latest = dict(self._latest)
+            now = monotonic_seconds()
         points = [replace(point, age_seconds=now - at) for point, at in latest.values()]
         received = {mapping for mapping, _ in latest}
         reason = "no message received; check the topic and the broker's ACL"
@@ -79,13 +80,15 @@ class MqttClient:
 
     def close(self) -> None:
         """Disconnect and stop the library's thread."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             client.disconnect()
             client.loop_stop()
 
     def _connect(self) -> None:
-        spec, options = self._spec, self._options
+        spec = self._spec
+        options = self._options
         client = Client(
             CallbackAPIVersion.VERSION2,
             client_id=options.client_id or f"esnode-{secrets.token_hex(8)}",
@@ -97,9 +100,12 @@ class MqttClient:
             client.username_pw_set(options.username, reveal(options.password) or None)
         if options.tls is not None:
             client.tls_set_context(tls_context(options.tls))
-        client.on_connect, client.on_disconnect = self._on_connect, self._on_disconnect
-        client.on_subscribe, client.on_message = self._on_subscribe, self._on_message
-        self._error, self._connected_at = None, monotonic_seconds()
+        client.on_connect = self._on_connect
+        client.on_disconnect = self._on_disconnect
+        client.on_subscribe = self._on_subscribe
+        client.on_message = self._on_message
+        self._error = None
+        self._connected_at = monotonic_seconds()
         self._answered.clear()
         client.connect(spec.host, spec.port, KEEPALIVE_SECONDS)
         client.loop_start()
@@ -133,7 +139,8 @@ class MqttClient:
         self._fail(MeterState.UNREACHABLE, f"the broker closed the connection; {advice}")
 
     def _on_message(self, _client: Client, _data: Any, message: MQTTMessage) -> None:
-        topic, document = message.topic, _decode(message.payload)
+        topic = message.topic
+        document = _decode(message.payload)
         if len(topic) > TOPIC_CHARACTERS_MAX or not topic.isprintable():
             return
         sent_at = _timestamp(lookup(document, *self._options.timestamp_path.split(".")))
@@ -154,7 +161,9 @@ class MqttClient:
         with self._lock:
             self._latest[key] = point, taken_at
             if len(self._latest) > POINTS_MAX:
-                del self._latest[min(self._latest, key=lambda one: self._latest[one][1])]
+                del self._latest[
+                    min(self._latest, key=lambda candidate: self._latest[candidate][1])
+                ]
 
     def _name(self, mapping: PointSpec, topic: str) -> str:
         """Name a value by its topic, and by its JSON path if the topic has several values."""

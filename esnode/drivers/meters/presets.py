@@ -32,7 +32,8 @@ def _column(column: str, scale: float = 1) -> Table:
 
 
 def _raritan(measurements: str, digits_column: str, walk: Walk) -> Rows:
-    digits, available = walk(digits_column), walk(f"{measurements}.2")
+    digits = walk(digits_column)
+    available = walk(f"{measurements}.2")
     rows: Rows = {}
     for index, value in walk(f"{measurements}.4").items():
         if index.endswith(RARITAN_ACTIVE_POWER):

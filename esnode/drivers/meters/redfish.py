@@ -51,12 +51,14 @@ class RedfishClient:
 
     def close(self) -> None:
         """Close the connection."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             client.close()
 
     def _discover(self) -> list[str]:
-        fetch, role = functools.lru_cache(maxsize=8)(self._fetch), self._spec.role
+        fetch = functools.lru_cache(maxsize=8)(self._fetch)
+        role = self._spec.role
         devices = [point.address for point in self._options.points]
         if not devices and role != "node":
             devices = find_pdus(fetch)
@@ -67,10 +69,10 @@ class RedfishClient:
             raise MeterError(MeterState.MISCONFIGURED, message)
         paths: list[str] = []
         for device in devices:
-            found = power_paths(fetch, device)
-            if not found:
+            device_paths = power_paths(fetch, device)
+            if not device_paths:
                 raise MeterError(MeterState.INVALID, f"{device} is missing or reports no power")
-            paths += found
+            paths += device_paths
         return list(dict.fromkeys(paths))
 
     def _connect(self) -> httpx.Client:

@@ -52,12 +52,14 @@ def _readings(resource: object) -> Iterator[float | None]:
     yield _number(resource, "PowerConsumedWatts")
     is_power = lookup(resource, "ReadingType") == "Power"
     unit = lookup(resource, "ReadingUnits") or ("W" if is_power else "")
-    scale, reading = _WATTS_PER_UNIT.get(str(unit).lower()), _number(resource, "Reading")
+    scale = _WATTS_PER_UNIT.get(str(unit).lower())
+    reading = _number(resource, "Reading")
     yield reading * scale if scale and reading is not None else None
     yield _number(resource, "PowerWatts", "Reading")
     yield _number(resource, "InputPowerWatts", "Reading")
     # Some BMCs give a supply's rating as its input.
-    watts, rating = _number(resource, "PowerInputWatts"), _number(resource, "PowerCapacityWatts")
+    watts = _number(resource, "PowerInputWatts")
+    rating = _number(resource, "PowerCapacityWatts")
     yield None if watts and rating and watts >= rating else watts
     if isinstance(phases := lookup(resource, "PolyPhasePowerWatts"), dict):
         lines = [_number(phases, name, "Reading") for name in phases if name.endswith("ToNeutral")]
@@ -97,9 +99,9 @@ def _sources(fetch: Fetch, resource: object) -> Iterator[list[str]]:
         supplies = map(fetch, _members(fetch, fetch(link), "PowerSupplies"))
         links = [_link(supply, "Metrics") for supply in supplies if not _is_absent(supply)]
         yield links if all(links) else []
-    if (link := _link(resource, "Power")) and isinstance(
-        listed := lookup(fetch(link), "PowerSupplies"), list
-    ):
+    link = _link(resource, "Power")
+    listed = lookup(fetch(link), "PowerSupplies") if link else None
+    if isinstance(listed, list):
         present = [index for index, supply in enumerate(listed) if not _is_absent(supply)]
         yield [f"{link}#/PowerSupplies/{index}" for index in present[:MEMBERS_MAX]]
 
@@ -125,7 +127,8 @@ def _total_sensors(fetch: Fetch, resource: object) -> Iterator[str]:
 def find_server(fetch: Fetch) -> str:
     """Return the only chassis that is a whole server and reports power."""
     paths = [path for path in _members(fetch, fetch(ROOT), "Chassis") if GPU_BASEBOARD not in path]
-    kinds, hosts = {}, {}
+    kinds = {}
+    hosts = {}
     for path in paths:
         chassis = fetch(path)
         kinds[path], hosts[path] = lookup(chassis, "ChassisType"), _host_count(chassis)
@@ -143,10 +146,10 @@ def find_server(fetch: Fetch) -> str:
     servers = [path for path in servers if hosts[path] == 1] or servers
     if len(servers) == 1:
         return servers[0]
-    found = "no server chassis reports power"
+    problem = "no server chassis reports power"
     if servers:
-        found = f"several chassis report power ({', '.join(servers[:4])})"
-    raise MeterError(MeterState.MISCONFIGURED, f"{found}; set path to the whole node's chassis")
+        problem = f"several chassis report power ({', '.join(servers[:4])})"
+    raise MeterError(MeterState.MISCONFIGURED, f"{problem}; set path to the whole node's chassis")
 
 
 def _host_count(chassis: object) -> int:

@@ -67,7 +67,8 @@ class SnmpClient:
         return self._query(self._session)
 
     def _connect(self) -> SnmpSession:
-        spec, options = self._spec, self._options
+        spec = self._spec
+        options = self._options
         addresses = socket.getaddrinfo(spec.host, spec.port, type=socket.SOCK_DGRAM)
         session = SnmpSession(
             str(min(addresses)[4][0]),  # prefer IPv4
@@ -99,7 +100,8 @@ class SnmpClient:
 
 
 def _user(options: SnmpOptions) -> snmp.User:
-    auth, priv = reveal(options.auth_password).encode(), reveal(options.priv_password).encode()
+    auth = reveal(options.auth_password).encode()
+    priv = reveal(options.priv_password).encode()
     return snmp.User(
         options.username,
         auth_key=AUTH_KEYS[options.auth_protocol](auth) if auth else None,

@@ -73,7 +73,8 @@ def _process_list(name: str, entry_type: type[ctypes.Structure]) -> ListProcesse
 
 def older_driver_model(handle: pynvml.c_nvmlDevice_t) -> list[int]:
     """Return the present and the pending Windows driver model, before driver 555."""
-    present, pending = ctypes.c_uint(), ctypes.c_uint()
+    present = ctypes.c_uint()
+    pending = ctypes.c_uint()
     function = pynvml._nvmlGetFunctionPointer("nvmlDeviceGetDriverModel")
     pynvml._nvmlCheckReturn(function(handle, ctypes.byref(present), ctypes.byref(pending)))
     return [present.value, pending.value]
@@ -81,11 +82,14 @@ def older_driver_model(handle: pynvml.c_nvmlDevice_t) -> list[int]:
 
 def older_fabric_info(handle: pynvml.c_nvmlDevice_t) -> pynvml.c_nvmlGpuFabricInfo_v2_t:
     """Return the fabric's state before driver 550, which knows nothing of its health."""
-    older, info = _FabricV1(), pynvml.c_nvmlGpuFabricInfo_v2_t()
+    older = _FabricV1()
+    info = pynvml.c_nvmlGpuFabricInfo_v2_t()
     function = pynvml._nvmlGetFunctionPointer("nvmlDeviceGetGpuFabricInfo")
     pynvml._nvmlCheckReturn(function(handle, ctypes.byref(older)))
-    info.clusterUuid, info.cliqueId = older.cluster_uuid, older.clique
-    info.state, info.status = older.state, older.status
+    info.clusterUuid = older.cluster_uuid
+    info.cliqueId = older.clique
+    info.state = older.state
+    info.status = older.status
     return info
 
 

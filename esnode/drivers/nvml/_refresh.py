@@ -36,7 +36,8 @@ def refreshed(last: GpuReading, fields: NvmlFieldReader, read_name: ReadName) ->
 
 def _is_steady(last: GpuReading, values: Values) -> bool:
     name = "power_average_watts" if last.power_average_watts else "power_instant_watts"
-    before, watts = getattr(last, name) or 0.0, values[name] or 0.0
+    before = getattr(last, name) or 0.0
+    watts = values[name] or 0.0
     is_close = abs(watts - before) < _STEADY_RATIO * before
     return is_close and values["throttle_reasons"] == last.throttle_reasons
 

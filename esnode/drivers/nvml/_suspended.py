@@ -53,8 +53,8 @@ class SuspendedGpus:
 
 def suspended_reading(last: GpuReading) -> GpuReading:
     """Return the part of a reading that still holds."""
-    kept = {name: getattr(last, name) for name in _KEPT_FIELDS}
+    unchanged = {name: getattr(last, name) for name in _KEPT_FIELDS}
     unsupported = (absence for absence in last.absent if absence.what in _KEPT_FIELDS)
     return GpuReading(
-        identity=last.identity, is_suspended=True, absent=(*unsupported, SUSPENDED), **kept
+        identity=last.identity, is_suspended=True, absent=(*unsupported, SUSPENDED), **unchanged
     )

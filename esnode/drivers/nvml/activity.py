@@ -233,7 +233,8 @@ def read_draw_now(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
 
 def read_sm_megahertz(fields: NvmlFieldReader) -> int | None:
     """Read only the SM clock."""
-    read, clock = pynvml.nvmlDeviceGetClockInfo, pynvml.NVML_CLOCK_SM
+    read = pynvml.nvmlDeviceGetClockInfo
+    clock = pynvml.NVML_CLOCK_SM
     hertz = to_hertz(fields.take("clock_sm_hertz", read, fields.handle, clock))
     return round(hertz / 1e6) if hertz else None
 

@@ -73,8 +73,8 @@ class DetailCache:
 
         The library must still be open.
         """
-        for gone in [number for number in self.samplers if number not in gpu_instances]:
-            self.samplers.pop(gone).free()
+        for unused in [number for number in self.samplers if number not in gpu_instances]:
+            self.samplers.pop(unused).free()
 
 
 def read_detail(
@@ -156,16 +156,17 @@ def _read_fabric(fields: NvmlFieldReader) -> GpuFabric | None:
         return None
     is_joined = state == "completed"
     mask = info.healthMask
+    problems = tuple(
+        name
+        for name, first_bit, field_mask, bad_values in _FABRIC_PROBLEMS
+        if ((mask >> first_bit) & field_mask) in bad_values
+    )
     return GpuFabric(
         state=state,
         status=_name_status(info.status) if is_joined else "",
         cluster_uuid=_name_cluster(bytes(info.clusterUuid)) if is_joined else "",
         clique_id=info.cliqueId if is_joined else None,
-        problems=tuple(
-            name for name, first, width, bad in _FABRIC_PROBLEMS if mask >> first & width in bad
-        )
-        if mask
-        else None,
+        problems=problems if mask else None,
     )
 
 
@@ -209,14 +210,14 @@ def _read_remap_banks(fields: NvmlFieldReader) -> tuple[tuple[str, int], ...]:
 
 
 def _read_neighbours(
-    fields: NvmlFieldReader, memory: DetailCache, others: Mapping[str, pynvml.c_nvmlDevice_t]
+    fields: NvmlFieldReader, cache: DetailCache, others: Mapping[str, pynvml.c_nvmlDevice_t]
 ) -> tuple[GpuNeighbour, ...]:
     """Return paths to other GPUs, refreshed periodically or when their number changes."""
-    memory.neighbour_reads_left -= 1
-    is_same = len(memory.neighbours) == len(others)
-    if is_same and memory.neighbour_reads_left >= 0:
-        return memory.neighbours
-    memory.neighbour_reads_left = NEIGHBOUR_READS
+    cache.neighbour_reads_left -= 1
+    is_same = len(cache.neighbours) == len(others)
+    if is_same and cache.neighbour_reads_left >= 0:
+        return cache.neighbours
+    cache.neighbour_reads_left = NEIGHBOUR_READS
     fields = fields.of_parts()
     links = []
     for uuid, handle in others.items():
@@ -239,5 +240,5 @@ def _read_neighbours(
                 has_nvlink=None if status is None else status == pynvml.NVML_P2P_STATUS_OK,
             )
         )
-    memory.neighbours = tuple(links)
-    return memory.neighbours
+    cache.neighbours = tuple(links)
+    return cache.neighbours

@@ -74,7 +74,13 @@ class _Lease:
 
 
 class NvmlDriver:
-    """NVIDIA GPUs. Safe to call from one thread per device, and from another for discovery."""
+    """NVIDIA GPUs. Safe to call from one thread per device, and from another for discovery.
+
+    This class manages the lifetime of a `Session`, which makes the NVML calls. `discover` opens the
+    session. Every device call goes through `_calling`, which counts it on the session's `_Lease`. A
+    session is *void* once NVML has called it invalid. The module's rules say when a session is
+    closed, dropped or reopened.
+    """
 
     name = "nvml"
 
@@ -155,7 +161,9 @@ class NvmlDriver:
         errors = read_errors(device_folder(self._sysfs_path, gpu.pci_bus_id))
         if not errors:
             return detail
-        absent = tuple(a for a in detail.absent if not a.what.startswith("pcie_errors"))
+        absent = tuple(
+            absence for absence in detail.absent if not absence.what.startswith("pcie_errors")
+        )
         return replace(detail, pcie_errors=errors, absent=absent)
 
     def read_power_limit(self, gpu: GpuIdentity) -> EnforcedLimit:
@@ -212,7 +220,8 @@ class NvmlDriver:
     def release(self) -> None:
         """Close NVML as soon as no call is running."""
         with self._gate:
-            lease, self._lease = self._lease, None
+            lease = self._lease
+            self._lease = None
             self._has_lost = False
             self._reopen_at_seconds = -math.inf
             if lease is None:

@@ -105,7 +105,8 @@ class NvmlFieldReader:
         if skipped is not None:
             self.mark_absent(what, skipped)
             return None
-        name, started = getattr(function, "__name__", "NVML"), perf_counter()
+        name = getattr(function, "__name__", "NVML")
+        started = perf_counter()
         try:
             return function(*args, **kwargs)
         except pynvml.NVMLError as error:
@@ -148,7 +149,8 @@ class NvmlFieldReader:
                 self.mark_absent(what, skipped)
         if not requested:
             return {}
-        name, started = "nvmlDeviceGetFieldValues", perf_counter()
+        name = "nvmlDeviceGetFieldValues"
+        started = perf_counter()
         try:
             answers: Array[pynvml.c_nvmlFieldValue_t] = pynvml.nvmlDeviceGetFieldValues(
                 self.handle, list(requested.values())

@@ -58,7 +58,10 @@ class Sampler:
             )
         if taken is None:
             return {}
-        before, self._before, self._spare = self._before, sample, self._before
+        # The two sample buffers take turns.
+        before = self._before
+        self._before = sample
+        self._spare = before
         if before is None:
             fields.mark_absent(self._name, "requires two readings; available after the next one")
             return {}
@@ -81,7 +84,8 @@ class Sampler:
         answer = self._answer
         answer.version = pynvml.NVML_GPM_METRICS_GET_VERSION
         answer.numMetrics = len(_METRICS)
-        answer.sample1, answer.sample2 = before, after
+        answer.sample1 = before
+        answer.sample2 = after
         for index, number in enumerate(_METRICS.values()):
             answer.metrics[index].metricId = number
         if fields.take(self._name, pynvml.nvmlGpmMetricsGet, answer) is None:

@@ -61,12 +61,12 @@ def take_replacement() -> bool:
         folder, name = os.path.split(path)
         try:
             # new spelling bypasses the loader's name cache
-            found = ctypes.CDLL(f"{folder}/./{name}")
+            replacement = ctypes.CDLL(f"{folder}/./{name}")
         except OSError:
             return False  # missing or half written; the next discovery retries
-        if found._handle == library._handle:
+        if replacement._handle == library._handle:
             return False
-        pynvml.nvmlLib = found
+        pynvml.nvmlLib = replacement
         pynvml._nvmlGetFunctionPointer_cache.clear()
         return True
 

@@ -23,9 +23,12 @@ _MEGA = 1_000_000
 _KIBIBYTE = 1024
 
 _LINK_COUNT = 91
-_STATE, _SPEED_MEGABYTES = 165, 164
-_TRANSMIT_KIBIBYTES, _RECEIVE_KIBIBYTES = 138, 139
-_TRANSMIT_BYTES, _RECEIVE_BYTES = 202, 204
+_STATE = 165
+_SPEED_MEGABYTES = 164
+_TRANSMIT_KIBIBYTES = 138
+_RECEIVE_KIBIBYTES = 139
+_TRANSMIT_BYTES = 202
+_RECEIVE_BYTES = 204
 """Available from NVLink 5."""
 _TRANSMIT_NAMES = ("links.transmit", "links.transmit_bytes")
 _RECEIVE_NAMES = ("links.receive", "links.receive_bytes")
@@ -79,14 +82,14 @@ def read_links(fields: NvmlFieldReader, memory: LinkCache) -> tuple[GpuLink, ...
         count = _count_links(fields)
         first_absent = len(fields.absent)
         memory.facts = tuple(_read_facts(fields, link) for link in range(count))
-        _sum_up_absent(fields, first_absent, count)
+        _merge_absences(fields, first_absent, count)
         memory.wanted = _wanted_fields(count)
         memory.absent = ()
     if not memory.facts:
         return ()
     first_absent = len(fields.absent)
     values = fields.take_field_values(memory.wanted)
-    _sum_up_absent(fields, first_absent, len(memory.facts))
+    _merge_absences(fields, first_absent, len(memory.facts))
     fields.absent += memory.absent
     if not memory.absent:
         _drop_unsupported(fields, memory, first_absent)
@@ -111,21 +114,21 @@ def _count_links(fields: NvmlFieldReader) -> int:
     return count
 
 
-def _drop_unsupported(fields: NvmlFieldReader, memory: LinkCache, first_absent: int) -> None:
+def _drop_unsupported(fields: NvmlFieldReader, cache: LinkCache, first_absent: int) -> None:
     """Stop requesting unsupported fields, typically more than half."""
-    skipped = {what for what in memory.wanted if fields.is_skipped(what)}
+    skipped = {what for what in cache.wanted if fields.is_skipped(what)}
     names = {what.rpartition(".")[0] for what in skipped}
-    memory.wanted = {
-        what: field_id for what, field_id in memory.wanted.items() if what not in skipped
+    cache.wanted = {
+        what: field_id for what, field_id in cache.wanted.items() if what not in skipped
     }
-    memory.absent = tuple(
+    cache.absent = tuple(
         absence for absence in fields.absent[first_absent:] if absence.what in names
     )
 
 
 def _wanted_fields(count: int) -> dict[str, FieldId]:
     """Map value names to (field ID, scope)."""
-    each = {
+    per_link = {
         "state": _STATE,
         "speed": _SPEED_MEGABYTES,
         "transmit": _TRANSMIT_KIBIBYTES,
@@ -135,11 +138,13 @@ def _wanted_fields(count: int) -> dict[str, FieldId]:
         **{f"errors.{kind}": field for kind, field in _ERRORS.items()},
     }
     field_ids = {
-        f"links.{name}.{n}": (field, n) for name, field in each.items() for n in range(count)
+        f"links.{name}.{link}": (field, link)
+        for name, field in per_link.items()
+        for link in range(count)
     }
     for name, by_link in _ERRORS_BY_LINK.items():
         field_ids |= {
-            f"links.errors.{name}.{n}": (field, 0) for n, field in enumerate(by_link[:count])
+            f"links.errors.{name}.{link}": (field, 0) for link, field in enumerate(by_link[:count])
         }
     return field_ids
 
@@ -161,20 +166,20 @@ def _read_facts(fields: NvmlFieldReader, link: int) -> GpuLink:
     )
 
 
-def _sum_up_absent(fields: NvmlFieldReader, first: int, count: int) -> None:
+def _merge_absences(fields: NvmlFieldReader, first: int, count: int) -> None:
     """Merge per-link absences into one per value."""
     absent = fields.absent[first:]
     by_name: dict[str, list[str]] = {}
     for absence in absent:
         by_name.setdefault(absence.what.rpartition(".")[0], []).append(absence.reason)
     del fields.absent[first:]
-    for one, other in (_TRANSMIT_NAMES, _RECEIVE_NAMES):
-        if (one in by_name) is not (other in by_name):
-            by_name.pop(one, None)
-            by_name.pop(other, None)
+    for counter, alternative in (_TRANSMIT_NAMES, _RECEIVE_NAMES):
+        if (counter in by_name) is not (alternative in by_name):
+            by_name.pop(counter, None)
+            by_name.pop(alternative, None)
     for name, reasons in by_name.items():
-        is_of_all = len(reasons) >= min(count, 12)
-        suffix = "" if is_of_all else f" (on {len(reasons)} of {count} links)"
+        is_on_all_links = len(reasons) >= min(count, 12)
+        suffix = "" if is_on_all_links else f" (on {len(reasons)} of {count} links)"
         fields.mark_absent(name, reasons[0] + suffix)
 
 
@@ -207,7 +212,7 @@ def _with_counters(fields: NvmlFieldReader, fact: GpuLink, values: dict[str, flo
     )
 
 
-def _bytes(kibibytes: float | None, whole: float | None) -> int | None:
+def _bytes(kibibytes: float | None, byte_count: float | None) -> int | None:
     if kibibytes is not None:
         return int(kibibytes) * _KIBIBYTE
-    return None if whole is None else int(whole)
+    return None if byte_count is None else int(byte_count)

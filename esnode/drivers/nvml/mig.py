@@ -136,14 +136,14 @@ def _read_profile(
     match = _PROFILE.search(name or "")
     if match is not None:
         return match[1]
-    whole = fields.take("instances.profile", pynvml.nvmlDeviceGetMemoryInfo, fields.handle)
-    if attributes is None or whole is None:
+    device_memory = fields.take("instances.profile", pynvml.nvmlDeviceGetMemoryInfo, fields.handle)
+    if attributes is None or device_memory is None:
         return ""
     return profile_name(
         compute_slices=attributes.computeInstanceSliceCount,
         gpu_slices=attributes.gpuInstanceSliceCount,
         memory_bytes=attributes.memorySizeMB * _MEBIBYTE,
-        device_bytes=whole.total,
+        device_bytes=device_memory.total,
     )
 
 

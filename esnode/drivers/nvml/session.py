@@ -140,7 +140,12 @@ def _initialise() -> None:
 
 
 class Session:
-    """NVML between one nvmlInit and its nvmlShutdown."""
+    """NVML between one nvmlInit and its nvmlShutdown.
+
+    `discover` opens a `Device` for each GPU, which holds its handle and caches. `read` makes a full
+    read, or only refreshes the last one if the caller allows old values. Methods raise `DeviceGone`
+    for an invalid handle, and `NvmlDriver` decides whether to reopen the session.
+    """
 
     def __init__(self, ticket: object) -> None:
         self._ticket = ticket
@@ -185,7 +190,8 @@ class Session:
         self.has_void_handles = False
         is_stalled = all(isinstance(answer, DeviceCallTimeout) for answer in answers.values())
         if is_stalled and len(self._devices) == count > 1:  # the driver is busy; no GPU is lost
-            devices, answers = self._devices, {}
+            devices = self._devices
+            answers = {}
         for what, answer in answers.items():
             if isinstance(answer, Device):
                 devices[answer.identity.uuid] = answer
@@ -214,7 +220,8 @@ class Session:
 
     def _check_installed_library(self) -> tuple[Absence, ...]:
         """Report an upgrade without a reboot. The session stays: no new one could set limits."""
-        installed, module = _installed_version(), self._driver_version
+        installed = _installed_version()
+        module = self._driver_version
         if not installed or module in (None, installed):
             return ()
         if (self._library_version or "").endswith(installed):
@@ -230,8 +237,9 @@ class Session:
             DeviceFault: the device answers nothing.
             DeviceGone: the device or the session is invalid.
         """
-        device = self._recall(gpu)
-        last, now = device.last, monotonic_seconds()
+        device = self._lookup_device(gpu)
+        last = device.last
+        now = monotonic_seconds()
         if last and not self._claim_full_read(device, reuse_seconds, now):
             fields = NvmlFieldReader(device.handle, device.unsupported)
             if reading := refreshed(last, fields, read_name):
@@ -257,7 +265,8 @@ class Session:
             device.unsupported.clear()
             raise
         device.had_sensor_values |= has_sensor_values(reading)
-        device.last, device.full_read_seconds = reading, now
+        device.last = reading
+        device.full_read_seconds = now
         return reading
 
     def _claim_full_read(self, device: Device, reuse_seconds: float, now: float) -> bool:
@@ -273,7 +282,7 @@ class Session:
 
     def read_range_only(self, gpu: GpuIdentity) -> GpuReading:
         """Read a device's limit range. Raises `DeviceGone`."""
-        device = self._recall(gpu)
+        device = self._lookup_device(gpu)
         fields = NvmlFieldReader(device.handle, device.unsupported)
         values = read_limit_range(gpu, fields) | read_limits_in_force(gpu, fields)
         values |= read_limit_control(fields)
@@ -285,13 +294,13 @@ class Session:
         Raises:
             DeviceGone: the device or the session is invalid.
         """
-        device = self._recall(gpu)
-        memory = self._details.setdefault(gpu.uuid, DetailCache())
-        memory.unsupported.take_mode(device.is_mig_enabled)
+        device = self._lookup_device(gpu)
+        cache = self._details.setdefault(gpu.uuid, DetailCache())
+        cache.unsupported.take_mode(device.is_mig_enabled)
         return read_detail(
             gpu.uuid,
             device.handle,
-            memory,
+            cache,
             others={
                 uuid: other.handle
                 for uuid, other in list(self._devices.items())
@@ -302,7 +311,7 @@ class Session:
 
     def read_limits_only(self, gpu: GpuIdentity) -> EnforcedLimit:
         """Read a device's power limits. Raises `DeviceGone`."""
-        device = self._recall(gpu)
+        device = self._lookup_device(gpu)
         limits = read_limits_in_force(gpu, NvmlFieldReader(device.handle, device.unsupported))
         return EnforcedLimit(
             device=gpu.uuid,
@@ -316,16 +325,18 @@ class Session:
         Raises:
             DeviceGone: the device or the session is invalid.
         """
-        device = self._recall(gpu)
+        device = self._lookup_device(gpu)
         fields = NvmlFieldReader(device.handle, device.unsupported)
         limits = read_limits_in_force(device.identity, fields)
         draw = read_draw_now(device.identity, fields)
         reasons = draw["throttle_reasons"]
         is_throttled = None if reasons is None else SW_POWER_CAP in reasons
         needs_clock = is_throttled and not NVML_CALLS.is_congested
-        mean, enforced = draw["power_average_watts"], limits["power_limit_enforced_watts"]
+        mean = draw["power_average_watts"]
+        enforced = limits["power_limit_enforced_watts"]
         is_over = max(mean or 0, draw["power_instant_watts"] or 0) > (enforced or inf)
-        module, module_milliwatts = "", None
+        module = ""
+        module_milliwatts = None
         if device.identity.is_superchip:
             module = device.identity.serial or gpu.uuid  # the GPUs of one GB200 share a serial
             module_milliwatts = fields.take_field_values({"module": MODULE_LIMIT}).get("module")
@@ -353,7 +364,7 @@ class Session:
         milliwatts = watts * _MILLIWATTS
         if not 0 < milliwatts <= _MILLIWATTS_MAX:
             raise PowerLimitRefused(f"{watts} W is not a valid power limit")
-        device = self._recall(gpu)
+        device = self._lookup_device(gpu)
         try:
             _call(pynvml.nvmlDeviceSetPowerManagementLimit, device.handle, milliwatts)
         except pynvml.NVMLError as error:
@@ -376,7 +387,7 @@ class Session:
 
     def set_clock_limit(self, gpu: GpuIdentity, megahertz: int | None) -> None:
         """Cap the SM clock; None removes the cap."""
-        handle = self._recall(gpu).handle
+        handle = self._lookup_device(gpu).handle
         try:
             if megahertz is None:
                 _call(pynvml.nvmlDeviceResetGpuLockedClocks, handle)
@@ -401,7 +412,8 @@ class Session:
             self._events.listen({uuid: device.handle for uuid, device in self._devices.items()})
             return self._events.wait(timeout_seconds)
         except (DeviceGone, DeviceFault) as error:
-            events, self._events = self._events, None
+            events = self._events
+            self._events = None
             if not (isinstance(error, DeviceGone) and error.is_session_void):
                 events.free()
             raise
@@ -412,7 +424,8 @@ class Session:
         if self._events is not None:
             self._events.free()
             self._events = None
-        details, self._details = self._details, {}
+        details = self._details
+        self._details = {}
         for detail in details.values():
             detail.keep()
         _try_call(pynvml.nvmlShutdown)
@@ -423,7 +436,7 @@ class Session:
         self._devices = {}
         end_session(self._ticket)
 
-    def _recall(self, gpu: GpuIdentity) -> Device:
+    def _lookup_device(self, gpu: GpuIdentity) -> Device:
         """Return a device discovered in this or an earlier session.
 
         Raises:

@@ -54,16 +54,16 @@ class _CachedGroup:
             DeviceGone: the device or the session is invalid.
         """
         now = monotonic_seconds()
-        asked = self.asked_at_seconds
-        times = min(self.times, 1 << (self.errors - 1)) if self.errors else self.times
-        if asked is not None and now - asked < CACHE_SECONDS * times:
+        read_at = self.asked_at_seconds
+        lifetime_factor = min(self.times, 1 << (self.errors - 1)) if self.errors else self.times
+        if read_at is not None and now - read_at < CACHE_SECONDS * lifetime_factor:
             fields.absent.extend(self.absent)
             return self.values
         values: Values = {}
-        count = len(fields.absent)
+        first_absent = len(fields.absent)
         for step in self.steps:
             values |= step(identity, fields)
-        self.values, self.absent = values, tuple(fields.absent[count:])
+        self.values, self.absent = values, tuple(fields.absent[first_absent:])
         has_error = any(absence.is_passing for absence in self.absent)
         self.errors = min(self.errors + 1, self.times) if has_error else 0
         self.asked_at_seconds = now

@@ -117,6 +117,7 @@ def _number(cell: str, name: str, highest: float = _WATTS_MAX) -> float:
 def _check_spacing(seconds: Sequence[float]) -> None:
     if len(seconds) < 2:
         return
-    step, first = seconds[-1] - seconds[-2], seconds[1] - seconds[0]
+    step = seconds[-1] - seconds[-2]
+    first = seconds[1] - seconds[0]
     if step <= 0 or abs(step - first) > _JITTER_RATIO * first:
         raise BadDocument(f"{seconds[-1]:g} s follows {seconds[-2]:g} s; times must rise evenly")

@@ -56,6 +56,13 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
     traffic = link_bytes_per_second(gpu, operation) * model.links
     is_joined = model.links > 0 and model.has_activity
     absent = () if model.has_activity else (NO_ACTIVITY,)
+    fabric = None
+    if is_joined:
+        fabric = GpuFabric(state="completed", status="success", clique_id=0, problems=())
+    scope_power_watts: tuple[tuple[str, float], ...] = ()
+    if model.module_watts:
+        scope_power_watts = (("module", _module_draw_watts(gpu, machine)),)
+    instances = _instances(gpu, model, done_ratio) if has_instances and gpu.mig_profiles else None
     return GpuDetail(
         uuid=gpu.uuid,
         activity=_activity(gpu, model, done_ratio),
@@ -68,19 +75,13 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
         links=_links(gpu.part, int(gpu.link_bytes), gpu.link_errors_total),
         nvlink_transmit_bytes_per_second=traffic if model.links else None,
         nvlink_receive_bytes_per_second=traffic if model.links else None,
-        fabric=GpuFabric(state="completed", status="success", clique_id=0, problems=())
-        if is_joined
-        else None,
-        scope_power_watts=(("module", _module_draw_watts(gpu, machine)),)
-        if model.module_watts
-        else (),
+        fabric=fabric,
+        scope_power_watts=scope_power_watts,
         is_retirement_pending=False,
         is_sram_threshold_exceeded=False,
         remap_banks=(("max", BANKS), ("high", 0), ("partial", 0), ("low", 0), ("none", 0)),
         neighbours=tuple(_neighbours(gpu, machine)),
-        instances=_instances(gpu, model, done_ratio)
-        if has_instances and gpu.mig_profiles
-        else None,
+        instances=instances,
         absent=absent if model.links else (*absent, NO_LINKS),
     )
 
@@ -151,28 +152,30 @@ def _instances(gpu: Gpu, model: GpuModel, done_ratio: float) -> tuple[GpuInstanc
     """Return the MIG instances, all equally loaded."""
     activity = _activity(gpu, model, done_ratio)
     used = memory_used_bytes(gpu)
-    return tuple(_instance(one, model, activity, used) for one in slices_of(gpu))
+    return tuple(_instance(mig_slice, model, activity, used) for mig_slice in slices_of(gpu))
 
 
-def _instance(one: Slice, model: GpuModel, activity: Activity, used_bytes: int) -> GpuInstance:
+def _instance(
+    mig_slice: Slice, model: GpuModel, activity: Activity, used_bytes: int
+) -> GpuInstance:
     usable = model.memory_total_bytes - model.memory_reserved_bytes
     return GpuInstance(
-        gpu_instance=one.gpu_instance,
-        profile=one.profile,
-        placement=f"{one.first}:{one.memory_slices}",
-        memory_total_bytes=int(usable * one.memory_ratio),
-        memory_used_bytes=int(used_bytes * one.memory_ratio),
-        bar1_total_bytes=int(model.bar1_total_bytes * one.memory_ratio),
+        gpu_instance=mig_slice.gpu_instance,
+        profile=mig_slice.profile,
+        placement=f"{mig_slice.first}:{mig_slice.memory_slices}",
+        memory_total_bytes=int(usable * mig_slice.memory_ratio),
+        memory_used_bytes=int(used_bytes * mig_slice.memory_ratio),
+        bar1_total_bytes=int(model.bar1_total_bytes * mig_slice.memory_ratio),
         bar1_used_bytes=0,
         ecc=(EccCount(error="uncorrected", scope="volatile", location="sram", errors_total=0),),
         activity=activity,
         compute_instances=(
             ComputeInstance(
                 compute_instance=0,
-                uuid=one.uuid,
-                profile=one.profile,
-                multiprocessor_count=one.multiprocessor_count,
-                placement=f"0:{one.profile.partition('g')[0]}",
+                uuid=mig_slice.uuid,
+                profile=mig_slice.profile,
+                multiprocessor_count=mig_slice.multiprocessor_count,
+                placement=f"0:{mig_slice.profile.partition('g')[0]}",
             ),
         ),
     )

@@ -63,7 +63,8 @@ class EventDetector:
 
     def take(self, machine: Machine) -> tuple[GpuEvent, ...]:
         """Return the events since the previous call."""
-        before, self._machine = self._machine, machine
+        before = self._machine
+        self._machine = machine
         if before is None or machine is before:
             return ()
         last = {gpu.uuid: gpu for gpu in before.gpus}
@@ -79,6 +80,7 @@ def _between(before: Gpu, after: Gpu) -> Iterator[GpuEvent]:
     uuid = after.uuid
     if (before.is_lost and not after.is_lost) or (before.xids and not after.xids):
         yield GpuEvent(gpu=uuid, kind=RECOVERY_ACTION, code=0)
+    # Only the latest Xids are kept, so find the longest overlap of the two lists.
     known = next(
         count
         for count in range(min(len(before.xids), len(after.xids)), -1, -1)
@@ -105,6 +107,10 @@ def read_process_name(pid: int) -> str | None:
 
 class SimulatedGpus:
     """The GPUs of one simulated machine. Safe to use from one thread per GPU.
+
+    The machine lives in a file (`Store`), so that the agent, jobs and commands share it. Each read
+    advances the stored state to the present, and each change is appended to its history. `set_load`
+    and the methods after it are for the simulation, and are no part of `GpuDriver`.
 
     Raises:
         UnknownSpec: `spec` is not a machine that can be built.
@@ -165,7 +171,9 @@ class SimulatedGpus:
             cuda_version=CUDA_VERSION,
             gpus=tuple(self._identities[gpu.uuid] for gpu in answering),
             lost=lost,
-            absent=tuple(Absence(what="simulated hardware", reason=r) for r in self.repairs),
+            absent=tuple(
+                Absence(what="simulated hardware", reason=repair) for repair in self.repairs
+            ),
             found_count=len(machine.gpus),
         )
 

@@ -142,7 +142,7 @@ def _seconds_until(
     return time_constant * math.log((settling - gpu.temperature_celsius) / (settling - celsius))
 
 
-def _pass(gpu: Gpu, operation: OperatingPoint, duration_seconds: float) -> Gpu:
+def _advance_segment(gpu: Gpu, operation: OperatingPoint, duration_seconds: float) -> Gpu:
     """Advance a GPU through one segment of constant draw."""
     model = PARTS[gpu.part]
     settling = operation.settling_celsius
@@ -181,12 +181,12 @@ def advance_gpu(gpu: Gpu, inlet_celsius: float, since_seconds: float, until_seco
         if now >= until_seconds:
             return gpu
         operation = operate(gpu, inlet_celsius)
-        constant = model.thermal_time_constant_seconds
-        slowdown_at = now + _seconds_until(model.slowdown_celsius, gpu, operation, constant)
-        shutdown_at = now + _seconds_until(model.shutdown_celsius, gpu, operation, constant)
+        time_constant = model.thermal_time_constant_seconds
+        slowdown_at = now + _seconds_until(model.slowdown_celsius, gpu, operation, time_constant)
+        shutdown_at = now + _seconds_until(model.shutdown_celsius, gpu, operation, time_constant)
         limit_at = gpu.limits_pending[0].takes_effect_seconds if gpu.limits_pending else math.inf
         end = min(until_seconds, limit_at, slowdown_at, shutdown_at)
-        gpu = _pass(gpu, operation, end - now)
+        gpu = _advance_segment(gpu, operation, end - now)
         now = end
         if end == slowdown_at:
             gpu = replace(gpu, temperature_celsius=model.slowdown_celsius)

@@ -204,10 +204,12 @@ def _sensors(gpu: Gpu, operation: OperatingPoint) -> tuple[float, float, float]:
     """Temperature, average and instantaneous power, as the sensors give them."""
     if gpu.stuck is not None:
         temperature = gpu.stuck.temperature_celsius
-        average, instant = gpu.stuck.power_average_watts, gpu.stuck.power_instant_watts
+        average = gpu.stuck.power_average_watts
+        instant = gpu.stuck.power_instant_watts
     else:
         temperature = gpu.temperature_celsius
-        average, instant = gpu.power_average_watts, operation.draw_watts
+        average = gpu.power_average_watts
+        instant = operation.draw_watts
     return float(round(temperature)), round(average, 3), round(instant, 3)
 
 

@@ -109,14 +109,16 @@ class SimulatedMeter:
     """Shows a draw as a sensor would. The draw is constant between two calls of `record`."""
 
     def __init__(self, sensors: Sensors, rng: random.Random) -> None:
-        self._sensors, self._rng = sensors, rng
+        self._sensors = sensors
+        self._rng = rng
         self._phase_seconds = rng.uniform(0, sensors.period_seconds)
         self._draws: deque[tuple[float, float]] = deque()
         self._shown = (-math.inf, 0.0)
 
     def record(self, watts: float, now: float) -> None:
         """Record the true draw from now on. The first also applies to all earlier times."""
-        sensors, draws = self._sensors, self._draws
+        sensors = self._sensors
+        draws = self._draws
         if not draws or draws[-1][1] != watts:
             draws.append((now, watts))
         oldest = now - sensors.period_seconds - sensors.lag_seconds - sensors.mean_seconds
@@ -126,7 +128,8 @@ class SimulatedMeter:
     def read(self, watts: float, now: float) -> float:
         """Record the true draw, and return the reading."""
         self.record(watts, now)
-        sensors, refreshed = self._sensors, now
+        sensors = self._sensors
+        refreshed = now
         if period := sensors.period_seconds:
             refreshed = (now - self._phase_seconds) // period * period + self._phase_seconds
         if refreshed != self._shown[0] or not period:
@@ -140,13 +143,15 @@ class SimulatedMeter:
         return self._shown[1]
 
     def _mean_watts(self, start: float, end: float) -> float:
-        joules, until = 0.0, end
+        joules = 0.0
+        until = end
         for since, watts in reversed(self._draws):
             if since > end:
                 continue
             if since <= start:
                 break
-            joules, until = joules + watts * (until - since), since
+            joules += watts * (until - since)
+            until = since
         if until == end:
             return watts
         return (joules + watts * (until - start)) / (end - start)
@@ -157,7 +162,8 @@ class GpuSensors:
 
     def __init__(self, sensors: Sensors, rng: random.Random) -> None:
         self._meter = SimulatedMeter(Sensors(mean_seconds=sensors.gpu_mean_seconds), rng)
-        self._sensors, self._rng = sensors, rng
+        self._sensors = sensors
+        self._rng = rng
 
     def draw_watts(self, watts: float, now: float) -> float:
         """Return the reported draw, given the true one."""

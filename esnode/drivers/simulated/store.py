@@ -73,7 +73,12 @@ class _Loaded:
 
 
 class Store:
-    """One simulated machine's files. Safe to use from several threads and processes."""
+    """One simulated machine's files. Safe to use from several threads and processes.
+
+    The history is the record of the machine, and the state file only saves its replay. `read` loads
+    both without a lock. `create` and `change` take the lock, first record any repair or host reboot
+    that they find, and then append their own events.
+    """
 
     def __init__(self, path: Path, *, clocks: Clocks | None = None) -> None:
         self.path = path
@@ -140,7 +145,7 @@ class Store:
                     f" simulated:{loaded.machine.spec}, or remove {self.path} and"
                     f" {self.history_path} for a new machine"
                 )
-            return self._write(loaded, self._overdue(loaded), "opened")
+            return self._write(loaded, self._unrecorded_events(loaded), "opened")
 
     def change(self, plan: Plan, *, cause: str) -> Machine:
         """Apply the planned events atomically.
@@ -157,7 +162,7 @@ class Store:
             raise self._no_machine()
         with self._locked(make_parent=False):
             loaded = self._load()
-            overdue = self._overdue(loaded)
+            overdue = self._unrecorded_events(loaded)
             if overdue:
                 self._write(loaded, overdue, "found by the next writer")
                 loaded = self._load()
@@ -178,7 +183,7 @@ class Store:
         except OSError as error:
             raise self._failed("read", error) from None
 
-    def _overdue(self, loaded: _Loaded) -> list[Event]:
+    def _unrecorded_events(self, loaded: _Loaded) -> list[Event]:
         """Return repair and host reboot events that are not recorded yet."""
         events: list[Event] = []
         if loaded.torn_bytes:

@@ -219,9 +219,11 @@ class FreeGpus:
         for peer in others:
             # Of a peer in another rack, only its rack's total is known.
             if peer.state is None:
-                where, count = peer.rack, peer.free_gpus_of_rack
+                where = peer.rack
+                count = peer.free_gpus_of_rack
             else:
-                where, count = peer.name, free_gpus(peer)
+                where = peer.name
+                count = free_gpus(peer)
             if count is not None:
                 free[where] = count
         before = self._known
